@@ -419,7 +419,8 @@ impl Link {
         while more && left > 0 {
             // Of a frame that has begun to arrive the length is known.
             let expected = if self.decoder.unfinished() == 0 { self.appetite.get() } else { 0 };
-            let space = self.decoder.space(expected.max(READ_SPACE));
+            // A read that fills its space needs another one, to learn that nothing follows.
+            let space = self.decoder.space(expected + READ_SPACE);
             let room = space.len();
             match self.stream.read(space) {
                 Ok(0) => return Err(End::Gone),

@@ -38,9 +38,11 @@ impl Input {
         let least = self.filled.saturating_add(min.max(1));
         let whole = least.max(needed.min(step));
         if self.buffer.len() < whole {
-            self.reserve(whole);
+            // With `min` to spare, the last read of a long message does not move it again.
+            let is_long = whole > least.max(self.chunk).max(self.buffer.capacity());
+            self.reserve(if is_long { whole.saturating_add(min) } else { whole });
             // Of a long message only what may arrive next is cleared: memory that is touched for the first time costs time.
-            let ahead = if self.large { self.filled.saturating_add(AHEAD * self.chunk) } else { self.chunk };
+            let ahead = self.filled.saturating_add(AHEAD * self.chunk);
             let usable = self.buffer.capacity().min(ahead).max(least);
             self.buffer.resize(usable.max(self.buffer.len()), 0);
         }
@@ -321,5 +323,20 @@ mod tests {
         let n = input.space(1, 0).len();
         input.advance(n + 100);
         assert_eq!(input.filled().len(), n);
+    }
+
+    /// Counterexample: a message of one to two chunks was read in pieces of the least size.
+    #[test]
+    fn the_rest_of_a_message_is_one_read_and_is_not_moved_again() {
+        for len in (1_100..8_000).step_by(100) {
+            let mut input = Input::new(1_000);
+            let first = input.space(64, 0).len();
+            input.advance(first);
+            assert!(input.space(64, len).len() > len - first, "{len}");
+            input.advance(len - first - 1);
+            let address = input.filled().as_ptr();
+            input.space(64, len);
+            assert_eq!(input.filled().as_ptr(), address, "{len}");
+        }
     }
 }
