@@ -13,6 +13,7 @@ mod planted;
 pub use bytes;
 
 pub mod app;
+mod checksum;
 pub mod client;
 pub mod codec;
 #[cfg(any(doc, test))]

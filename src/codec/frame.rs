@@ -15,9 +15,10 @@ use core::fmt;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use super::input::Input;
+use crate::checksum;
+use crate::raft::Packed;
 
 /// Size of the header before the payload, in bytes.
 pub const FRAME_HEADER: usize = 8;
@@ -60,12 +61,11 @@ impl Frame {
 
     /// Encodes a frame without copying `bytes`, which starts with [`FRAME_HEADER`] unused bytes,
     /// followed by the first part of the payload. `rest` is the second part.
-    pub(super) fn seal_in_place(mut bytes: Vec<u8>, rest: Bytes) -> Self {
-        let rest: SmallVec<[Bytes; 1]> = Some(rest).filter(|rest| !rest.is_empty()).into_iter().collect();
+    pub(super) fn seal_in_place(mut bytes: Vec<u8>, rest: Packed) -> Self {
         if let Some((head, payload)) = bytes.split_first_chunk_mut() {
-            *head = header(payload, &rest);
+            *head = header(payload, rest.pieces());
         }
-        Self([Bytes::from(bytes)].into_iter().chain(rest).collect())
+        Self(rest.behind(bytes.into()))
     }
 
     /// The size of the encoded frame, in bytes.
@@ -76,14 +76,7 @@ impl Frame {
 
 /// The header of a payload that is `first` and then `rest`.
 fn header(first: &[u8], rest: &[Bytes]) -> [u8; FRAME_HEADER] {
-    let checksum = if rest.is_empty() {
-        xxh3_64(first)
-    } else {
-        let mut hash = Xxh3::new();
-        hash.update(first);
-        rest.iter().for_each(|part| hash.update(part));
-        hash.digest()
-    };
+    let checksum = checksum::of_pieces(first, rest, 0);
     let length = rest.iter().map(Bytes::len).fold(first.len(), usize::saturating_add);
     let mut header = [0; FRAME_HEADER];
     let mut space = &mut header[..];
@@ -175,7 +168,7 @@ impl Decoder {
         }
         let mut payload = self.input.take(whole);
         let payload = payload.split_off(FRAME_HEADER);
-        if xxh3_64(&payload) as u32 != checksum {
+        if checksum::of(&payload, 0) as u32 != checksum {
             return Err(self.fail(FrameError::Checksum));
         }
         Ok(Some(payload))
@@ -250,7 +243,7 @@ mod tests {
     fn the_layout_is_length_checksum_payload() {
         let frame = Frame::seal([Bytes::from_static(b"abc")]);
         let mut expected = vec![3, 0, 0, 0];
-        expected.extend_from_slice(&(xxh3_64(b"abc") as u32).to_le_bytes());
+        expected.extend_from_slice(&(xxhash_rust::xxh3::xxh3_64(b"abc") as u32).to_le_bytes());
         expected.extend_from_slice(b"abc");
         assert_eq!(wire(&frame), expected);
         assert_eq!(frame.wire_len(), expected.len());

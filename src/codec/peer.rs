@@ -18,7 +18,9 @@ use super::forward::{Answered, Forwarded};
 use super::frame::{FRAME_HEADER, Frame, FrameError};
 use super::numbers;
 use super::wire::{Halves, Wire, kind};
-use crate::raft::{DiskId, Entries, LogId, LogIndex, Message, NodeId, Promise, SnapshotProgress, Stamp};
+use crate::raft::{
+    DiskId, Entries, LogId, LogIndex, Message, NodeId, Packed, Promise, SnapshotProgress, Stamp,
+};
 
 /// The version of the frames between nodes that this build supports.
 pub const PEER_VERSION: u16 = 1;
@@ -176,6 +178,11 @@ impl PeerMessage {
     /// Encodes this message. `pack` encodes its entries. It can return bytes that were encoded
     /// before, because the same bytes go to all peers and to the disk.
     pub fn seal(&self, pack: impl FnOnce(&Entries) -> Bytes) -> Frame {
+        self.seal_pieces(|entries| pack(entries).into())
+    }
+
+    /// Like [`seal`](Self::seal), for entries that are packed in pieces.
+    pub(crate) fn seal_pieces(&self, pack: impl FnOnce(&Entries) -> Packed) -> Frame {
         match self {
             Self::Hello(facts) => header(kind::HELLO, &facts.wire()),
             Self::Welcome(facts) => header(kind::WELCOME, &facts.wire()),
@@ -231,12 +238,7 @@ impl Message {
     /// Encodes this message, for embedders of the bare core that have a transport of their own. The
     /// form is that of the frames between nodes, without length and checksum. Entries are copied.
     pub fn to_bytes(&self) -> Bytes {
-        let pack = |entries: &Entries| {
-            let mut out = BytesMut::new();
-            entries.pack(&mut out);
-            out.freeze()
-        };
-        let pieces = seal_raft(self, pack).0;
+        let pieces = seal_raft(self, Packed::of).0;
         let mut out = Vec::with_capacity(pieces.iter().map(Bytes::len).sum());
         pieces.iter().for_each(|piece| out.extend_from_slice(piece));
         Bytes::from(out).slice(FRAME_HEADER..)
@@ -256,7 +258,7 @@ impl Message {
     }
 }
 
-fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Bytes) -> Frame {
+fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Packed) -> Frame {
     match message {
         Message::PreVote { term, last } => header(kind::PRE_VOTE, &(term, last.term, last.index)),
         Message::PreVoteReply { term, granted } => header(kind::PRE_VOTE_REPLY, &(term, granted)),
@@ -265,7 +267,7 @@ fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Bytes) -> Frame {
         }
         Message::VoteReply { term, granted, wall } => header(kind::VOTE_REPLY, &(term, granted, wall)),
         Message::Append { term, previous, entries, commit } => {
-            let packed = if entries.is_empty() { Bytes::new() } else { pack(entries) };
+            let packed = if entries.is_empty() { Packed::default() } else { pack(entries) };
             let fields = [*term, previous.term, previous.index, *commit, packed.len() as u64];
             Frame::seal_in_place(put_numbers(FRAME_HEADER, kind::APPEND, fields), packed)
         }
@@ -332,7 +334,7 @@ fn with_packed(kind: u8, fields: &impl Serialize, packed: Bytes) -> Frame {
 }
 
 fn numbers<const N: usize>(kind: u8, fields: [u64; N]) -> Frame {
-    Frame::seal_in_place(put_numbers(FRAME_HEADER, kind, fields), Bytes::new())
+    Frame::seal_in_place(put_numbers(FRAME_HEADER, kind, fields), Packed::default())
 }
 
 /// What [`encode`] gives for fields that are all numbers, behind `space` zeros, in exactly as much memory as it takes.

@@ -373,7 +373,7 @@ impl Connection {
     fn flush(&mut self, step: &Step<'_>) {
         while let Some((protocol, stamp, reply)) = self.queue.pop() {
             stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
-            reply.render(protocol, self.output.end());
+            reply.send(protocol, &mut self.output);
             self.answered = self.answered.wrapping_add(1);
         }
     }

@@ -2,6 +2,8 @@
 
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 /// Capacity that an empty buffer keeps.
 const KEEP: usize = 4 * 1024;
 
@@ -16,6 +18,16 @@ impl Output {
     /// The buffer to append to.
     pub(super) fn end(&mut self) -> &mut Vec<u8> {
         &mut self.buffer
+    }
+
+    /// Appends `bytes`. If they are long and nothing waits, their memory becomes the buffer.
+    #[inline]
+    pub(super) fn push(&mut self, bytes: Bytes) {
+        if bytes.len() > KEEP && self.buffer.is_empty() {
+            self.buffer = bytes.into();
+        } else {
+            self.buffer.extend_from_slice(&bytes);
+        }
     }
 
     /// The bytes that are not written yet.
@@ -47,8 +59,11 @@ impl Output {
 
     /// Discards all bytes.
     pub(super) fn clear(&mut self) {
+        if self.buffer.capacity() > KEEP {
+            // Shrinking would leave a hole that is a little too short for the next long reply.
+            self.buffer = Vec::with_capacity(KEEP);
+        }
         self.buffer.clear();
-        self.buffer.shrink_to(KEEP);
         self.written = 0;
     }
 }
@@ -75,5 +90,17 @@ mod tests {
         output.end().extend_from_slice(b"hello");
         output.written(2);
         assert_eq!((output.take(), output.len()), (b"llo".to_vec(), 0));
+    }
+
+    #[test]
+    fn a_long_reply_is_not_copied_and_keeps_its_place() {
+        let long = |byte| Bytes::from(alloc::vec![byte; 2 * KEEP]);
+        let (mut output, first) = (Output::default(), long(1));
+        let address = first.as_ptr();
+        output.push(first);
+        assert_eq!(output.waiting().as_ptr(), address);
+        output.written(3);
+        output.push(long(2));
+        assert_eq!(output.waiting(), [&long(1)[3..], &long(2)].concat());
     }
 }

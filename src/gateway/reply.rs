@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Look, Protocol, cluster};
+use super::{Look, Output, Protocol, cluster};
 use crate::codec::resp::{ProtocolError, downgrade, write};
 use crate::kv::CommandError;
 use crate::raft::ChangeRefused;
@@ -58,6 +58,16 @@ impl Reply {
     /// Whether it is an error.
     pub(super) fn is_error(&self) -> bool {
         self.bytes().first() == Some(&b'-')
+    }
+
+    /// Moves the reply to a connection's output, in the version `protocol`.
+    #[inline]
+    pub(super) fn send(self, protocol: Protocol, output: &mut Output) {
+        match self {
+            // A bulk string is the same in both versions.
+            Self::Canonical(bytes) if bytes.starts_with(b"$") => output.push(bytes),
+            other => other.render(protocol, output.end()),
+        }
     }
 
     /// Appends the reply in the version `protocol`.

@@ -15,6 +15,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::limits::{MAX_KEY, MAX_VALUE};
 use super::reply;
+use crate::replica::ENVELOPE_ROOM;
 
 /// Set in the opcodes of reads.
 pub(super) const READ: u8 = 0x80;
@@ -195,7 +196,10 @@ impl<'a> Packer<'a> {
     pub(super) fn new(space: &'a mut BytesMut, op: u8, room: usize) -> Self {
         // What was begun and not finished.
         space.clear();
-        space.reserve(1 + room);
+        if space.capacity() <= room {
+            // A long command then becomes its log entry without another allocation.
+            space.reserve(1 + room + ENVELOPE_ROOM);
+        }
         space.put_u8(op);
         Self(space)
     }

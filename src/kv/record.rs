@@ -11,9 +11,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use xxhash_rust::xxh3::xxh3_128_with_seed;
-
 use super::limits::{MAX_KEY, MAX_VALUE};
+use crate::checksum;
 
 /// Bytes before the key.
 pub(super) const HEADER: usize = 20;
@@ -222,7 +221,7 @@ impl Record {
         let end = changed.end.div_ceil(DIGEST_BLOCK).saturating_mul(DIGEST_BLOCK).min(bytes.len());
         let part = |number: usize, block: &[u8]| {
             let key = seed ^ key_hash.wrapping_add((number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            xxh3_128_with_seed(block, key)
+            checksum::wide(block, key)
         };
         let rest = bytes.get(first * DIGEST_BLOCK..end).unwrap_or_default().chunks(DIGEST_BLOCK);
         rest.zip(first..).fold(part(0, head), |sum, (block, number)| sum.wrapping_add(part(number, block)))

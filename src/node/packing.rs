@@ -4,11 +4,11 @@
 
 use alloc::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use crate::codec::frame::Frame;
 use crate::codec::peer::PeerMessage;
-use crate::raft::{Entries, Entry, Message};
+use crate::raft::{Entries, Entry, Message, Packed};
 
 /// Runs that are remembered: what a turn persists, and what it sends to peers that are a little behind.
 const RUNS: usize = 8;
@@ -29,14 +29,14 @@ impl Packing {
     /// Encodes a message.
     pub(super) fn seal(&mut self, message: &PeerMessage) -> Frame {
         let PeerMessage::Raft(append @ Message::Append { entries, .. }) = message else {
-            return message.seal(|entries| self.pack(entries));
+            return message.seal_pieces(|entries| self.pack(entries));
         };
         if let Some((last, frame)) = &self.sealed
             && is_same(last, append)
         {
             return frame.clone();
         }
-        let frame = message.seal(|entries| self.pack(entries));
+        let frame = message.seal_pieces(|entries| self.pack(entries));
         if !entries.is_empty() {
             self.sealed = Some((append.clone(), frame.clone()));
         }
@@ -44,17 +44,15 @@ impl Packing {
     }
 
     /// The packed form of `entries`, from memory where it is there.
-    pub(super) fn pack(&mut self, entries: &Entries) -> Bytes {
-        if entries.is_empty() {
-            return Bytes::new();
-        }
+    pub(super) fn pack(&mut self, entries: &Entries) -> Packed {
         if let Some(packed) = self.recent.iter().rev().find_map(|(run, packed)| part(run, packed, entries)) {
-            return packed;
+            return packed.into();
         }
-        let mut out = BytesMut::new();
-        entries.pack(&mut out);
-        let packed = out.freeze();
-        self.remember(entries.clone(), packed.clone());
+        let packed = Packed::of(entries);
+        // Several pieces mean long entries. Packing those again copies none of their data.
+        if let [whole] = packed.pieces() {
+            self.remember(entries.clone(), whole.clone());
+        }
         packed
     }
 
@@ -117,7 +115,7 @@ mod tests {
     }
 
     fn fresh(entries: &Entries) -> Bytes {
-        let mut out = BytesMut::new();
+        let mut out = bytes::BytesMut::new();
         entries.pack(&mut out);
         out.freeze()
     }
@@ -125,9 +123,9 @@ mod tests {
     #[test]
     fn a_part_of_a_run_is_a_slice_of_its_bytes() {
         let mut packing = Packing::default();
-        let whole = packing.pack(&run(1, 5..=9));
+        let whole = packing.pack(&run(1, 5..=9)).pieces()[0].clone();
         for (from, to) in [(5, 9), (5, 5), (6, 8), (9, 9), (7, 9)] {
-            let part = packing.pack(&run(1, from..=to));
+            let part = packing.pack(&run(1, from..=to)).pieces()[0].clone();
             assert_eq!(part, fresh(&run(1, from..=to)));
             assert!(whole.as_ptr_range().contains(&part.as_ptr()), "{from}..={to} was packed anew");
         }
@@ -153,7 +151,7 @@ mod tests {
         let mut packing = Packing::default();
         packing.pack(&run(1, 5..=9));
         for other in [run(2, 5..=9), run(1, 5..=10), run(1, 4..=9)] {
-            assert_eq!(packing.pack(&other), fresh(&other));
+            assert_eq!(packing.pack(&other).pieces().concat(), fresh(&other));
         }
     }
 

@@ -134,6 +134,17 @@ impl Entry {
     pub fn packed_len(&self) -> usize {
         PACKED_HEADER + self.data.len()
     }
+
+    /// Appends what precedes the data in the packed form.
+    #[inline]
+    pub(super) fn pack_header(&self, out: &mut BytesMut) {
+        // Entries are limited to far less than 4 GiB when they are proposed or unpacked.
+        out.put_u32_le(self.data.len() as u32);
+        out.put_u32_le(u32::from(self.kind.to_byte()));
+        out.put_u64_le(self.id.term);
+        out.put_u64_le(self.stamp.unix_ms);
+        out.put_u64_le(self.stamp.cluster_ms);
+    }
 }
 
 impl fmt::Debug for Entry {
@@ -167,12 +178,7 @@ impl Entries {
     pub fn pack(&self, out: &mut BytesMut) {
         out.reserve(self.packed_len());
         for e in self.iter() {
-            // Entries are limited to far less than 4 GiB when they are proposed or unpacked.
-            out.put_u32_le(e.data.len() as u32);
-            out.put_u32_le(u32::from(e.kind.to_byte()));
-            out.put_u64_le(e.id.term);
-            out.put_u64_le(e.stamp.unix_ms);
-            out.put_u64_le(e.stamp.cluster_ms);
+            e.pack_header(out);
             out.put_slice(&e.data);
         }
     }

@@ -13,16 +13,22 @@
 //! 5 Tick           5
 //! ```
 
+use core::mem;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::session::Limits;
 use super::{MAX_NONCE, Request, SessionId};
+use crate::raft::Packed;
 
 const WRITE: u8 = 1;
 const ONCE: u8 = 2;
 const OPEN_SESSION: u8 = 3;
 const CLOSE_SESSION: u8 = 4;
 const TICK: u8 = 5;
+
+/// The most bytes that an envelope adds to a command.
+pub(crate) const ENVELOPE_ROOM: usize = 25;
 
 /// Bytes reserved at a time for the entries of many requests.
 const BLOCK: usize = 16 << 10;
@@ -87,7 +93,7 @@ impl<'a> Envelope<'a> {
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Write(command) => 1 + command.len(),
-            Self::Once { command, .. } => 25 + command.len(),
+            Self::Once { command, .. } => ENVELOPE_ROOM + command.len(),
             Self::OpenSession { nonce, .. } => 33 + nonce.len(),
             Self::CloseSession { .. } => 9,
             Self::Tick => 1,
@@ -103,8 +109,14 @@ impl<'a> Envelope<'a> {
     pub(super) fn encode(&self, space: &mut BytesMut) -> Bytes {
         let len = self.len();
         if space.capacity() < len {
-            space.reserve(len.max(BLOCK));
+            // The rest of a block would stay unused behind a long entry.
+            *space = BytesMut::with_capacity(if len < Packed::LONG { BLOCK } else { len });
         }
+        self.put(space);
+        space.split().freeze()
+    }
+
+    fn put(&self, space: &mut BytesMut) {
         match *self {
             Self::Write(command) => {
                 space.put_u8(WRITE);
@@ -131,7 +143,6 @@ impl<'a> Envelope<'a> {
             }
             Self::Tick => space.put_u8(TICK),
         }
-        space.split().freeze()
     }
 
     /// Reads an entry's data; `None` when it is not one of ours.
@@ -161,6 +172,33 @@ impl<'a> Envelope<'a> {
             _ => None,
         }
     }
+}
+
+/// The entry's data for a long command, made in the command's own memory: moving bytes that were just
+/// written is much cheaper than filling new memory. `None`, and `request` is unchanged, if the command is
+/// short, shared, or has no [room](ENVELOPE_ROOM) behind it.
+#[inline]
+pub(super) fn wrap_in_place(request: &mut Request) -> Option<Bytes> {
+    let (envelope, command) = match request {
+        Request::Write(command) => (Envelope::Write(&[]), command),
+        &mut Request::Once { session, seq, ack, ref mut command } => {
+            (Envelope::Once { session, seq, ack, command: &[] }, command)
+        }
+        _ => return None,
+    };
+    let (head, len) = (envelope.len(), command.len());
+    if len < Packed::LONG || !command.is_unique() {
+        return None;
+    }
+    let mut data = BytesMut::from(mem::take(command));
+    // The log counts the bytes of its entries, so an entry must not keep much more alive.
+    if !(len + head..=len + len / 8).contains(&data.capacity()) {
+        *command = data.freeze();
+        return None;
+    }
+    envelope.put(&mut data);
+    data.rotate_right(head);
+    Some(data.freeze())
 }
 
 /// The first eight bytes as a number, and the rest.
@@ -248,5 +286,30 @@ mod tests {
         }
         assert!(nothing > 1000 && something > 1000);
         assert_eq!(Envelope::decode(b""), None);
+    }
+
+    #[test]
+    fn a_long_command_becomes_its_entry_unless_it_is_shared_or_has_the_wrong_room() {
+        let text: Vec<u8> = (0..5_000).map(|i| (i % 251) as u8).collect();
+        let once = |command| Request::Once { session: 1, seq: 2, ack: 3, command };
+        for ask in [Request::Write, once] {
+            for (room, is_shared, in_place) in [
+                (ENVELOPE_ROOM, false, true),
+                (ENVELOPE_ROOM, true, false),
+                (0, false, false),
+                (5_000, false, false),
+            ] {
+                let mut command = BytesMut::with_capacity(text.len() + room);
+                command.put_slice(&text);
+                let command = command.split().freeze();
+                let (address, _other) = (command.as_ptr(), is_shared.then(|| command.clone()));
+                let mut request = ask(command);
+                let encode =
+                    |request: &_| Envelope::of(request, 1, LIMITS).unwrap().encode(&mut BytesMut::new());
+                let expected = encode(&request);
+                let data = wrap_in_place(&mut request).unwrap_or_else(|| encode(&request));
+                assert_eq!((data.as_ptr() == address, data), (in_place, expected));
+            }
+        }
     }
 }

@@ -46,6 +46,7 @@ pub(crate) use apply::EXPIRED_BY_ENTRY;
 #[cfg(feature = "sim")]
 pub(crate) use apply::EXPIRED_BY_TICK;
 pub use config::Config;
+pub(crate) use envelope::ENVELOPE_ROOM;
 pub use event::{Event, Tag};
 pub use policy::Saves;
 pub use replay::Replay;

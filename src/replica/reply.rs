@@ -9,9 +9,11 @@ use bytes::Bytes;
 
 use super::{Action, Actions, Outcome, StateMachine, Tag};
 
-/// Replies share an allocation up to this many bytes, so that a slow client's small reply keeps no more alive. A longer
-/// reply has an allocation of its own.
+/// Replies share an allocation up to this many bytes, so that a slow client's small reply keeps no more alive.
 const SHARED: usize = 64 << 10;
+
+/// A reply of this many bytes takes its allocation along, which is cheaper than a copy.
+const LONG: usize = 8 << 10;
 
 /// Replies in the order in which they were decided, not yet handed out.
 #[derive(Debug, Default)]
@@ -46,7 +48,7 @@ impl Replies {
     /// What was appended since `start` is the reply to `tag`.
     pub(super) fn written<S: StateMachine>(&mut self, tag: Tag, start: usize, out: &mut Actions<S>) {
         let end = self.space.len();
-        if end - start >= SHARED {
+        if end - start >= LONG {
             self.alone(tag, start, out);
             return;
         }

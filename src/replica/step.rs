@@ -4,7 +4,7 @@
 use alloc::boxed::Box;
 use core::mem;
 
-use super::envelope::Envelope;
+use super::envelope::{Envelope, wrap_in_place};
 use super::pending::{Applied, Waiter};
 use super::session::Limits;
 use super::{
@@ -171,7 +171,7 @@ impl<S: StateMachine> Replica<S> {
                 self.inbox.push(raft::Event::Transfer { transfer, to });
                 Ok(())
             }
-            request => self.propose(waiter, &request),
+            request => self.propose(waiter, request),
         }
     }
 
@@ -193,21 +193,25 @@ impl<S: StateMachine> Replica<S> {
         Err(elsewhere.map_or(Refused::DiskFull, Refused::NotLeader))
     }
 
-    fn propose(&mut self, waiter: Waiter, request: &Request) -> Result<(), Refused> {
+    fn propose(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {
         self.check_admission(waiter.deadline)?;
         let limits = Limits {
             window: self.config.session_window,
             reply_bytes: self.config.session_reply_bytes as u64,
             ttl_ms: self.config.session_ttl_ms,
         };
-        let Some(envelope) = Envelope::of(request, self.config.max_sessions as u64, limits) else {
-            return Err(Refused::Busy);
-        };
+        let max_sessions = self.config.max_sessions as u64;
+        let envelope = Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?;
         if !envelope.is_well_formed() || envelope.len() > self.config.raft.max_entry_bytes {
             return Err(Refused::TooLarge);
         }
         self.check_room()?;
-        let data = envelope.encode(&mut self.entries);
+        let data = match wrap_in_place(&mut request) {
+            Some(data) => data,
+            None => {
+                Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?.encode(&mut self.entries)
+            }
+        };
         let proposal = self.pending.propose(waiter);
         self.inbox.push(raft::Event::Propose { proposal, data });
         Ok(())

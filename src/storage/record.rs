@@ -9,7 +9,6 @@
 use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::block::{self, BLOCK, Fields, Owner, Sealer, Unreadable};
 use crate::raft::{LogIndex, SnapshotMeta, SnapshotSwitch, Term};
@@ -142,17 +141,6 @@ impl RecordHeader {
 /// older life of the file.
 pub(super) fn looks_torn(bytes: &[u8], segment: u64) -> bool {
     bytes.starts_with(&RECORD_MAGIC) && bytes.get(8..16).is_some_and(|number| number == segment.to_le_bytes())
-}
-
-/// The checksum of a record's body, which is in two pieces.
-pub(super) fn checksum(switch: &[u8], packed: &[u8], seed: u64) -> u64 {
-    if switch.is_empty() {
-        return xxh3_64_with_seed(packed, seed);
-    }
-    let mut hash = Xxh3::with_seed(seed);
-    hash.update(switch);
-    hash.update(packed);
-    hash.digest()
 }
 
 /// A snapshot switch as CBOR: the pair of its fields.

@@ -5,11 +5,11 @@ use core::fmt;
 use core::mem;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::Xxh3Default;
 
 use super::block::{BLOCK, Unreadable};
 use super::snapshot_format as format;
 use super::{ClusterId, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName, Identity, LoadError};
+use crate::checksum::Running;
 use crate::raft::{SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::{RestoreError, Restorer};
 
@@ -52,7 +52,7 @@ pub struct LoadSnapshot<R: Restorer> {
     phase: Phase,
     offset: u64,
     asked: u64,
-    hash: Xxh3Default,
+    hash: Running,
     /// The file's first bytes until all of them are read; `None` afterwards.
     head: Option<Vec<u8>>,
     /// The file's last block as far as it is read.
@@ -120,7 +120,7 @@ impl<R: Restorer> LoadSnapshot<R> {
             phase: Phase::Read,
             offset: 0,
             asked: 0,
-            hash: Xxh3Default::new(),
+            hash: Running::new(0),
             head: Some(Vec::new()),
             tail: Vec::new(),
             state: None,

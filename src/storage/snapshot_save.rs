@@ -6,16 +6,18 @@ use core::mem;
 
 use bytes::Bytes;
 use smallvec::smallvec;
-use xxhash_rust::xxh3::Xxh3Default;
 
 use super::block::BLOCK;
 use super::snapshot_format as format;
 use super::{DiskError, DiskJob, DiskOp, DiskResult, FileName, Identity};
+use crate::checksum::Running;
 use crate::raft::{SnapshotId, SnapshotMeta, SnapshotPoint};
 use crate::replica::View;
 
 /// Bytes that are asked of the view at once.
 const PIECE: usize = 256 << 10;
+/// Pieces end at multiples of this. To overwrite a part of a page, the system first reads it from the disk.
+const PAGE: usize = 4096;
 /// Written bytes are synced about this often, so that no flush stalls the log's for long. A driver may rest after each.
 const SYNC_EVERY: u64 = 256 << 10;
 
@@ -63,7 +65,7 @@ pub struct SaveSnapshot<V: View> {
     view: Option<V>,
     phase: Phase,
     file: FileName,
-    hash: Xxh3Default,
+    hash: Running,
     written: u64,
     synced: u64,
     checksum: u64,
@@ -86,7 +88,7 @@ impl<V: View> SaveSnapshot<V> {
             point,
             view: Some(view),
             phase: Phase::Start,
-            hash: Xxh3Default::new(),
+            hash: Running::new(0),
             written: 0,
             synced: 0,
             checksum: 0,
@@ -127,6 +129,10 @@ impl<V: View> SaveSnapshot<V> {
                 self.view = None;
                 break;
             }
+        }
+        if self.view.is_some() {
+            self.piece = Vec::with_capacity(2 * PIECE);
+            self.piece.extend(out.drain(out.len() / PAGE * PAGE..));
         }
         (!out.is_empty()).then(|| Bytes::from(out))
     }

@@ -184,7 +184,7 @@ impl Walk {
         let header = RecordHeader::open(bytes, seed).ok()?;
         let body = bytes.get(BLOCK..)?.get(..usize::try_from(header.body_len()?).ok()?)?;
         let switch_len = usize::try_from(header.switch_len).ok()?;
-        let sound = record::checksum(&[], body, seed) == header.body;
+        let sound = crate::checksum::of(body, seed) == header.body;
         if !sound || header.sequence != self.next || header.life < self.life {
             return None;
         }

@@ -5,7 +5,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::block::{BLOCK, Owner, align};
 use super::record::{self, RecordHeader, SegmentHeader};
@@ -13,7 +13,8 @@ use super::segments::{Segment, Segments, Spare};
 use super::upkeep::Task;
 use super::vote::{VoteRecord, VoteSlots};
 use super::{BatchId, DiskBatch, DiskError, DiskOp, FileName, Settings, Upkeep};
-use crate::raft::{LogId, LogIndex, Persist, Recovered, SnapshotId, SnapshotMeta, SnapshotSwitch};
+use crate::checksum;
+use crate::raft::{LogId, LogIndex, Packed, Persist, Recovered, SnapshotId, SnapshotMeta, SnapshotSwitch};
 
 /// Spares that are kept ready.
 const SPARES: usize = 2;
@@ -123,6 +124,11 @@ impl LogWriter {
     ///
     /// [`Entries::pack`]: crate::raft::Entries::pack
     pub fn persist(&mut self, persist: &Persist, packed: Bytes) -> DiskBatch {
+        self.persist_pieces(persist, packed.into())
+    }
+
+    /// Like [`persist`](Self::persist), for entries that are packed in pieces.
+    pub(crate) fn persist_pieces(&mut self, persist: &Persist, packed: Packed) -> DiskBatch {
         let mut ops = Vec::new();
         if let Some(state) = persist.vote {
             let (generation, slot) = self.votes.plan();
@@ -161,7 +167,7 @@ impl LogWriter {
         // Formation allocates the file of the first segment itself.
         self.spares.push_front(Spare { number: 0, len: self.segment_len });
         // A record even without entries: a log without any record has lost its first one.
-        self.append(header_of(&persist), persist.snapshot.as_deref(), packed.freeze(), &mut ops);
+        self.append(header_of(&persist), persist.snapshot.as_deref(), packed.freeze().into(), &mut ops);
         self.synced = self.sequence;
         self.add_spare(spare);
         let data = |op| if let DiskOp::WriteAt { data, .. } = op { Some(data) } else { None };
@@ -211,7 +217,7 @@ impl LogWriter {
         &mut self,
         header: RecordHeader,
         switch: Option<&SnapshotSwitch>,
-        packed: Bytes,
+        packed: Packed,
         ops: &mut Vec<DiskOp>,
     ) {
         let empty = self.segments.current().is_none_or(|current| current.used <= BLOCK as u64);
@@ -234,7 +240,7 @@ impl LogWriter {
         current: Segment,
         header: RecordHeader,
         switch: &[u8],
-        packed: Bytes,
+        packed: Packed,
         ops: &mut Vec<DiskOp>,
     ) {
         let file = FileName::Segment(current.number);
@@ -247,7 +253,7 @@ impl LogWriter {
 
     /// Begins the next segment with the record. Its first record repeats the snapshot that the log goes on from, so that
     /// no older segment is needed to know it.
-    fn append_next(&mut self, header: RecordHeader, switch: Vec<u8>, packed: Bytes, ops: &mut Vec<DiskOp>) {
+    fn append_next(&mut self, header: RecordHeader, switch: Vec<u8>, packed: Packed, ops: &mut Vec<DiskOp>) {
         let switch = if switch.is_empty() { self.repeated_switch() } else { switch };
         let number = self.segments.current().map_or(1, |s| next_number(s.number, self.life));
         let file = FileName::Segment(number);
@@ -285,7 +291,7 @@ impl LogWriter {
         segment: Option<&SegmentHeader>,
         header: RecordHeader,
         switch: &[u8],
-        packed: Bytes,
+        packed: Packed,
     ) -> SmallVec<[Bytes; 2]> {
         self.sequence = self.sequence.saturating_add(1);
         let seed = self.owner.seed(number);
@@ -294,7 +300,7 @@ impl LogWriter {
             sequence: self.sequence,
             switch_len: switch.len() as u64,
             packed_len: packed.len() as u64,
-            body: record::checksum(switch, &packed, seed),
+            body: checksum::of_pieces(switch, packed.pieces(), seed),
             ..header
         };
         if let Some(current) = self.segments.current_mut() {
@@ -306,7 +312,7 @@ impl LogWriter {
             }
         }
         let head = record::head(segment, &header, seed, switch);
-        if packed.is_empty() { smallvec![head] } else { smallvec![head, packed] }
+        packed.behind(head)
     }
 
     /// Reports that `batch`, and all before it, are durable.
@@ -458,11 +464,11 @@ impl LogWriter {
         // A segment's first record repeats the snapshot, which a mark alone does not.
         let begun = current.used > BLOCK as u64;
         if begun && current.used.saturating_add(BLOCK as u64) <= current.len {
-            self.append_here(current, header, &[], Bytes::new(), &mut ops);
+            self.append_here(current, header, &[], Packed::default(), &mut ops);
         } else if self.spares.is_empty() {
             return None;
         } else {
-            self.append(header, None, Bytes::new(), &mut ops);
+            self.append(header, None, Packed::default(), &mut ops);
         }
         self.marked = true;
         Some(self.batch(ops, None, None))

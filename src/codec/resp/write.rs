@@ -35,6 +35,8 @@ pub fn integer(out: &mut Vec<u8>, number: i64) {
 /// `$length text`.
 pub fn bulk(out: &mut Vec<u8>, text: &[u8]) {
     header(out, b'$', text.len() as u64);
+    // Otherwise the line's end would move a long text to an allocation of twice its length.
+    out.reserve(text.len() + 2);
     out.extend_from_slice(text);
     out.extend_from_slice(b"\r\n");
 }
