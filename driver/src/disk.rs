@@ -32,7 +32,7 @@ const ZERO_SYNC: u64 = 4 << 20;
 const FREE_PIECE: u64 = 4 << 20;
 
 /// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
-const MAX_SLICES: usize = 64;
+const MAX_SLICES: usize = 1024;
 
 pub(crate) static ZEROS: [u8; ZERO_PIECE] = [0; ZERO_PIECE];
 

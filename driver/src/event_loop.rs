@@ -55,7 +55,6 @@
 use std::cell::LazyCell;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
@@ -77,6 +76,7 @@ use crate::log_lane::LogLane;
 use crate::peer::{PeerLimits, Peers};
 use crate::process;
 use crate::signals::StopSignal;
+use crate::sleeper::Sleeper;
 use crate::stderr::Stderr;
 use crate::timed::Timed;
 
@@ -84,9 +84,10 @@ const BELL: Token = Token(0);
 const STOP: Token = Token(1);
 const CLIENT_LISTENER: Token = Token(2);
 const PEER_LISTENER: Token = Token(3);
+const TIMER: Token = Token(4);
 /// Even tokens from here on are links between peers, odd ones clients.
-const FIRST_LINK: usize = 4;
-const FIRST_CLIENT: usize = 5;
+const FIRST_LINK: usize = 6;
+const FIRST_CLIENT: usize = 7;
 
 /// Most readiness events of one poll.
 const MAX_EVENTS: usize = 1024;
@@ -102,6 +103,9 @@ const SLOW_SYNC: Micros = 200_000;
 
 /// A follower writes more than this on the log's thread, however quick the disk. Bytes.
 const SYNC_HERE_BYTES: usize = 1 << 20;
+
+/// Sending so many bytes takes longer than waking the log's thread.
+const LOG_FIRST_BYTES: usize = 32 << 10;
 
 /// Clients that send long commands are read from for so long in one turn: heartbeats wait meanwhile. Microseconds.
 const READ_TIME: Micros = 10_000;
@@ -175,6 +179,7 @@ impl From<io::Error> for StartError {
 #[derive(Debug)]
 pub struct EventLoop<S: StateMachine> {
     poll: Poll,
+    sleeper: Sleeper,
     bell: Arc<Bell>,
     clock: Clock,
     node: Node<S>,
@@ -267,6 +272,7 @@ where
         process.port = port;
         process.commit = env!("QUORATE_COMMIT");
         let mut this = Self {
+            sleeper: Sleeper::new(&poll, TIMER)?,
             poll,
             bell,
             clock,
@@ -309,7 +315,11 @@ where
             self.read(&readiness);
             self.now = self.clock.now();
             self.step();
-            // A write's way through its peers is longer than that through this node's disk.
+            // A write's way through its peers is longer than that through this node's disk. But while
+            // sockets copy long entries, the disk can work.
+            if written_bytes(&self.batches) >= LOG_FIRST_BYTES {
+                self.write_log();
+            }
             self.peers.flush(&mut self.events);
             self.write_log();
             self.clients.flush(self.now, &mut self.events);
@@ -337,9 +347,9 @@ where
         self.take_from_threads();
         let busy = !self.events.is_empty() || self.peers.has_work() || self.clients.has_work();
         let now = self.clock.mono();
-        let timeout = if busy { Duration::ZERO } else { self.sleep(now) };
+        let time = if busy { 0 } else { self.sleep(now) };
         self.alarm.ask(now);
-        let polled = self.poll.poll(readiness, Some(timeout));
+        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time);
         self.bell.get_up();
         match polled {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),
@@ -348,18 +358,18 @@ where
     }
 
     /// How long nothing is due from `now` on.
-    fn sleep(&self, now: Micros) -> Duration {
+    fn sleep(&self, now: Micros) -> Micros {
         let calls = self.calls.wake_at();
         let due = [self.alarm.at(), self.peers.wake_at(), self.clients.wake_at(), calls, self.stop_by];
         let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
-        Duration::from_micros(until.min(MAX_SLEEP))
+        until.min(MAX_SLEEP)
     }
 
     /// Takes in all that sockets, lanes and signals have to say, up to each one's share of a turn.
     fn read(&mut self, readiness: &Events) {
         for event in readiness {
             match event.token() {
-                BELL => {}
+                BELL | TIMER => {}
                 STOP => self.on_stop_signal(),
                 CLIENT_LISTENER => self.clients.listener_ready(),
                 PEER_LISTENER => self.peers.listener_ready(),

@@ -82,6 +82,7 @@ mod server;
 mod settings;
 #[doc(hidden)]
 pub mod signals;
+mod sleeper;
 mod slots;
 mod sources;
 #[doc(hidden)]

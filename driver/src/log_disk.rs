@@ -5,7 +5,7 @@
 //! * up to the end of the page. A segment that is used again is not in memory, and the system would read
 //!   the page from the disk before it changes a part of it.
 //! * further where space was only reserved. The first sync of such bytes also has to note that they were
-//!   written, which takes as long as the sync itself. So it is done for many records at once.
+//!   written, which takes as long as the sync itself. So it is done for many short records at once.
 
 use std::cell::Cell;
 
@@ -14,6 +14,9 @@ use quorate::storage::{DiskError, DiskOp, DiskResult, FileName};
 
 use crate::disk::{Disk, ZERO_PIECE, ZEROS};
 use crate::page_cache::Trail;
+
+/// A record of this many bytes gets no zeros ahead: writing everything twice costs more than it saves.
+const LONG_RECORD: u64 = 32 << 10;
 
 /// A data directory, for the thread that writes the log.
 #[derive(Debug)]
@@ -35,7 +38,7 @@ impl LogDisk {
         match op {
             DiskOp::WriteAt { file: file @ FileName::Segment(_), offset, data } => {
                 let end = data.iter().fold(*offset, |end, piece| end + piece.len() as u64);
-                match self.zeros_behind(op, *file, end)? {
+                match self.zeros_behind(op, *file, *offset, end)? {
                     [] => self.disk.perform(op),
                     zeros => {
                         let mut data = data.clone();
@@ -55,8 +58,14 @@ impl LogDisk {
         }
     }
 
-    /// The zeros to be written behind a record that ends at `end`, as far as the file goes.
-    fn zeros_behind(&self, write: &DiskOp, file: FileName, end: u64) -> Result<&'static [u8], DiskError> {
+    /// The zeros to be written behind a record from `start` to `end`, as far as the file goes.
+    fn zeros_behind(
+        &self,
+        write: &DiskOp,
+        file: FileName,
+        start: u64,
+        end: u64,
+    ) -> Result<&'static [u8], DiskError> {
         let mut trail = self.trail.get();
         if trail.file() != Some(file) {
             self.length.set(self.disk.length(file)?);
@@ -65,7 +74,7 @@ impl LogDisk {
         trail.follow(write);
         self.trail.set(trail);
         let is_new = end > self.written.get();
-        let unit = if is_new { ZERO_PIECE as u64 } else { trail.page() };
+        let unit = if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { trail.page() };
         let whole = end.next_multiple_of(unit).min(self.length.get()).max(end);
         if is_new {
             self.written.set(whole);
