@@ -9,6 +9,7 @@ reads (linearizable; and by leases, which trust clocks), 16-byte keys, 100-byte 
                     and sync. It speaks RESP at {port} (the next two ports are free, too) and keeps its files in {dir}
 
 With --value-bytes 1KiB,100KiB the same servers take values of these lengths, over 1, 16 and 64 connections, and what is reported includes the 99th percentile.
+They then run through all rounds, and a cluster is first written to until it has saved two snapshots.
 
 With --other BINARY two builds of Quorate are measured instead, this one and that one, and nothing else. Ten rounds of it take 11 minutes:
 
@@ -17,8 +18,8 @@ With --other BINARY two builds of Quorate are measured instead, this one and tha
 In each round all servers are started anew, and each cell is measured on one after the other: what disturbs the machine for minutes disturbs all, and over four
 rounds (or six, where three are beside each other) each follows each other one equally often. Ratios are those of the same round. What is not installed or not given
 is left out."""
-import contextlib, os, shutil
-from measure import Cluster, Redis, Relay, Spread, arguments, bench, load, machine, order, parsed, patiently, port_of, report, say, table, wait
+import contextlib, itertools, os, shutil
+from measure import Cluster, Redis, Relay, Spread, arguments, bench, cpu_seconds, load, machine, order, parsed, patiently, port_of, report, say, table, wait
 
 CELLS = [(1, 1), (64, 1), (256, 1), (64, 16)]
 KEYS = 100_000
@@ -74,7 +75,39 @@ def contestants(a):
     return {row: [entry for entry in entries if entry[1]] for row, entries in every.items()}
 
 
-def one_round(a, number, rows, cells, size, found):
+def age(server, size):
+    """Writes until a cluster overwrites the old files of its log, as it does for the rest of its life, and as a relay does from its start."""
+    while isinstance(server, Cluster) and min(int(server.info(i)["snapshots_saved"]) for i in server.ids) < 2:
+        patiently(lambda: load(port_of(server), keys_of(size), size))
+
+
+def await_snapshots(servers):
+    """A snapshot that one cell has begun must not slow down another server's."""
+    clusters = [server for server in servers if isinstance(server, Cluster)]
+    wait(60, "the snapshots", lambda: all(c.info(i).get("rdb_bgsave_in_progress") != "1" for c in clusters for i in c.ids))
+
+
+def processor_seconds(server):
+    """Of a cluster's leader, and of one follower."""
+    if not isinstance(server, Cluster):
+        return 0, 0
+    seconds = {i: cpu_seconds([server.processes[i].pid]) for i in server.ids}
+    return seconds.pop(server.leader()), sum(seconds.values()) / len(seconds)
+
+
+def measure(a, server, row, **flags):
+    """Commands in a second; the median and the 99th percentile of their times, and the processor time of one at leader and follower, in µs."""
+    before = processor_seconds(server)
+    run = bench(port_of(server), reads=0 if row == "SET" else 100, seconds=a.seconds, warm_up=a.warm_up, **flags)
+    commands = run["per_second"] * (a.seconds + a.warm_up)
+    spent = [(end - start) / commands * 1e6 for start, end in zip(before, processor_seconds(server))]
+    kind = run["writes" if row == "SET" else "reads"]
+    assert kind["not_found"] == 0
+    return run["per_second"], kind["latency_us"]["p50"], kind["latency_us"]["p99"], *spent
+
+
+def rounds(a, numbers, rows, cells, size, found):
+    """These rounds, on the same servers."""
     keys, long = keys_of(size), size != SMALL
     with contextlib.ExitStack() as stack:
         running = {}
@@ -85,23 +118,21 @@ def one_round(a, number, rows, cells, size, found):
                 if place not in running:
                     server = running[place] = stack.enter_context(start())
                     patiently(lambda: load(port_of(server), keys, size))
+                    if long:
+                        age(server, size)
                     settle(server)
-        for row, entries in rows.items():
-            for connections, pipeline in cells:
-                for name, _, flags in order(entries, number):
-                    server = running[name, row == "GET by lease"]
-                    run = patiently(lambda: bench(port_of(server), reads=0 if row == "SET" else 100, connections=connections, pipeline=pipeline, keys=keys, value_bytes=size,
-                                                  seconds=a.seconds, warm_up=a.warm_up, **flags))
-                    kind = run["writes" if row == "SET" else "reads"]
-                    assert kind["not_found"] == 0
-                    figures = run["per_second"], kind["latency_us"]["p50"], kind["latency_us"]["p99"]
-                    found.setdefault((row, size, connections, pipeline), {}).setdefault(name, []).append(figures)
-                    say(f"round {number + 1}: {row}{f' {size}' if long else ''} {connections} × {pipeline}: {name}: {figures[0]:,.0f}/s, p50 {figures[1]:,.0f}, p99 {figures[2]:,.0f} µs")
+        for number, (row, entries), (connections, pipeline) in itertools.product(numbers, rows.items(), cells):
+            for name, _, flags in order(entries, number):
+                server = running[name, row == "GET by lease"]
+                await_snapshots(other for other in running.values() if other is not server)
+                figures = patiently(lambda: measure(a, server, row, connections=connections, pipeline=pipeline, keys=keys, value_bytes=size, **flags))
+                found.setdefault((row, size, connections, pipeline), {}).setdefault(name, []).append(figures)
+                say(f"round {number + 1}: {row}{f' {size}' if long else ''} {connections} × {pipeline}: {name}: {figures[0]:,.0f}/s, p50 {figures[1]:,.0f}, p99 {figures[2]:,.0f} µs")
 
 
 def main():
     parser = arguments(__doc__, rounds=3)
-    parser.add_argument("--seconds", type=int, help="measured in each cell (5, after one of warm-up; with --other 2, without)")
+    parser.add_argument("--seconds", type=int, help="measured in each cell (5, after one of warm-up; with --other or --value-bytes 2, without)")
     parser.add_argument("--other", metavar="BINARY", help="another build of the same command, to compare this one with")
     parser.add_argument("--relay", metavar="COMMAND", help="starts the relay: 'COMMAND … {port} … {dir} …'")
     parser.add_argument("--relay-lease", metavar="COMMAND", help="... one that answers reads without asking its followers")
@@ -114,7 +145,7 @@ def main():
     if a.other and not os.access(a.other, os.X_OK):
         parser.error(f"{a.other} is not there")
     # Ten rounds of a comparison are worth more than the same time in a few long ones.
-    a.warm_up, a.seconds = (0, a.seconds or 2) if a.other else (1, a.seconds or 5)
+    a.warm_up, a.seconds = (0, a.seconds or 2) if a.other or a.value_bytes else (1, a.seconds or 5)
     rows, found = contestants(a), {}
     if a.against is not None:
         rows = {row: [entry for entry in entries if entry[0] in ["quorate", *a.against.split(",")]] for row, entries in rows.items()}
@@ -123,9 +154,10 @@ def main():
     cells = LONG_CELLS if a.value_bytes else CELLS
     if a.connections:
         cells = [(int(count), 1) for count in a.connections.split(",")]
-    for number in range(a.rounds):
-        for size in a.value_bytes.values() or [SMALL]:
-            one_round(a, number, rows, cells, size, found)
+    for size in a.value_bytes.values():
+        rounds(a, range(a.rounds), rows, cells, size, found)
+    for number in range(0 if a.value_bytes else a.rounds):
+        rounds(a, [number], rows, cells, SMALL, found)
     names = [name for name, *_ in next(iter(rows.values()))]
     others = [name for name in names if name != "quorate"]
     lines, ratios, figures = [], [], []
@@ -135,7 +167,7 @@ def main():
         def rate(name):
             if name not in by_name:
                 return ""
-            rates, medians, worst = zip(*by_name[name])
+            rates, medians, worst, *_ = zip(*by_name[name])
             times = [medians, worst] if words else [medians]
             return f"{Spread.of(rates).text(',.0f')}, {'; '.join(f'{Spread.of(of).median / 1000:.2f}' for of in times)} ms"
         def ratio(name):
@@ -144,12 +176,13 @@ def main():
             pairs = list(zip(by_name["quorate"], by_name[name]))
             rates = Spread.of([own[0] / other[0] for own, other in pairs]).text(".2f")
             return f"{rates}; {Spread.of([own[2] / other[2] for own, other in pairs]).text('.1f')}" if words else rates
-        lines.append([cell, *map(rate, names)])
+        spent = [f"{Spread.of([run[at] for run in by_name['quorate']]).median:.1f}" for at in (3, 4)]
+        lines.append([cell, *map(rate, names), *spent])
         ratios.append([cell, *map(ratio, others)])
         figures.append({"row": row, "value_bytes": size, "connections": connections, "pipeline": pipeline,
-                        "servers": {name: dict(zip(("per_second", "p50_us", "p99_us"), map(list, zip(*runs)))) for name, runs in by_name.items()}})
+                        "servers": {name: dict(zip(("per_second", "p50_us", "p99_us", "leader_cpu_us", "follower_cpu_us"), map(list, zip(*runs)))) for name, runs in by_name.items()}})
     text = (f"{machine()}. Connections × commands in flight on each; {a.rounds} rounds of {a.seconds} s in each cell: commands in a second, median (least–most), "
-            f"and the median time of one{', then the 99th percentile' if words else ''}.\n\n{table(['', *names], lines)}\n\nQuorate's commands in a second, in units of the others' in the same round:\n\n"
+            f"and the median time of one{', then the 99th percentile' if words else ''}.\n\n{table(['', *names, 'leader, CPU µs', 'follower'], lines)}\n\nQuorate's commands in a second, in units of the others' in the same round:\n\n"
             f"{'Behind the semicolon: the same of the 99th percentile.' + chr(10) * 2 if words else ''}{table(['', *(f'÷ {name}' for name in others)], ratios)}")
     report(a, text, {"cells": figures})
 

@@ -4,19 +4,23 @@
   snapshots     at half of the maximum: p99.9 while all three nodes take snapshots, one after the other for the whole window, beside a window without; in pairs, the
                 first of which takes turns
   steady        Quorate and the relay (see servers.py) at the same time, each a quarter of what the slower of the two takes, so that the machine has as much to do as
-                with one of them at half: the maximum of each in the same minute, with whatever else disturbs the machine in it. No snapshot is taken"""
-import contextlib
+                with one of them at half: the maximum of each in the same minute, with whatever else disturbs the machine in it. No snapshot is taken
+
+With --value-bytes N it measures longer values instead, 100 MiB of them: a cluster with its default snapshots, in turns with new clusters that take none. These keep
+all that a window writes in memory, three times."""
+import contextlib, os
 from measure import Bench, Cluster, Relay, Spread, arguments, bench, command, load, machine, parsed, patiently, port_of, report, say, table, wait
+from servers import age, await_snapshots, keys_of, length, settle
 
 CONNECTIONS = 64
 
 
-def maximum(port, keys):
-    return bench(port, reads=0, connections=CONNECTIONS, keys=keys, seconds=4)["per_second"]
+def maximum(port, keys, value_bytes=None):
+    return bench(port, reads=0, connections=CONNECTIONS, keys=keys, value_bytes=value_bytes, seconds=4)["per_second"]
 
 
-def open_loop(port, keys, rate, seconds):
-    return Bench(port, reads=0, connections=CONNECTIONS, keys=keys, rate=max(1, int(rate)), seconds=seconds)
+def open_loop(port, keys, rate, seconds, value_bytes=None):
+    return Bench(port, reads=0, connections=CONNECTIONS, keys=keys, rate=max(1, int(rate)), seconds=seconds, value_bytes=value_bytes)
 
 
 def latency(run):
@@ -68,13 +72,43 @@ def minutes(a, cluster, relay, rate):
     return found
 
 
+def long_values(a):
+    size, keys = a.value_bytes, keys_of(a.value_bytes)
+    def times(cluster):
+        with open_loop(port_of(cluster), keys, most / 2, a.seconds, size) as run:
+            return latency(run.end())
+    found = {"no snapshot": [], "default snapshots": []}
+    with Cluster(3) as usual:
+        age(usual, size)
+        most = Spread.of([patiently(lambda: maximum(port_of(usual), keys, size)) for _ in range(3)]).median
+        before = saved(usual)[1]
+        for number in range(a.rounds):
+            found["default snapshots"].append(patiently(lambda: times(usual)))
+            await_snapshots([usual])
+            def without():
+                with Cluster(3, "--snapshot-log-bytes", "none") as cluster:
+                    load(port_of(cluster), keys, size)
+                    settle(cluster)
+                    return times(cluster)
+            found["no snapshot"].append(patiently(without))
+            os.sync()
+            say(f"pair {number + 1}: " + "; ".join(f"{name}: p99 {runs[-1]['p99']:,.0f} µs, max {runs[-1]['max']:,.0f}" for name, runs in found.items()))
+        count = saved(usual)[1] - before
+    lines = [[name, *(Spread.of([run[key] / 1000 for run in runs]).text(".1f") for key in ("p50", "p99", "p99_9", "max"))] for name, runs in found.items()]
+    report(a, f"{machine()}. Milliseconds, median (least–most) of {a.rounds} windows of {a.seconds} s at {most / 2:,.0f} writes of {size} bytes a second, half of the "
+              f"maximum; {count} snapshots on a node.\n\n{table(['', 'p50', 'p99', 'p99.9', 'max'], lines)}", {"maximum": most, "windows": found})
+
+
 def main():
     parser = arguments(__doc__, rounds=5)
     parser.add_argument("--keys", type=int, default=1_000_000, help="(1000000)")
     parser.add_argument("--seconds", type=int, default=10, help="of each window (10)")
     parser.add_argument("--relay", metavar="COMMAND", help="starts the relay: 'COMMAND … {port} … {dir} …'; without it there is no steady minute")
     parser.add_argument("--minutes", type=int, default=3, help="steady minutes beside the relay (3)")
+    parser.add_argument("--value-bytes", metavar="N", type=length, help="longer values, such as 10KiB")
     a = parsed(parser)
+    if a.value_bytes:
+        return long_values(a)
     with contextlib.ExitStack() as stack:
         # Snapshots are taken when this asks for them, and at no other time.
         cluster = stack.enter_context(Cluster(3, "--snapshot-log-bytes", "none"))
