@@ -6,11 +6,11 @@
   steady        Quorate and the relay (see servers.py) at the same time, each a quarter of what the slower of the two takes, so that the machine has as much to do as
                 with one of them at half: the maximum of each in the same minute, with whatever else disturbs the machine in it. No snapshot is taken
 
-With --value-bytes N it measures longer values instead, 100 MiB of them: a cluster with its default snapshots, in turns with new clusters that take none. These keep
+With --value-bytes N it measures longer values instead, 100 MiB of them: --rounds windows of a cluster with its default snapshots, then --minutes of new ones without. These keep
 all that a window writes in memory, three times."""
-import contextlib, os
+import contextlib, os, time
 from measure import Bench, Cluster, Relay, Spread, arguments, bench, command, load, machine, parsed, patiently, port_of, report, say, table, wait
-from servers import age, await_snapshots, keys_of, length, settle
+from servers import age, keys_of, length, settle
 
 CONNECTIONS = 64
 
@@ -76,26 +76,26 @@ def long_values(a):
     size, keys = a.value_bytes, keys_of(a.value_bytes)
     def times(cluster):
         with open_loop(port_of(cluster), keys, most / 2, a.seconds, size) as run:
-            return latency(run.end())
-    found = {"no snapshot": [], "default snapshots": []}
+            found = latency(run.end())
+        say(f"p99 {found['p99']:,.0f} µs, max {found['max']:,.0f}")
+        return found
+    def without():
+        with Cluster(3, "--snapshot-log-bytes", "none") as cluster:
+            load(port_of(cluster), keys, size)
+            settle(cluster)
+            # A disk stalls for a while after gigabytes were deleted. That is also why the two kinds do not take turns.
+            os.sync()
+            time.sleep(20)
+            return times(cluster)
     with Cluster(3) as usual:
         age(usual, size)
         most = Spread.of([patiently(lambda: maximum(port_of(usual), keys, size)) for _ in range(3)]).median
         before = saved(usual)[1]
-        for number in range(a.rounds):
-            found["default snapshots"].append(patiently(lambda: times(usual)))
-            await_snapshots([usual])
-            def without():
-                with Cluster(3, "--snapshot-log-bytes", "none") as cluster:
-                    load(port_of(cluster), keys, size)
-                    settle(cluster)
-                    return times(cluster)
-            found["no snapshot"].append(patiently(without))
-            os.sync()
-            say(f"pair {number + 1}: " + "; ".join(f"{name}: p99 {runs[-1]['p99']:,.0f} µs, max {runs[-1]['max']:,.0f}" for name, runs in found.items()))
+        found = {"default snapshots": [patiently(lambda: times(usual)) for _ in range(a.rounds)]}
         count = saved(usual)[1] - before
+    found["no snapshot"] = [patiently(without) for _ in range(a.minutes)]
     lines = [[name, *(Spread.of([run[key] / 1000 for run in runs]).text(".1f") for key in ("p50", "p99", "p99_9", "max"))] for name, runs in found.items()]
-    report(a, f"{machine()}. Milliseconds, median (least–most) of {a.rounds} windows of {a.seconds} s at {most / 2:,.0f} writes of {size} bytes a second, half of the "
+    report(a, f"{machine()}. Milliseconds, median (least–most) of {a.rounds} and {a.minutes} windows of {a.seconds} s at {most / 2:,.0f} writes of {size} bytes a second, half of the "
               f"maximum; {count} snapshots on a node.\n\n{table(['', 'p50', 'p99', 'p99.9', 'max'], lines)}", {"maximum": most, "windows": found})
 
 

@@ -39,8 +39,8 @@ impl Input {
         let whole = least.max(needed.min(step));
         if self.buffer.len() < whole {
             // With `min` to spare, the last read of a long message does not move it again.
-            let is_long = whole > least.max(self.chunk).max(self.buffer.capacity());
-            self.reserve(if is_long { whole.saturating_add(min) } else { whole });
+            let is_last = whole == needed && whole > self.buffer.capacity();
+            self.reserve(if is_last { whole.saturating_add(min) } else { whole });
             // Of a long message only what may arrive next is cleared: memory that is touched for the first time costs time.
             let ahead = self.filled.saturating_add(AHEAD * self.chunk);
             let usable = self.buffer.capacity().min(ahead).max(least);

@@ -371,9 +371,12 @@ impl Connection {
 
     /// Moves the replies that are next in order to the output.
     fn flush(&mut self, step: &Step<'_>) {
-        while let Some((protocol, stamp, reply)) = self.queue.pop() {
+        while let Some((protocol, stamp, mut reply)) = self.queue.pop() {
             stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
-            reply.send(protocol, &mut self.output);
+            match reply.take_long() {
+                Some(bytes) => self.output.push(bytes),
+                None => reply.render(protocol, self.output.end()),
+            }
             self.answered = self.answered.wrapping_add(1);
         }
     }

@@ -11,7 +11,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Look, Output, Protocol, cluster};
+use super::output::KEEP;
+use super::{Look, Protocol, cluster};
 use crate::codec::resp::{ProtocolError, downgrade, write};
 use crate::kv::CommandError;
 use crate::raft::ChangeRefused;
@@ -60,13 +61,14 @@ impl Reply {
         self.bytes().first() == Some(&b'-')
     }
 
-    /// Moves the reply to a connection's output, in the version `protocol`.
+    /// Takes the bytes of a long bulk string, which is the same in both versions.
     #[inline]
-    pub(super) fn send(self, protocol: Protocol, output: &mut Output) {
+    pub(super) fn take_long(&mut self) -> Option<Bytes> {
         match self {
-            // A bulk string is the same in both versions.
-            Self::Canonical(bytes) if bytes.starts_with(b"$") => output.push(bytes),
-            other => other.render(protocol, output.end()),
+            Self::Canonical(bytes) if bytes.len() > KEEP && bytes.starts_with(b"$") => {
+                Some(core::mem::take(bytes))
+            }
+            Self::Canonical(_) | Self::Own(_) => None,
         }
     }
 

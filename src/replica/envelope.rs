@@ -299,9 +299,10 @@ mod tests {
                 (0, false, false),
                 (5_000, false, false),
             ] {
-                let mut command = BytesMut::with_capacity(text.len() + room);
-                command.put_slice(&text);
-                let command = command.split().freeze();
+                let mut space = BytesMut::with_capacity(text.len() + room);
+                space.put_slice(&text);
+                let command = space.split().freeze();
+                drop(space);
                 let (address, _other) = (command.as_ptr(), is_shared.then(|| command.clone()));
                 let mut request = ask(command);
                 let encode =

@@ -154,10 +154,10 @@ mod tests {
     #[test]
     fn shared_space_is_handed_out_before_it_grows_past_its_bound() {
         let (mut replies, mut out) = (Replies::default(), Actions::new());
-        for tag in 0..3 {
-            write(&mut replies, tag, &vec![1; SHARED / 2], &mut out);
+        for tag in 0..17 {
+            write(&mut replies, tag, &vec![1; SHARED / 16], &mut out);
         }
-        assert_eq!(ends(&mut out).len(), 2);
+        assert_eq!(ends(&mut out).len(), 16);
         replies.flush(&mut out);
         assert_eq!(ends(&mut out).len(), 1);
     }
