@@ -212,7 +212,7 @@ impl Clerk {
                 });
             }
             match current.expected.pop_front() {
-                Some((Expected::Session, _)) => self.on_session_reply(now, &reply),
+                Some((Expected::Session, _)) => self.on_session_reply(now, &reply, out),
                 Some((Expected::Call(call), _)) => self.on_call_reply(now, call, reply, out),
                 // A reply to nothing: this is no server of ours.
                 None => return self.drop_link(now, out),
@@ -220,7 +220,7 @@ impl Clerk {
         }
     }
 
-    fn on_session_reply(&mut self, now: Micros, reply: &Value) {
+    fn on_session_reply(&mut self, now: Micros, reply: &Value, out: &mut Vec<Action>) {
         if self.session == Session::Opening {
             self.session = Session::Closed;
         }
@@ -232,6 +232,12 @@ impl Clerk {
             }
             (_, Verdict::Moved(endpoint)) => self.leave(now, Some(&endpoint)),
             (_, Verdict::Elsewhere) => self.leave(now, None),
+            (Value::Error(text), _) if is_denial(text) => {
+                for id in self.calls.ids(|call| call.uncertain == 0) {
+                    self.done(id, Err(ClerkError::Command(text.clone())), out);
+                }
+                self.leave(now, None);
+            }
             // The nonce makes opening a session something that may be done again.
             _ => self.pause(now),
         }
@@ -464,11 +470,17 @@ fn judge(reply: &Value) -> Verdict {
         b"TRYAGAIN" | b"SESSIONWINDOW" | b"SESSIONFULL" | b"SESSIONLIMIT" => Verdict::Again,
         b"STALESEQ" => Verdict::Stale,
         b"MISCONF" => Verdict::Refused,
+        _ if is_denial(text) => Verdict::Refused,
         b"UNDETERMINED" => Verdict::Unknown,
         b"ERR" if text.starts_with(b"ERR max number of clients") => Verdict::Elsewhere,
         b"SESSIONEXPIRED" => Verdict::SessionExpired,
         _ => Verdict::Failed,
     }
+}
+
+/// Whether the server refuses the connection itself, so that no retry helps.
+fn is_denial(text: &[u8]) -> bool {
+    text.starts_with(b"DENIED ") || text.starts_with(b"ERR this port speaks ")
 }
 
 /// Adds the brackets of an IPv6 host, which servers leave out, so that the endpoint has the form of

@@ -180,6 +180,21 @@ fn a_refusal_does_not_say_that_an_earlier_sending_was_not_done() {
 }
 
 #[test]
+fn a_refused_connection_says_nothing_about_an_earlier_attempt() {
+    for refusal in ["-ERR this port speaks TLS only", "-DENIED clients need a certificate"] {
+        let mut s = Script::new(true);
+        s.write("INCR n");
+        s.open_session();
+        s.asked();
+        s.reply("-UNDETERMINED who knows");
+        s.sleep();
+        assert_eq!(s.asked(), "ONCE 70 1 1 INCR n");
+        s.reply(refusal);
+        assert_eq!(s.ended(), [], "{refusal}");
+    }
+}
+
+#[test]
 fn a_lost_reply_to_the_opening_gives_the_same_session() {
     let mut s = Script::new(true);
     s.write("INCR n");
