@@ -58,24 +58,19 @@ pub(crate) fn reachable(flag: &str, text: &str) -> Result<(), Usage> {
     Ok(())
 }
 
-/// Finds where to listen. Without `insecure` only this machine itself may connect.
-pub(crate) fn listen(flag: &str, text: &str, insecure: bool) -> Result<SocketAddr, Usage> {
+/// Finds where to listen.
+pub(crate) fn listen(flag: &str, text: &str) -> Result<SocketAddr, Usage> {
     host_port(flag, text)?;
     let found = text
         .to_socket_addrs()
         .map_err(|error| Usage::flag(flag, format_args!("'{text}' cannot be resolved: {error}")))?
         .next();
-    let address = found.ok_or_else(|| Usage::flag(flag, format_args!("'{text}' has no address")))?;
-    if !insecure && !address.ip().is_loopback() {
-        return Err(Usage::flag(
-            flag,
-            format_args!(
-                "{text} can be reached from other machines, and there is no encryption or \
-                 authentication; if you trust the network, add --insecure"
-            ),
-        ));
-    }
-    Ok(address)
+    found.ok_or_else(|| Usage::flag(flag, format_args!("'{text}' has no address")))
+}
+
+/// The host of `host:port`, without brackets.
+pub(crate) fn host(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 /// The members: `1=peer/client,2=peer/client,…`, each address `host:port`.
@@ -168,14 +163,5 @@ mod tests {
         assert!(reachable("peer", &format!("{host}:7201")).is_ok());
         let Usage(said) = reachable("peer", &format!("{host}:17201")).unwrap_err();
         assert!(said.contains("longer than 255 bytes"), "{said}");
-    }
-
-    #[test]
-    fn only_this_machine_may_connect_unless_told_otherwise() {
-        assert!(listen("listen-client", "127.0.0.1:7101", false).is_ok());
-        assert!(listen("listen-client", "[::1]:7101", false).is_ok());
-        let Usage(said) = listen("listen-client", "0.0.0.0:7101", false).unwrap_err();
-        assert!(said.contains("--insecure"), "{said}");
-        assert!(listen("listen-client", "0.0.0.0:7101", true).is_ok());
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,7 +13,9 @@ use quorate::codec::resp::{ReplyParser, Value, write};
 use quorate::time::Micros;
 
 use crate::clock::{Clock, micros};
+pub use crate::connector::Connector;
 use crate::process::random_u128;
+use crate::tls::{self, Stream};
 
 /// Bytes that are read at a time.
 const CHUNK: usize = 16 << 10;
@@ -27,7 +29,7 @@ const MAX_REPLY: usize = 64 << 20;
 /// A connection to one node. It sends a request and waits for the reply.
 #[derive(Debug)]
 pub struct BlockingConnection {
-    stream: TcpStream,
+    stream: Stream<TcpStream>,
     input: Input,
     parser: ReplyParser,
 }
@@ -35,21 +37,13 @@ pub struct BlockingConnection {
 impl BlockingConnection {
     /// Connects to `address` (`host:port`) by `until`.
     pub fn connect(address: &str, until: Instant) -> io::Result<Self> {
-        let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-        for resolved in address.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&resolved, left(until)?) {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    return Ok(Self {
-                        stream,
-                        input: Input::new(CHUNK),
-                        parser: ReplyParser::new(MAX_REPLY),
-                    });
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+        Self::connect_with(&Connector::default(), address, until)
+    }
+
+    /// Like [`connect`](Self::connect), with the TLS of `connector`.
+    pub fn connect_with(connector: &Connector, address: &str, until: Instant) -> io::Result<Self> {
+        let stream = connector.connect(address, || left(until))?;
+        Ok(Self { stream, input: Input::new(CHUNK), parser: ReplyParser::new(MAX_REPLY) })
     }
 
     /// Sends a command and waits for its reply.
@@ -62,7 +56,7 @@ impl BlockingConnection {
 
     /// Sends bytes as they are.
     pub fn send(&mut self, bytes: &[u8], until: Instant) -> io::Result<()> {
-        self.stream.set_write_timeout(Some(left(until)?))?;
+        self.stream.socket.set_write_timeout(Some(left(until)?))?;
         self.stream.write_all(bytes)
     }
 
@@ -73,7 +67,7 @@ impl BlockingConnection {
             if let Some(value) = self.parser.next_reply(&mut self.input).map_err(invalid)? {
                 return Ok(value);
             }
-            self.stream.set_read_timeout(Some(left(until)?))?;
+            self.stream.socket.set_read_timeout(Some(left(until)?))?;
             let needed = self.parser.needed();
             match self.stream.read(self.input.space(1, needed)) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -100,7 +94,9 @@ fn left(until: Instant) -> io::Result<Duration> {
 pub struct Client {
     clerk: Clerk,
     clock: Clock,
-    links: BTreeMap<LinkId, TcpStream>,
+    links: BTreeMap<LinkId, Stream<TcpStream>>,
+    connector: Connector,
+    tls_error: Option<String>,
     wake_at: Option<Micros>,
     connect_timeout: Duration,
     actions: Vec<Action>,
@@ -121,10 +117,23 @@ impl Client {
             clerk: Clerk::new(config),
             clock: Clock::start(),
             links: BTreeMap::new(),
+            connector: Connector::default(),
+            tls_error: None,
             wake_at: None,
             actions: Vec::new(),
             done: None,
         })
+    }
+
+    /// Opens its connections with the TLS of `connector`.
+    pub fn with_connector(self, connector: Connector) -> Self {
+        Self { connector, ..self }
+    }
+
+    /// Why TLS with a node failed during the last call, if it did. The clerk then tries other nodes, so
+    /// the call's own error says only that its time ran out.
+    pub fn tls_error(&self) -> Option<&str> {
+        self.tls_error.as_deref()
     }
 
     /// Runs a command that changes nothing, and waits for its reply. An error reply becomes an
@@ -149,7 +158,7 @@ impl Client {
 
     fn call<A: AsRef<[u8]>>(&mut self, kind: CallKind, command: &[A]) -> Result<Value, ClerkError> {
         let now = self.clock.now().mono;
-        self.done = None;
+        (self.done, self.tls_error) = (None, None);
         self.clerk.call(now, kind, command, &mut self.actions);
         loop {
             self.perform();
@@ -172,13 +181,12 @@ impl Client {
                             self.links.insert(link, stream);
                             Event::Connected { link }
                         }
-                        Err(_) => Event::Disconnected { link },
+                        Err(error) => self.disconnected(link, Some(error)),
                     }),
                     Action::Send { link, bytes } => {
                         let sent = self.links.get_mut(&link).map(|stream| stream.write_all(&bytes));
-                        if let Some(Err(_)) = sent {
-                            self.links.remove(&link);
-                            answers.push(Event::Disconnected { link });
+                        if let Some(Err(error)) = sent {
+                            answers.push(self.disconnected(link, Some(error)));
                         }
                     }
                     Action::Close { link } => drop(self.links.remove(&link)),
@@ -194,19 +202,15 @@ impl Client {
         }
     }
 
-    fn connect(&self, endpoint: &str) -> io::Result<TcpStream> {
-        let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
-        for address in endpoint.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, self.connect_timeout) {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    stream.set_write_timeout(Some(self.connect_timeout))?;
-                    return Ok(stream);
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
+    fn connect(&self, endpoint: &str) -> io::Result<Stream<TcpStream>> {
+        self.connector.connect(endpoint, || Ok(self.connect_timeout))
+    }
+
+    fn disconnected(&mut self, link: LinkId, error: Option<io::Error>) -> Event {
+        self.links.remove(&link);
+        self.tls_error =
+            error.filter(tls::is_refusal).map(|error| error.to_string()).or(self.tls_error.take());
+        Event::Disconnected { link }
     }
 
     /// Waits for bytes or for the clerk's next timer.
@@ -223,14 +227,12 @@ impl Client {
             return Event::Wake;
         };
         let (link, mut chunk) = (*link, [0; CHUNK]);
-        let read = stream.set_read_timeout(Some(left.min(MAX_WAIT))).and_then(|()| stream.read(&mut chunk));
+        let read =
+            stream.socket.set_read_timeout(Some(left.min(MAX_WAIT))).and_then(|()| stream.read(&mut chunk));
         match read {
             Ok(n @ 1..) => Event::Received { link, bytes: Bytes::copy_from_slice(&chunk[..n]) },
             Err(error) if is_pause(&error) => Event::Wake,
-            Ok(0) | Err(_) => {
-                self.links.remove(&link);
-                Event::Disconnected { link }
-            }
+            ended => self.disconnected(link, ended.err()),
         }
     }
 }

@@ -1,38 +1,33 @@
 //! Client connections: moves bytes between sockets and [`gateway::Connection`]s, and requests and
 //! replies between those and the node.
 
+mod client;
+
 use std::collections::BTreeSet;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::mem;
 use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use mio::event::Event as Readiness;
-use mio::net::{TcpListener, TcpStream};
+use mio::net::TcpListener;
 use mio::{Interest, Registry, Token};
 use quorate::gateway::{self, Commands, Connection, Context};
 use quorate::node;
 use quorate::replica::{Outcome, Request, StateMachine};
 use quorate::time::{Micros, Now};
 
+use self::client::{Client, READ_SPACE_MOST};
 use crate::appetite::Appetite;
 use crate::farewells::Farewells;
 use crate::listener::{Accepted, Listener};
 use crate::slots::Slots;
+use crate::tls::{self, Doorway, Passage, Port, Stream};
 use crate::work_list::WorkList;
-
-/// Bytes read from one connection in one turn.
-const READ_PER_TURN: usize = 128 << 10;
 
 /// Once the commands of a turn have so many bytes, further clients wait for the next one: what has to be copied and sent for them
 /// would keep heartbeats waiting.
 const COMMANDS_PER_TURN: usize = 4 << 20;
-
-/// Least space for one read.
-const READ_SPACE: usize = 4096;
-
-/// A client that has sent as much at once is given as much space for the next read. What is longer says so itself.
-const READ_SPACE_MOST: usize = 16 << 10;
 
 /// Most buffers that wait for a client to read from: connections have them only while they have something to read. A turn
 /// that reads from more clients makes new ones, which costs more than the rest of a small request.
@@ -44,33 +39,15 @@ const CLOSING: Micros = 2_000_000;
 /// What a client above the limit is told.
 const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
+/// So many clients above the limit may be in their handshakes, to be told that afterwards.
+const TO_BE_REFUSED: usize = 32;
+
+/// Encryption alone would let anybody in.
+const DENIED: &[u8] = b"-DENIED clients of other machines need a certificate: show one of the server's \
+    --tls-ca-cert-file, or start the server with --insecure\r\n";
+
 /// How often people are told that clients are refused for want of room. Microseconds.
 const TOLD_FULL: Micros = 60_000_000;
-
-#[derive(Debug)]
-struct Client {
-    stream: TcpStream,
-    connection: Connection,
-    /// There may be something to read; not acted upon while the connection wants no input.
-    readable: bool,
-    writable: bool,
-    appetite: Appetite,
-    /// The poll has told of the end: a short read does not mean that nothing follows.
-    ending: bool,
-    /// The end was read.
-    ended: bool,
-    /// Bytes were read that the connection has not been told of.
-    fresh: bool,
-    /// To be closed when all is written.
-    closing: bool,
-    in_ready: bool,
-    in_touched: bool,
-    in_answered: bool,
-    in_dirty: bool,
-    /// The entry of this connection among the timers.
-    timer: Option<Micros>,
-    close_by: Option<Micros>,
-}
 
 /// All connections of clients.
 #[derive(Debug)]
@@ -81,6 +58,9 @@ pub(crate) struct Clients {
     max_clients: usize,
     first_token: usize,
     listener: Option<Listener>,
+    doorway: Doorway,
+    /// Whether clients of other machines need a certificate.
+    is_protected: bool,
     clients: Slots<Client>,
     farewells: Farewells,
     /// When it was last told that there is no room for more.
@@ -109,6 +89,7 @@ impl Clients {
         commands: &'static Commands,
         max_clients: usize,
         first_token: usize,
+        doorway: Doorway,
     ) -> Self {
         Self {
             registry,
@@ -117,6 +98,8 @@ impl Clients {
             max_clients,
             first_token,
             listener: None,
+            doorway,
+            is_protected: false,
             clients: Slots::new(),
             farewells: Farewells::default(),
             told_full_at: None,
@@ -202,18 +185,56 @@ impl Clients {
             match listener.accept(now.mono) {
                 Accepted::Enough => return Ok(()),
                 Accepted::Failed(error) => return Err(error),
-                Accepted::Stream(stream, from) => self.add(now, stream, from)?,
+                Accepted::Stream(socket, from) if self.doorway.port.accept.is_some() => {
+                    let room = self.max_clients.saturating_sub(self.clients.len()) + TO_BE_REFUSED;
+                    self.doorway.accept(socket, from, room)?;
+                }
+                Accepted::Stream(socket, from) => self.add(now, Stream::plain(socket), from)?,
             }
         }
     }
 
+    /// Takes the connections whose handshakes are done. An error is one that people should know about.
+    pub(crate) fn take_from_doorway(&mut self, now: Now) -> io::Result<()> {
+        let mut result = Ok(());
+        while let Some(Passage { stream, address, .. }) = self.doorway.try_next() {
+            if let Some(stream) = stream {
+                result = result.and(self.add(now, stream, address));
+            }
+        }
+        result
+    }
+
+    /// Changes what the port speaks. If it requires TLS, clients of plain text get their pending replies
+    /// and are closed.
+    pub(crate) fn enforce(&mut self, port: Port, is_protected: bool) {
+        let plain = self.clients.iter().filter(|(_, client)| port.requires_tls && !client.stream.is_tls());
+        for name in plain.map(|(name, _)| name).collect::<Vec<_>>() {
+            let Some(client) = self.clients.get_mut(name) else { continue };
+            client.ended = true;
+            if !mem::replace(&mut client.in_touched, true) {
+                self.touched.push(name);
+            }
+        }
+        (self.doorway.port, self.is_protected) = (port, is_protected);
+    }
+
+    fn refuse(&mut self, now: Micros, mut stream: Stream, reply: &[u8]) {
+        // The socket is new and its buffer empty: this does not block, and nothing can be done if it fails.
+        let _ = stream.write(reply);
+        self.farewells.add(now, stream.finish());
+    }
+
     #[cold]
-    fn add(&mut self, now: Now, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+    fn add(&mut self, now: Now, mut stream: Stream, from: SocketAddr) -> io::Result<()> {
         self.received += 1;
+        if self.is_protected && !stream.has_certificate() && !from.ip().to_canonical().is_loopback() {
+            self.refuse(now.mono, stream, DENIED);
+            self.doorway.log(&format!("denied a client at {}: it showed no certificate", from.ip()));
+            return Ok(());
+        }
         if self.clients.len() >= self.max_clients {
-            // The socket is new and its buffer empty: this does not block, and nothing can be done if it fails.
-            let _ = stream.write(FULL);
-            self.farewells.add(now.mono, stream);
+            self.refuse(now.mono, stream, FULL);
             return self.tell_that_it_is_full(now.mono);
         }
         let (registry, first) = (&self.registry, self.first_token);
@@ -221,7 +242,7 @@ impl Clients {
         let ready = &mut self.ready;
         self.clients.insert_with(|name, place| {
             let interest = Interest::READABLE | Interest::WRITABLE;
-            registry.register(&mut stream, Token(first + 2 * place), interest).ok()?;
+            registry.register(&mut stream.socket, Token(first + 2 * place), interest).ok()?;
             // A client that has just connected has mostly sent its first command already.
             ready.push(name);
             Some(Client {
@@ -288,7 +309,12 @@ impl Clients {
                     }
                 }
                 Ok(()) => client.connection.give_back(&mut self.spares, MAX_SPARES),
-                Err(_) => drop(self.remove(name, events)),
+                Err(why) => {
+                    if tls::is_refusal(&why) {
+                        self.doorway.log(&format!("closed a client's connection: {why}"));
+                    }
+                    self.remove(name, events);
+                }
             }
         }
         self.ready.give_back(ready);
@@ -462,11 +488,10 @@ impl Clients {
     /// Ends a connection whose last word is written.
     #[cold]
     fn part<S: StateMachine>(&mut self, now: Micros, name: u64, events: &mut Vec<node::Event<S>>) {
-        if let Some(mut client) = self.remove(name, events)
-            && !client.ended
-            && self.registry.deregister(&mut client.stream).is_ok()
-        {
-            self.farewells.add(now, client.stream);
+        let Some(client) = self.remove(name, events) else { return };
+        let mut socket = client.stream.finish();
+        if !(client.ended && client.ending) && self.registry.deregister(&mut socket).is_ok() {
+            self.farewells.add(now, socket);
         }
     }
 
@@ -488,78 +513,5 @@ fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
             command.len()
         }
         _ => 0,
-    }
-}
-
-impl Client {
-    fn wants_input(&self) -> bool {
-        !self.closing && !self.ended && self.connection.wants_input()
-    }
-
-    /// Puts itself into the lists of what can be done.
-    fn queue(&mut self, name: u64, ready: &mut WorkList, dirty: &mut WorkList) {
-        if self.readable && !self.in_ready && self.wants_input() {
-            self.in_ready = true;
-            ready.push(name);
-        }
-        if self.writable && !self.in_dirty && !self.connection.output().is_empty() {
-            self.in_dirty = true;
-            dirty.push(name);
-        }
-    }
-
-    /// Sets the timer. One that has moved to later is looked at when its old time comes: most are moved with each command.
-    fn arm(&mut self, name: u64, timers: &mut BTreeSet<(Micros, u64)>) {
-        let wake_at = self.connection.wake_at().into_iter().chain(self.close_by).min();
-        if let Some(at) = wake_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
-            if let Some(old) = self.timer.replace(at) {
-                timers.remove(&(old, name));
-            }
-            timers.insert((at, name));
-        }
-    }
-
-    /// Reads this turn's share; `readable` stays if there may be more.
-    fn read(&mut self) -> io::Result<()> {
-        let mut left = READ_PER_TURN;
-        while self.readable && left > 0 && !self.ended {
-            let space = self.connection.space(self.appetite.get().clamp(READ_SPACE, READ_SPACE_MOST));
-            let room = space.len();
-            match self.stream.read(space) {
-                Ok(0) => self.ended = true,
-                Ok(n) => {
-                    self.appetite.had(n);
-                    self.connection.advance(n);
-                    self.fresh = true;
-                    left = left.saturating_sub(n);
-                    self.readable = n == room || self.ending;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    fn write(&mut self) -> io::Result<()> {
-        while self.writable {
-            let output = self.connection.output();
-            let length = output.len();
-            if length == 0 {
-                break;
-            }
-            match self.stream.write(output) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    self.connection.written(n);
-                    self.writable = n == length;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
     }
 }

@@ -39,6 +39,8 @@
 //! | [`jobs`](crate::job_lane) | loads the newest snapshot at the start; then creates spare segments, and reads and writes chunks of snapshots | recovery does not wait for the snapshot, nor the log for other files |
 //! | [`snapshots`](crate::job_lane) | recovery; loads snapshots, saves them at leisure, and frees large data | nothing waits for a snapshot |
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
+//! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
+//! | `certificates` | reads certificates that have changed | the loop opens no file |
 //! | `stderr` | writes the log for people | a pipe that nobody reads stalls nothing |
 //!
 //! The threads return results through channels and ring a bell, which takes a system call only if
@@ -54,7 +56,8 @@
 
 use std::cell::LazyCell;
 use std::io;
-use std::sync::Arc;
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Weak};
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
@@ -79,6 +82,7 @@ use crate::signals::StopSignal;
 use crate::sleeper::Sleeper;
 use crate::stderr::Stderr;
 use crate::timed::Timed;
+use crate::tls::{Doorway, Keeper, Loaded, Policy, Side};
 
 const BELL: Token = Token(0);
 const STOP: Token = Token(1);
@@ -193,6 +197,8 @@ pub struct EventLoop<S: StateMachine> {
     jobs: JobLanes<S>,
     peers: Peers,
     clients: Clients,
+    /// What reloads the settings of TLS, and its results.
+    tls: Option<(Arc<Keeper>, Receiver<Policy>)>,
     commands: &'static Commands,
     /// Of other threads of this process.
     calls: Calls,
@@ -225,16 +231,12 @@ where
     /// key-value store.
     #[cold]
     pub fn start(setup: Setup) -> Result<Self, StartError> {
-        Self::serving(setup, &Commands::KEY_VALUE, Vec::new())
+        Self::serving(setup, &Commands::KEY_VALUE)
     }
 
-    /// The same with other commands. `shown` are the settings for CONFIG GET.
+    /// The same with other commands.
     #[cold]
-    pub(crate) fn serving(
-        setup: Setup,
-        commands: &'static Commands,
-        shown: Vec<(&'static str, String)>,
-    ) -> Result<Self, StartError> {
+    pub(crate) fn serving(setup: Setup, commands: &'static Commands) -> Result<Self, StartError> {
         let poll = Poll::new()?;
         let bell = Arc::new(Bell::new(&poll, BELL)?);
         let clock = Clock::start();
@@ -250,8 +252,16 @@ where
         let log = LogLane::start(setup.disk.clone(), Arc::clone(&bell))?;
         let jobs = JobLanes::start(&setup.disk, &bell)?;
         let registry = || poll.registry().try_clone();
-        let peers = Peers::new(registry()?, setup.peers, FIRST_LINK, Arc::clone(&bell));
-        let clients = Clients::new(registry()?, setup.gateway, commands, setup.max_clients, FIRST_CLIENT);
+        let doorway = |side| Doorway::new(side, Arc::clone(&bell), setup.stderr.clone());
+        let peers = Peers::new(registry()?, setup.peers, FIRST_LINK, Arc::clone(&bell), doorway(Side::Peers));
+        let clients = Clients::new(
+            registry()?,
+            setup.gateway,
+            commands,
+            setup.max_clients,
+            FIRST_CLIENT,
+            doorway(Side::Clients),
+        );
         let calls = Calls::new(Arc::clone(&bell));
         let mut stop = setup.stop;
         stop.register(poll.registry(), STOP)?;
@@ -265,7 +275,6 @@ where
         clients.listen(listeners.0, CLIENT_LISTENER)?;
         let mut process = Process::default();
         process.command_stats = CommandStats::new(commands);
-        process.settings = shown.into();
         process.loading = true;
         process.pid = std::process::id();
         process.started = now.mono;
@@ -285,6 +294,7 @@ where
             jobs,
             peers,
             clients,
+            tls: None,
             commands,
             calls,
             patience,
@@ -302,6 +312,31 @@ where
         };
         this.perform();
         Ok(this)
+    }
+
+    /// Follows these settings of TLS, and their later changes. Call it before [`run`](Self::run).
+    pub(crate) fn secure(&mut self, loaded: Loaded) -> io::Result<()> {
+        self.enforce(loaded.policy.clone());
+        let ((sender, policies), bell) = (channel(), Arc::clone(&self.bell));
+        let publish = move |policy| {
+            // A loop that is gone needs no policy.
+            let _ = sender.send(policy);
+            bell.ring();
+        };
+        self.tls = Some((Keeper::start(loaded, self.stderr.clone(), publish)?, policies));
+        Ok(())
+    }
+
+    /// Changes the settings of TLS from other threads.
+    pub(crate) fn keeper(&self) -> Weak<Keeper> {
+        self.tls.as_ref().map_or_else(Weak::new, |(keeper, _)| Arc::downgrade(keeper))
+    }
+
+    #[cold]
+    fn enforce(&mut self, policy: Policy) {
+        self.clients.enforce(policy.clients, policy.is_protected);
+        self.peers.enforce(self.clock.mono(), self.id, policy.peers);
+        self.process.settings = policy.shown.into();
     }
 
     /// Runs until the process is asked to stop or the node halts. Calls `ready` once, when clients
@@ -394,7 +429,14 @@ where
         if !self.bell.was_rung() {
             return;
         }
-        self.peers.resolved(self.clock.mono(), &mut self.events);
+        if let Some(policy) = self.tls.as_ref().and_then(|(_, policies)| policies.try_iter().last()) {
+            self.enforce(policy);
+        }
+        let now = Now { mono: self.clock.mono(), ..self.now };
+        self.peers.take_from_threads(now.mono, &mut self.events);
+        if let Err(error) = self.clients.take_from_doorway(now) {
+            self.stderr.note(format_args!("cannot accept a connection: {error}"));
+        }
         while let Some(done) = self.log.try_next() {
             self.events.push(Event::DiskDone { batch: done.batch, result: done.result });
         }
@@ -403,7 +445,7 @@ where
         }
         let (level, node, process) = (self.node.version().machine, &self.node, &self.process);
         let facts = || Facts { node: node.status(), process: process.clone() };
-        self.calls.take(self.clock.mono(), level, self.patience, facts, &mut self.events);
+        self.calls.take(now.mono, level, self.patience, facts, &mut self.events);
     }
 
     /// Steps the connections, then the node with the whole batch, then performs what it asks for.

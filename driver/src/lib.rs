@@ -39,6 +39,7 @@
 //!
 //! * `cli` (default): the command `quorate`, with its simulator and its benchmark. A service of your own
 //!   needs neither.
+//! * `tls` (part of `cli`): [TLS](TlsSettings) for clients, peers and tools, by rustls and aws-lc.
 //!
 //! # Versions
 //!
@@ -55,6 +56,7 @@ pub mod blocking_client;
 pub mod cli;
 mod clients;
 mod clock;
+mod connector;
 #[doc(hidden)]
 pub mod directory_lock;
 #[doc(hidden)]
@@ -92,6 +94,7 @@ mod survivor;
 mod testing;
 #[doc(hidden)]
 pub mod timed;
+mod tls;
 mod work_list;
 
 pub use cli::main;
@@ -100,6 +103,7 @@ pub use quorate;
 pub use quorate::app::{Answer, App, Call, Command, Refusal, Timer, packed};
 pub use server::{Running, Server, ServerError};
 pub use settings::Settings;
+pub use tls::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 
 /// The README's examples, as tests.
 #[cfg(doctest)]

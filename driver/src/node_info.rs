@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use quorate::codec::resp::Value;
 
-use crate::blocking_client::BlockingConnection;
+use crate::blocking_client::{BlockingConnection, Connector};
 
 /// Most nodes that one crawl asks.
 const MAX_NODES: usize = 64;
@@ -68,6 +68,7 @@ impl NodeInfo {
 /// they are named, and then those that they name in turn.
 #[derive(Debug)]
 pub(crate) struct Crawl<F> {
+    connector: Connector,
     to_ask: VecDeque<String>,
     asked: BTreeSet<String>,
     /// When to give up a node that is asked now.
@@ -78,9 +79,9 @@ pub(crate) struct Crawl<F> {
 
 impl<F: FnMut() -> Instant> Crawl<F> {
     /// Begins with the nodes at these addresses, and gives each node up at what `until` says when its turn comes.
-    pub(crate) fn new(addresses: &[String], until: F) -> Self {
+    pub(crate) fn new(connector: &Connector, addresses: &[String], until: F) -> Self {
         let to_ask = addresses.iter().cloned().collect();
-        Self { to_ask, asked: BTreeSet::new(), until, open: None }
+        Self { connector: connector.clone(), to_ask, asked: BTreeSet::new(), until, open: None }
     }
 
     /// Asks the node that came last, if it answered.
@@ -106,11 +107,13 @@ impl<F: FnMut() -> Instant> Iterator for Crawl<F> {
         while let Some(address) = self.to_ask.pop_front() {
             if self.asked.len() < MAX_NODES && self.asked.insert(address.clone()) {
                 let until = (self.until)();
-                let answer = BlockingConnection::connect(&address, until).and_then(|mut connection| {
-                    let info = NodeInfo::ask(&mut connection, until)?;
-                    self.open = Some((connection, until));
-                    Ok(info)
-                });
+                let answer = BlockingConnection::connect_with(&self.connector, &address, until).and_then(
+                    |mut connection| {
+                        let info = NodeInfo::ask(&mut connection, until)?;
+                        self.open = Some((connection, until));
+                        Ok(info)
+                    },
+                );
                 return Some((address, answer));
             }
         }
@@ -142,7 +145,8 @@ mod tests {
     fn a_crawl_asks_each_node_once_and_not_more_than_its_bound() {
         let addresses: Vec<_> = (1..=100).flat_map(|port| vec![format!("127.0.0.1:{port}"); 2]).collect();
         // The time is up before anybody is asked.
-        let asked: Vec<_> = Crawl::new(&addresses, Instant::now).map(|(address, _)| address).collect();
+        let asked: Vec<_> =
+            Crawl::new(&Connector::default(), &addresses, Instant::now).map(|(address, _)| address).collect();
         let expected: Vec<_> = (1..=MAX_NODES).map(|port| format!("127.0.0.1:{port}")).collect();
         assert_eq!(asked, expected);
     }

@@ -1,25 +1,28 @@
 //! Connections between nodes: opens and accepts them, reads complete frames, and writes queued
 //! frames with one vectored write per turn.
 
-use std::collections::VecDeque;
-use std::io::{self, IoSlice, Read, Write};
+mod link;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mio::event::Event as Readiness;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Interest, Registry, Token};
-use quorate::codec::frame::{Decoder, Frame, FrameError};
+use quorate::codec::frame::{Decoder, Frame};
 use quorate::node::{Event, LinkId};
 use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
+use self::link::{End, Link, Stage};
 use crate::appetite::Appetite;
 use crate::bell::Bell;
 use crate::listener::{Accepted, Listener, prepare};
 use crate::resolver::Resolver;
 use crate::slots::Slots;
+use crate::tls::{Doorway, Passage, Port, Stream};
 use crate::work_list::WorkList;
 
 /// The limits of connections between nodes.
@@ -53,57 +56,15 @@ impl PeerLimits {
     }
 }
 
-/// Bytes read from one connection in one turn.
-const READ_PER_TURN: usize = 1 << 20;
+/// Most accepted connections that are in their TLS handshakes.
+const HANDSHAKES: usize = 64;
 
-/// Least space for one read.
-const READ_SPACE: usize = 4096;
-
-/// Most slices of one vectored write.
-const MAX_SLICES: usize = 64;
+/// Links of plain text are closed at this interval, so that a leader keeps its majority. Microseconds.
+const RETIRE: Micros = 1_000_000;
 
 /// A connection on which something was sent, and of which nothing has been heard for so long, is dead. Milliseconds.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 const SILENCE_MS: u32 = 5_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    /// Our dial is on its way.
-    Dialling,
-    /// Connected, without a complete frame so far.
-    Greeting,
-    /// Open.
-    Open,
-    /// Closes when all output is written.
-    Closing,
-}
-
-#[derive(Debug)]
-struct Link {
-    stream: TcpStream,
-    dialled: Option<NodeId>,
-    stage: Stage,
-    /// When the stage must be over.
-    deadline: Option<Micros>,
-    decoder: Decoder,
-    output: VecDeque<Bytes>,
-    output_bytes: usize,
-    /// Whether it stands in the list of those to read from, or to write to.
-    in_ready: bool,
-    in_dirty: bool,
-    writable: bool,
-    appetite: Appetite,
-    /// The poll has told of the end: a short read does not mean that nothing follows.
-    ending: bool,
-}
-
-/// How a connection ended.
-enum End {
-    /// The other node closed the connection, or the network broke it.
-    Gone,
-    /// The received bytes are invalid.
-    Refused(FrameError),
-}
 
 /// All connections between this node and its peers.
 #[derive(Debug)]
@@ -114,6 +75,11 @@ pub(crate) struct Peers {
     listener: Option<Listener>,
     links: Slots<Link>,
     resolver: Resolver,
+    doorway: Doorway,
+    /// The address that was dialled last, for whose host the peer needs a certificate.
+    addresses: BTreeMap<NodeId, String>,
+    /// When to close the next link of plain text, while TLS is required and there are some.
+    retire_at: Option<Micros>,
     ready: WorkList,
     dirty: WorkList,
     /// No deadline is earlier.
@@ -122,7 +88,13 @@ pub(crate) struct Peers {
 
 impl Peers {
     /// Tokens of links are `first_token + 2 * place`.
-    pub(crate) fn new(registry: Registry, limits: PeerLimits, first_token: usize, bell: Arc<Bell>) -> Self {
+    pub(crate) fn new(
+        registry: Registry,
+        limits: PeerLimits,
+        first_token: usize,
+        bell: Arc<Bell>,
+        doorway: Doorway,
+    ) -> Self {
         Self {
             registry,
             limits,
@@ -130,6 +102,9 @@ impl Peers {
             listener: None,
             links: Slots::new(),
             resolver: Resolver::new(bell),
+            doorway,
+            addresses: BTreeMap::new(),
+            retire_at: None,
             ready: WorkList::default(),
             dirty: WorkList::default(),
             deadline: None,
@@ -177,7 +152,7 @@ impl Peers {
     /// The next time at which [`expire`](Self::expire) has work.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         let pause = self.listener.as_ref().and_then(Listener::wake_at);
-        self.deadline.into_iter().chain(pause).min()
+        self.deadline.into_iter().chain(pause).chain(self.retire_at).min()
     }
 
     /// Takes new connections. An error is one that people should know about.
@@ -193,13 +168,67 @@ impl Peers {
             match listener.accept(now) {
                 Accepted::Enough => return Ok(()),
                 Accepted::Failed(error) => return Err(error),
-                Accepted::Stream(stream, _) => {
-                    let deadline = now.saturating_add(self.limits.greeting_timeout);
-                    if let Some(link) = self.add(stream, None, Stage::Greeting, deadline) {
-                        events.push(Event::LinkOpened { link, dialled: None });
-                    }
+                Accepted::Stream(socket, from) if self.doorway.port.accept.is_some() => {
+                    self.doorway.accept(socket, from, HANDSHAKES)?;
                 }
+                Accepted::Stream(socket, _) => self.open(now, Some(Stream::plain(socket)), None, events),
             }
+        }
+    }
+
+    /// Reports a connection that is ready for frames, or that there is none.
+    #[cold]
+    fn open<S: StateMachine>(
+        &mut self,
+        now: Micros,
+        stream: Option<Stream>,
+        dialled: Option<NodeId>,
+        events: &mut Vec<Event<S>>,
+    ) {
+        let deadline = now.saturating_add(self.limits.greeting_timeout);
+        let Some(name) = stream.and_then(|stream| self.add(stream, dialled, Stage::Greeting, deadline))
+        else {
+            return events.extend(dialled.map(|peer| Event::DialFailed { peer }));
+        };
+        events.push(Event::LinkOpened { link: name, dialled });
+        // The greeting may have been read with the end of the handshake.
+        if let Some(link) = self.links.get_mut(name).filter(|link| link.stream.has_more()) {
+            link.in_ready = true;
+            self.ready.push(name);
+        }
+    }
+
+    /// Hands a dialled connection to the doorway, for its handshake.
+    #[cold]
+    fn secure<S: StateMachine>(&mut self, name: LinkId, events: &mut Vec<Event<S>>) {
+        let Some(Link { mut stream, dialled: Some(peer), .. }) = self.links.remove(name) else { return };
+        prepare(&stream.socket);
+        let host = self.addresses.get(&peer).map_or("", |address| crate::address::host(address));
+        let left = self.registry.deregister(&mut stream.socket);
+        if let Err(why) = left.and_then(|()| self.doorway.dial(stream, peer, host)) {
+            self.doorway.log(&format!("no TLS connection to node {peer}: {why}"));
+            events.push(Event::DialFailed { peer });
+        }
+    }
+
+    /// Changes what node `own` speaks on new connections. If it requires TLS, it begins to close the others.
+    pub(crate) fn enforce(&mut self, now: Micros, own: NodeId, port: Port) {
+        // Nodes that are reloaded together take turns.
+        let turn = now + own.0 % 5 * RETIRE / 5;
+        let begins = !self.doorway.port.requires_tls && self.listener.is_some();
+        self.retire_at = self.retire_at.or(begins.then_some(turn)).filter(|_| port.requires_tls);
+        self.doorway.port = port;
+    }
+
+    /// Closes one link of plain text. It is dialled again, with TLS.
+    #[cold]
+    fn retire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
+        let is_plain = |link: &Link| !link.stream.is_tls() && link.stage != Stage::Dialling;
+        let next = self.links.iter().find(|(_, link)| is_plain(link)).map(|(name, _)| name);
+        self.retire_at = next.map(|_| now + RETIRE);
+        match next {
+            Some(name) => self.end(name, End::Gone, events),
+            None => self.doorway.log("all connections to other nodes use TLS"),
         }
     }
 
@@ -212,13 +241,17 @@ impl Peers {
         address: String,
         events: &mut Vec<Event<S>>,
     ) {
+        self.addresses.insert(peer, address.clone());
         if let Some(address) = self.resolver.resolve(peer, address) {
             self.connect(now, peer, Ok(address), events);
         }
     }
 
-    /// Goes on with the dials whose names were resolved.
-    pub(crate) fn resolved<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
+    /// Goes on with the dials whose names were resolved, and the connections whose handshakes have ended.
+    pub(crate) fn take_from_threads<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
+        while let Some(Passage { stream, dialled, .. }) = self.doorway.try_next() {
+            self.open(now, stream, dialled, events);
+        }
         while let Some((peer, address)) = self.resolver.try_next() {
             self.connect(now, peer, address, events);
         }
@@ -234,29 +267,23 @@ impl Peers {
     ) {
         let deadline = now.saturating_add(self.limits.dial_timeout);
         let stream = address.and_then(TcpStream::connect).ok();
-        let link = stream.and_then(|s| self.add(s, Some(peer), Stage::Dialling, deadline));
+        let link = stream.and_then(|s| self.add(Stream::plain(s), Some(peer), Stage::Dialling, deadline));
         if link.is_none() {
             events.push(Event::DialFailed { peer });
         }
     }
 
     #[cold]
-    fn add(
-        &mut self,
-        stream: TcpStream,
-        dialled: Option<NodeId>,
-        stage: Stage,
-        by: Micros,
-    ) -> Option<LinkId> {
+    fn add(&mut self, stream: Stream, dialled: Option<NodeId>, stage: Stage, by: Micros) -> Option<LinkId> {
         if self.links.len() >= self.limits.max_links {
             return None;
         }
         let (registry, first, max_frame) = (&self.registry, self.first_token, self.limits.max_frame);
         let mut stream = stream;
-        bound_silence(&stream);
+        bound_silence(&stream.socket);
         let link = self.links.insert_with(|_, place| {
             let interest = Interest::READABLE | Interest::WRITABLE;
-            registry.register(&mut stream, Token(first + 2 * place), interest).ok()?;
+            registry.register(&mut stream.socket, Token(first + 2 * place), interest).ok()?;
             Some(Link {
                 stream,
                 dialled,
@@ -283,10 +310,14 @@ impl Peers {
             let Some(link) = self.links.get_mut(name) else { continue };
             link.in_ready = false;
             if link.stage == Stage::Dialling {
-                match dialled(&link.stream) {
+                match dialled(&link.stream.socket) {
                     Ok(false) => continue,
+                    Ok(true) if self.doorway.port.dial.is_some() => {
+                        self.secure(name, events);
+                        continue;
+                    }
                     Ok(true) => {
-                        prepare(&link.stream);
+                        prepare(&link.stream.socket);
                         link.stage = Stage::Greeting;
                         link.deadline = Some(now.saturating_add(self.limits.greeting_timeout));
                         events.push(Event::LinkOpened { link: name, dialled: link.dialled });
@@ -304,7 +335,14 @@ impl Peers {
                     link.in_ready = true;
                     self.ready.push(name);
                 }
-                Err(end) => self.end(name, end, events),
+                Err(end) => {
+                    if let End::Tls(why) = &end {
+                        let whom =
+                            link.dialled.map_or_else(|| "a node".into(), |peer| format!("node {peer}"));
+                        self.doorway.log(&format!("no TLS connection to {whom}: {why}"));
+                    }
+                    self.end(name, end, events);
+                }
             }
         }
         self.ready.give_back(ready);
@@ -360,6 +398,9 @@ impl Peers {
 
     /// Ends what has taken too long.
     pub(crate) fn expire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
+        if self.retire_at.is_some_and(|at| at <= now) {
+            self.retire(now, events);
+        }
         if self.deadline.is_none_or(|at| at > now) {
             return;
         }
@@ -379,7 +420,7 @@ impl Peers {
     fn end<S: StateMachine>(&mut self, name: LinkId, end: End, events: &mut Vec<Event<S>>) {
         let Some(link) = self.links.remove(name) else { return };
         let error = match end {
-            End::Gone => None,
+            End::Gone | End::Tls(_) => None,
             End::Refused(error) => Some(error),
         };
         match (link.stage, link.dialled) {
@@ -411,101 +452,13 @@ fn dialled(stream: &TcpStream) -> io::Result<bool> {
     }
 }
 
-impl Link {
-    /// Reads and decodes; `true` if there may be more than this turn's share.
-    fn read<S: StateMachine>(&mut self, name: LinkId, events: &mut Vec<Event<S>>) -> Result<bool, End> {
-        let (mut left, mut frames, mut bytes) = (READ_PER_TURN, 0, 0);
-        let mut more = true;
-        while more && left > 0 {
-            // Of a frame that has begun to arrive the length is known.
-            let expected = if self.decoder.unfinished() == 0 { self.appetite.get() } else { 0 };
-            // A read that fills its space needs another one, to learn that nothing follows.
-            let space = self.decoder.space(expected + READ_SPACE);
-            let room = space.len();
-            match self.stream.read(space) {
-                Ok(0) => return Err(End::Gone),
-                Ok(n) => {
-                    self.appetite.had(n);
-                    self.decoder.advance(n);
-                    bytes += n;
-                    left = left.saturating_sub(n);
-                    more = n == room || self.ending;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => more = false,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(_) => return Err(End::Gone),
-            }
-            while let Some(frame) = self.decoder.next_frame().map_err(End::Refused)? {
-                frames += 1;
-                if self.stage != Stage::Closing {
-                    events.push(Event::LinkFrame { link: name, frame });
-                }
-            }
-        }
-        if frames > 0 && self.stage == Stage::Greeting {
-            self.stage = Stage::Open;
-            self.deadline = None;
-        } else if frames == 0 && bytes > 0 && self.stage == Stage::Open {
-            events.push(Event::LinkProgress { link: name });
-        }
-        Ok(more)
-    }
-
-    fn write(&mut self) -> io::Result<()> {
-        while !self.output.is_empty() {
-            // Mostly one frame of one piece: no use in clearing the array for it.
-            let (result, length) = match (self.output.front(), self.output.len()) {
-                (Some(only), 1) => (self.stream.write(only), only.len()),
-                _ => {
-                    let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-                    let filled = slices.iter_mut().zip(&self.output);
-                    let (mut count, mut length) = (0, 0);
-                    for (slice, piece) in filled {
-                        *slice = IoSlice::new(piece);
-                        count += 1;
-                        length += piece.len();
-                    }
-                    (self.stream.write_vectored(&slices[..count]), length)
-                }
-            };
-            match result {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    self.written(n);
-                    if n < length {
-                        self.writable = false;
-                        return Ok(());
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.writable = false;
-                    return Ok(());
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    fn written(&mut self, mut n: usize) {
-        self.output_bytes = self.output_bytes.saturating_sub(n);
-        while let Some(first) = self.output.front_mut() {
-            if first.len() > n {
-                let _ = first.split_to(n);
-                return;
-            }
-            n -= first.len();
-            self.output.pop_front();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::Nothing;
+    use bytes::Bytes;
     use mio::{Events, Poll};
+    use quorate::codec::frame::FrameError;
     use std::time::{Duration, Instant};
 
     const LISTENER: Token = Token(1);
@@ -521,7 +474,9 @@ mod tests {
         fn new(limits: PeerLimits) -> Self {
             let poll = Poll::new().unwrap();
             let bell = Arc::new(Bell::new(&poll, Token(0)).unwrap());
-            let peers = Peers::new(poll.registry().try_clone().unwrap(), limits, FIRST, bell);
+            let (stderr, _) = crate::stderr::Stderr::start("test:").unwrap();
+            let doorway = Doorway::new(crate::tls::Side::Peers, Arc::clone(&bell), stderr);
+            let peers = Peers::new(poll.registry().try_clone().unwrap(), limits, FIRST, bell, doorway);
             Self { poll, peers, events: Vec::new() }
         }
 
@@ -546,7 +501,7 @@ mod tests {
             }
             self.peers.accept(now, &mut self.events).unwrap();
             self.peers.read(now, &mut self.events);
-            self.peers.resolved(now, &mut self.events);
+            self.peers.take_from_threads(now, &mut self.events);
             self.peers.expire(now, &mut self.events);
             self.peers.flush(&mut self.events);
         }
@@ -602,7 +557,7 @@ mod tests {
     fn the_kernel_gives_up_a_connection_into_a_silent_network_soon() {
         let (client, ours, server, theirs) = connected(PeerLimits::new(1 << 20));
         for (mut side, link) in [(client, ours), (server, theirs)] {
-            let stream = &side.peers.links.get_mut(link).unwrap().stream;
+            let stream = &side.peers.links.get_mut(link).unwrap().stream.socket;
             assert_eq!(rustix::net::sockopt::tcp_user_timeout(stream), Ok(SILENCE_MS));
         }
     }

@@ -6,6 +6,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::sync::Weak;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -25,9 +26,13 @@ use crate::settings::Settings;
 use crate::signals::{StopSignal, Stopper};
 use crate::stderr::Stderr;
 use crate::timed::Timed;
+use crate::tls::{Keeper, Loaded, Side, TlsSettings};
 
 /// Takes the lines of the log.
 pub(crate) type Log = Box<dyn FnMut(&Note) + Send>;
+
+/// How other threads reach a running node.
+type Doors = (Handle, Weak<Keeper>);
 
 /// Connections that may wait to be taken, if the system allows so many.
 const BACKLOG: i32 = 4096;
@@ -166,8 +171,8 @@ impl<S: Service> Server<S> {
             let ended = Prepared::new(site, &settings).and_then(|prepared| {
                 let disk = prepared.disk.clone();
                 let mut server = prepared.open::<S>(&settings, stop, stderr.clone())?;
-                let handle = server.handle();
-                let end = server.run(|| drop(news.send(Ok(handle))));
+                let doors = (server.handle(), server.keeper());
+                let end = server.run(|| drop(news.send(Ok(doors))));
                 drop(server);
                 disk.wait_until_alone();
                 match end? {
@@ -177,11 +182,11 @@ impl<S: Service> Server<S> {
             });
             stderr.finish(writer);
             // A node that did not come to accept connections tells it there.
-            let _ = news.send(ended.map(|()| Handle::of_nobody()));
+            let _ = news.send(ended.map(|()| (Handle::of_nobody(), Weak::new())));
         };
         let thread = thread::Builder::new().name("quorate".into()).spawn(run).map_err(ServerError::System)?;
-        let handle = told.recv().unwrap_or(Err(ServerError::Late))?;
-        Ok(Running { handle, stopper, told, thread })
+        let (handle, keeper) = told.recv().unwrap_or(Err(ServerError::Late))?;
+        Ok(Running { handle, keeper, stopper, told, thread })
     }
 
     fn site(&self) -> Result<Site, Usage> {
@@ -203,18 +208,27 @@ pub(crate) fn locate(
     own: Option<Addresses>,
     settings: &Settings,
 ) -> Result<Site, Usage> {
-    let listen = |flag, given: &Option<String>, own: Option<&String>| match (given, own) {
-        (Some(given), _) => address::listen(flag, given, settings.insecure),
-        (None, Some(own)) => address::listen("cluster", own, settings.insecure),
-        // Whoever joins is in no list that says where it is.
-        (None, None) => Err(Usage::missing("serve", flag)),
+    let listen = |flag, side, given: &Option<String>, own: Option<&String>| {
+        let (flag, text) = match (given, own) {
+            (Some(given), _) => (flag, given),
+            (None, Some(own)) => ("cluster", own),
+            // Whoever joins is in no list that says where it is.
+            (None, None) => return Err(Usage::missing("serve", flag)),
+        };
+        let address = address::listen(flag, text)?;
+        settings.check_exposure(flag, address, side).map(|()| address)
     };
     let own = own.as_ref();
     let site = Site {
         id,
         directory,
-        listen_client: listen("listen-client", &settings.listen_client, own.map(|own| &own.client))?,
-        listen_peer: listen("listen-peer", &settings.listen_peer, own.map(|own| &own.peer))?,
+        listen_client: listen(
+            "listen-client",
+            Side::Clients,
+            &settings.listen_client,
+            own.map(|own| &own.client),
+        )?,
+        listen_peer: listen("listen-peer", Side::Peers, &settings.listen_peer, own.map(|own| &own.peer))?,
         members,
     };
     if site.listen_client == site.listen_peer {
@@ -231,16 +245,18 @@ pub(crate) struct Prepared {
     pub(crate) disk: Disk,
     client_listener: TcpListener,
     peer_listener: TcpListener,
+    tls: Loaded,
 }
 
 impl Prepared {
     /// Listening comes first: an address that cannot be used leaves nothing behind on the disk.
     pub(crate) fn new(site: Site, settings: &Settings) -> Result<Self, ServerError> {
         settings.check()?;
+        let tls = Loaded::new(site.clone(), settings.clone())?;
         let client_listener = bind("listen-client", site.listen_client)?;
         let peer_listener = bind("listen-peer", site.listen_peer)?;
         let disk = Disk::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
-        Ok(Self { site, disk, client_listener, peer_listener })
+        Ok(Self { site, disk, client_listener, peer_listener, tls })
     }
 
     /// Makes the node, which begins to read its disk.
@@ -271,7 +287,9 @@ impl Prepared {
             stderr,
             stop,
         };
-        Ok(EventLoop::serving(setup, S::commands(), settings.shown())?)
+        let mut server = EventLoop::serving(setup, S::commands())?;
+        server.secure(self.tls).map_err(ServerError::System)?;
+        Ok(server)
     }
 }
 
@@ -294,8 +312,9 @@ pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage
 #[derive(Debug)]
 pub struct Running {
     handle: Handle,
+    keeper: Weak<Keeper>,
     stopper: Stopper,
-    told: Receiver<Result<Handle, ServerError>>,
+    told: Receiver<Result<Doors, ServerError>>,
     thread: JoinHandle<()>,
 }
 
@@ -303,6 +322,17 @@ impl Running {
     /// Calls commands and asks the node for its state, from any thread.
     pub fn handle(&self) -> Handle {
         self.handle.clone()
+    }
+
+    /// Changes the settings of TLS and reads their files, as SIGHUP does for `serve`. Files that change are
+    /// also read without this call, within two seconds.
+    ///
+    /// # Errors
+    ///
+    /// A setting or a file cannot be used, and the old ones stay; or the node has ended.
+    pub fn reload_tls(&self, change: impl FnOnce(&mut TlsSettings)) -> Result<(), ServerError> {
+        let keeper = self.keeper.upgrade().ok_or_else(|| Usage("tls: the node has ended".into()))?;
+        Ok(keeper.change(change)?)
     }
 
     /// Stops the node: it hands leadership over, answers what is in progress, and frees its directory.
@@ -336,7 +366,7 @@ impl Running {
 
     fn end(
         self,
-        ended: Result<Result<Handle, ServerError>, ServerError>,
+        ended: Result<Result<Doors, ServerError>, ServerError>,
         until: Instant,
     ) -> Result<(), ServerError> {
         let ended = ended?;

@@ -6,6 +6,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fmt::Write;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use quorate::raft::{self, DiskId};
 
 use crate::address::Site;
 use crate::flags::{self, Usage};
+use crate::tls::{Choice, Side, TlsSettings};
 
 /// The settings of a [`Server`](crate::Server): one field for each flag of `serve`.
 #[derive(Debug, Clone)]
@@ -25,7 +27,7 @@ pub struct Settings {
     pub listen_client: Option<String>,
     /// Where to accept other nodes. By default the peer address in the list of members.
     pub listen_peer: Option<String>,
-    /// Allow addresses that other machines can reach. There is no encryption and no authentication.
+    /// Allow addresses that other machines can reach without TLS, and their clients without certificates.
     pub insecure: bool,
     /// Forward clients' commands to the leader. Otherwise a follower replies `MOVED`.
     pub forward: bool,
@@ -48,6 +50,8 @@ pub struct Settings {
     pub segment_bytes: u64,
     /// The most client connections.
     pub max_clients: usize,
+    /// Certificates, and who needs one.
+    pub tls: TlsSettings,
 }
 
 impl Default for Settings {
@@ -66,6 +70,7 @@ impl Default for Settings {
             trailing_log_bytes: 4 << 20,
             segment_bytes: crate::disk::SEGMENT_BYTES,
             max_clients: 10_000,
+            tls: TlsSettings::default(),
         }
     }
 }
@@ -80,7 +85,26 @@ pub(crate) struct Chosen {
     pub(crate) settings: Settings,
 }
 
+impl Chosen {
+    /// The settings that differ in `new`, and that only a restart changes.
+    pub(crate) fn needing_restart(&self, new: &Self) -> Vec<&'static str> {
+        let (was, is) = (&self.settings, Settings { tls: self.settings.tls.clone(), ..new.settings.clone() });
+        let unshown = [
+            ("id", self.id != new.id),
+            ("data-dir", self.data_dir != new.data_dir),
+            ("cluster", self.cluster != new.cluster),
+            ("join", self.join != new.join),
+            ("listen-client", was.listen_client != is.listen_client),
+            ("listen-peer", was.listen_peer != is.listen_peer),
+            ("insecure", was.insecure != is.insecure),
+        ];
+        let shown = was.shown().into_iter().zip(is.shown()).map(|(was, is)| (was.0, was != is));
+        unshown.into_iter().chain(shown).filter_map(|(name, differs)| differs.then_some(name)).collect()
+    }
+}
+
 /// One setting.
+#[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
     /// What stands for the value in the help. Empty for a switch.
@@ -198,7 +222,7 @@ pub(crate) const ROWS: &[Row] = &[
             };
             set(&mut to.settings.insecure, Ok(is_on))
         },
-        "allow addresses that other machines can reach. There is no encryption and no authentication",
+        "allow addresses that other machines can reach without TLS, and their clients without certificates",
     ),
     setting(
         "redirect",
@@ -292,6 +316,73 @@ pub(crate) const ROWS: &[Row] = &[
         |of| Shown::Number(of.max_clients as u64),
         "maximum number of client connections",
     ),
+    about(
+        "tls-cert-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.clients.certificate, flags::file(flag, value).map(Some)),
+        "certificate for clients, followed by intermediate ones, in PEM form",
+    ),
+    about(
+        "tls-key-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.clients.key, flags::file(flag, value).map(Some)),
+        "its private key",
+    ),
+    about(
+        "tls-ca-cert-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.clients.ca, flags::file(flag, value).map(Some)),
+        "the CAs of clients' certificates",
+    ),
+    setting(
+        "tls-auth-clients",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.tls.auth_clients, Choice::parse(flag, &value).map(Some)),
+        |of| Shown::Text(Choice::word(Some(of.tls.auth_clients()))),
+        "whether clients need a certificate: yes, optional or no. A CA file makes yes the default",
+    ),
+    setting(
+        "tls-mode",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.tls.mode, Choice::parse(flag, &value).map(Some)),
+        |of| Shown::Text(Choice::word(of.tls.mode())),
+        "accept: clients may also speak plain text; require: TLS only, the default with a certificate",
+    ),
+    about(
+        "peer-tls-cert-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.peers.certificate, flags::file(flag, value).map(Some)),
+        "certificate for other nodes, valid for the host of PEER, with the usages serverAuth and clientAuth",
+    ),
+    about(
+        "peer-tls-key-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.peers.key, flags::file(flag, value).map(Some)),
+        "its private key",
+    ),
+    about(
+        "peer-tls-ca-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.peers.ca, flags::file(flag, value).map(Some)),
+        "the cluster's own CAs: whoever has one of their certificates can act as a member",
+    ),
+    setting(
+        "peer-tls-mode",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.tls.peer_mode, Choice::parse(flag, &value).map(Some)),
+        |of| Shown::Text(Choice::word(of.tls.peer_mode())),
+        "accept: take TLS and plain text, dial in plain text; dial: take both, dial with TLS; require: \
+         TLS only, the default with a certificate",
+    ),
+    about(
+        "peer-tls-names",
+        "LIST",
+        |to, flag, value| {
+            let names = flags::text(flag, value)?.split(',').map(|name| name.trim().to_owned()).collect();
+            set(&mut to.settings.tls.peer_names, Ok(names))
+        },
+        "accept only nodes with a certificate for one of these names, such as *.q.svc,db1.example.net",
+    ),
 ];
 
 fn set<T>(to: &mut T, value: Result<T, Usage>) -> Result<(), Usage> {
@@ -373,6 +464,24 @@ impl Settings {
         Ok(())
     }
 
+    /// Checks that other machines reach `address`, which `flag` names, only with TLS or by consent.
+    pub(crate) fn check_exposure(&self, flag: &str, address: SocketAddr, side: Side) -> Result<(), Usage> {
+        if self.insecure || address.ip().is_loopback() || self.tls.requires(side) {
+            return Ok(());
+        }
+        let (who, cure) = match side {
+            Side::Clients if self.tls.mode().is_some() => ("clients", "--tls-mode require"),
+            Side::Clients => ("clients", "--tls-cert-file and --tls-key-file"),
+            Side::Peers if self.tls.peer_mode().is_some() => ("nodes", "--peer-tls-mode require"),
+            Side::Peers => ("nodes", "--peer-tls-cert-file, --peer-tls-key-file and --peer-tls-ca-file"),
+        };
+        let what = format!(
+            "{address} can be reached from other machines, and {who} may speak plain text there: give {cure}, \
+             or --insecure if you trust the network"
+        );
+        Err(Usage::flag(flag, what))
+    }
+
     pub(crate) fn node(&self, site: &Site, seed: u64, fresh_disk: DiskId) -> node::Config {
         let micros = |of: Duration| u64::try_from(of.as_micros()).unwrap_or(u64::MAX);
         let mut raft = raft::Config::new(site.id, seed);
@@ -433,5 +542,26 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    fn other_machines_need_tls_on_that_very_port_or_consent() {
+        let allowed = |settings: &Settings, address: &str| {
+            [Side::Clients, Side::Peers]
+                .map(|side| settings.check_exposure("x", address.parse().unwrap(), side).is_ok())
+        };
+        let mut settings = Settings::default();
+        assert_eq!(allowed(&settings, "127.0.0.1:1"), [true, true]);
+        assert_eq!(allowed(&settings, "[::1]:1"), [true, true]);
+        assert_eq!(allowed(&settings, "0.0.0.0:1"), [false, false]);
+        settings.tls.peers.certificate = Some("peer.crt".into());
+        assert_eq!(allowed(&settings, "0.0.0.0:1"), [false, true]);
+        settings.tls.clients.certificate = Some("server.crt".into());
+        settings.tls.peer_mode = Some(crate::PeerTlsMode::Dial);
+        assert_eq!(allowed(&settings, "0.0.0.0:1"), [true, false]);
+        settings.tls.mode = Some(crate::TlsMode::Accept);
+        assert_eq!(allowed(&settings, "0.0.0.0:1"), [false, false]);
+        settings.insecure = true;
+        assert_eq!(allowed(&settings, "0.0.0.0:1"), [true, true]);
     }
 }

@@ -1,5 +1,5 @@
 //! Requests to stop: SIGTERM, SIGINT, or the end of standard input for a node that must end with
-//! its parent.
+//! its parent. Requests to reload: SIGHUP.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream as StdUnixStream;
@@ -12,6 +12,18 @@ use mio::{Interest, Registry, Token};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::low_level::pipe;
+
+/// Calls `reload` after each SIGHUP, on a thread of its own.
+pub(crate) fn on_hangup(reload: impl Fn() + Send + 'static) -> io::Result<()> {
+    let (mut reader, writer) = StdUnixStream::pair()?;
+    pipe::register(SIGHUP, writer)?;
+    let wait = move || {
+        while reader.read_exact(&mut [0]).is_ok() {
+            reload();
+        }
+    };
+    thread::Builder::new().name("reload".into()).spawn(wait).map(drop)
+}
 
 /// The readable end of a pipe. Every request to stop writes a byte to it.
 #[derive(Debug)]
@@ -45,8 +57,8 @@ impl StopSignal {
         self.writer.try_clone().map(Stopper)
     }
 
-    /// Handles SIGTERM and SIGINT for the rest of the process. SIGHUP is ignored: it usually means
-    /// that settings should be reloaded, of which there are none, or that the terminal is gone.
+    /// Handles SIGTERM and SIGINT for the rest of the process. SIGHUP stops nothing: it means that
+    /// settings should be reloaded, or that the terminal is gone.
     pub fn install() -> io::Result<Self> {
         let signal = Self::new()?;
         pipe::register(SIGTERM, signal.writer.try_clone()?)?;

@@ -16,15 +16,27 @@ const FILE: &str = "QUORATE_CONFIG";
 /// A value for a setting, and where it stands, for an error.
 pub(crate) type Given = (&'static Row, OsString, String);
 
-/// Takes in all settings. `config` is the file that a flag names.
-pub(crate) fn gather(config: Option<OsString>, flags: Vec<Given>) -> Result<Chosen, Usage> {
-    let mut chosen = Chosen::default();
-    if let Some(path) = config.or_else(|| env::var_os(FILE)).filter(|path| !path.is_empty()) {
-        take(&mut chosen, of_file(Path::new(&path))?)?;
+/// What a command line says. The file may say something else each time.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    /// The file that a flag names.
+    pub(crate) config: Option<OsString>,
+    /// The other flags.
+    pub(crate) given: Vec<Given>,
+}
+
+impl Sources {
+    /// Takes in all settings.
+    pub(crate) fn gather(&self) -> Result<Chosen, Usage> {
+        let mut chosen = Chosen::default();
+        if let Some(path) = self.config.clone().or_else(|| env::var_os(FILE)).filter(|path| !path.is_empty())
+        {
+            take(&mut chosen, of_file(Path::new(&path))?)?;
+        }
+        take(&mut chosen, of_environment(|name| env::var_os(name)))?;
+        take(&mut chosen, self.given.clone())?;
+        Ok(chosen)
     }
-    take(&mut chosen, of_environment(|name| env::var_os(name)))?;
-    take(&mut chosen, flags)?;
-    Ok(chosen)
 }
 
 /// Takes in the settings of one source.

@@ -9,9 +9,10 @@ use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
 use quorate::gateway::Service;
 
+use super::reach::{Reach, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::blocking_client::Client;
-use crate::flags::{LOCAL_NODES, Reach, Usage};
+use crate::flags::{LOCAL_NODES, Usage};
 
 const COMMAND: &str = "call";
 
@@ -37,12 +38,12 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => {
-                super::print(format!("{HELP}{}{EXIT_CODES}", commands::<S>()));
+                print_help(format!("{HELP}{}{EXIT_CODES}", commands::<S>()));
                 return Ok(());
             }
-            Arg::Long(flag) if Reach::FLAGS.contains(&flag) => {
+            Arg::Long(flag) if Reach::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(&flag, parser.value().map_err(refused)?)?;
+                reach.take(COMMAND, &flag, &mut parser)?;
             }
             Arg::Value(word) => {
                 // What follows belongs to the command, whatever it looks like.
@@ -56,11 +57,9 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
         return Err(Usage("call: a command is missing; see 'quorate call --help'".into()).into());
     };
     let is_read = S::commands().find(name).is_none_or(|info| info.flags.contains(&"readonly"));
-    let asked = reach.connect.join(", ");
-    let system = |error: std::io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
-    let mut client = Client::new(reach.connect, reach.timeout).map_err(system)?;
+    let mut client = reach.client()?;
     let reply = if is_read { client.read(&words) } else { client.write(&words) };
-    let reply = reply.map_err(|error| failure(&error, &asked))?;
+    let reply = reply.map_err(|error| failure(&error, &client, &reach))?;
     client.finish();
     show(&reply, 0);
     Ok(())
@@ -103,7 +102,12 @@ fn show(value: &Value, depth: usize) {
 }
 
 /// Why a command was not done, or may not have been.
-pub(super) fn failure(error: &ClerkError, asked: &str) -> Failure {
+pub(super) fn failure(error: &ClerkError, client: &Client, reach: &Reach) -> Failure {
+    let asked = reach.connect.join(", ");
+    if let (ClerkError::TimedOut, Some(why)) = (error, client.tls_error()) {
+        let text = format!("{error} (asked {asked}; no TLS connection to a node: {why})");
+        return Failure::Failed { code: NOT_DONE, text };
+    }
     match error {
         ClerkError::Undetermined => Failure::Failed { code: NOT_KNOWN, text: error.to_string() },
         ClerkError::TimedOut => Failure::Failed {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use lexopt::{Arg, Parser};
 
+use super::reach::{Reach, print_help};
 use super::{Failure, NOT_DONE, say};
-use crate::blocking_client::Client;
-use crate::flags::{LOCAL_NODES, Reach, Usage};
+use crate::flags::{LOCAL_NODES, Usage};
 
 const COMMAND: &str = "health";
 
@@ -22,18 +22,19 @@ Exit codes: 0 writes are accepted; 2 a flag is invalid; 3 writes are not accepte
 ";
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
-    let Some(Reach { connect, timeout, .. }) = parse(parser)? else {
-        super::print(HELP);
+    let Some(reach) = parse(parser)? else {
+        print_help(HELP);
         return Ok(());
     };
-    let asked = connect.join(", ");
-    let failed =
-        |text: String| Failure::Failed { code: NOT_DONE, text: format!("writes are not accepted: {text}") };
-    let system = |error: std::io::Error| failed(error.to_string());
-    let mut client = Client::new(connect, timeout).map_err(system)?;
+    let mut client = reach.client()?;
     // This goes through the log like any write. To close nothing twice is as good as once: it needs no
     // session itself.
-    client.read(&["SESSION", "CLOSE", "0"]).map_err(|error| failed(format!("{error} (asked {asked})")))?;
+    client.read(&["SESSION", "CLOSE", "0"]).map_err(|error| {
+        let tls =
+            client.tls_error().map(|why| format!("; no TLS connection to a node: {why}")).unwrap_or_default();
+        let text = format!("writes are not accepted: {error} (asked {}{tls})", reach.connect.join(", "));
+        Failure::Failed { code: NOT_DONE, text }
+    })?;
     say("writes are accepted");
     Ok(())
 }
@@ -44,9 +45,9 @@ fn parse(mut parser: Parser) -> Result<Option<Reach>, Usage> {
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::FLAGS.contains(&flag) => {
+            Arg::Long(flag) if Reach::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(&flag, parser.value().map_err(refused)?)?;
+                reach.take(COMMAND, &flag, &mut parser)?;
             }
             other => return Err(refused(other.unexpected())),
         }

@@ -11,10 +11,11 @@ use quorate::codec::resp::Value;
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
 
+use super::reach::{Reach, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::address;
-use crate::blocking_client::BlockingConnection;
-use crate::flags::{self, LOCAL_NODES, Reach, Usage};
+use crate::blocking_client::{BlockingConnection, Connector};
+use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::node_info::Crawl;
 
 const MEMBER_HELP: &str = "\
@@ -99,11 +100,18 @@ struct Options {
     /// As a node understands it.
     command: Vec<String>,
     reach: Reach,
+    connector: Connector,
+}
+
+impl Options {
+    fn crawl(&self, end: Instant) -> Crawl<impl FnMut() -> Instant> {
+        Crawl::new(&self.connector, &self.reach.connect, move || end.min(Instant::now() + PATIENCE))
+    }
 }
 
 pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
     let Some(options) = parse(verb, parser)? else {
-        super::print(verb.help());
+        print_help(verb.help());
         return Ok(());
     };
     let reply = ask_leader(&options)?;
@@ -126,9 +134,9 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::FLAGS.contains(&flag) => {
+            Arg::Long(flag) if Reach::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(&flag, parser.value().map_err(refused)?)?;
+                reach.take(verb.name(), &flag, &mut parser)?;
             }
             Arg::Long("force") if verb == Verb::Member => force = true,
             Arg::Long("yes") if verb == Verb::Upgrade => yes = true,
@@ -145,7 +153,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     if force {
         command.push("FORCE".into());
     }
-    Ok(Some(Options { command, reach }))
+    Ok(Some(Options { command, connector: reach.tls.connector()?, reach }))
 }
 
 /// What a node is to be told.
@@ -189,11 +197,16 @@ fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
 }
 
 /// Enters where node `id` is reached, if the cluster knows otherwise. `nodes` are client addresses.
-pub(super) fn relocate(id: NodeId, here: &Addresses, nodes: &[String]) -> Result<(), Failure> {
+pub(super) fn relocate(
+    id: NodeId,
+    here: &Addresses,
+    nodes: &[String],
+    connector: Connector,
+) -> Result<(), Failure> {
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let reach = Reach::new(&nodes, Duration::from_secs(30), 0);
     let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
-    let mut options = Options { command: words(&["MEMBER", "LIST"]), reach };
+    let mut options = Options { command: words(&["MEMBER", "LIST"]), reach, connector };
     let id = id.0.to_string();
     let is_known = |member: &Value| {
         field(member, "id") == id
@@ -216,7 +229,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
         options.reach.connect.join(", ")
     );
     loop {
-        match search(&options.reach.connect, end) {
+        match search(options, end) {
             Found::Leader(mut connection) => match connection.ask(&with_disk(options, end)?, end) {
                 Ok(Value::Error(text)) => {
                     let text = String::from_utf8_lossy(&text).into_owned();
@@ -234,6 +247,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
                 Err(error) => return Err(Failure::Failed { code: NOT_KNOWN, text: lost(&error) }),
             },
             Found::NoLeader => last = "no leader is known; are more than half of the members up?".into(),
+            Found::Refusal(text) => last = text,
             Found::Nobody => {}
         }
         if Instant::now() + PAUSE >= end {
@@ -249,7 +263,7 @@ fn with_disk(options: &Options, end: Instant) -> Result<Vec<String>, Failure> {
     if let [_, name, id, ..] = &command[..]
         && name == "add"
     {
-        let disks = applications(id, &options.reach.connect, end);
+        let disks = applications(id, options, end);
         if disks.len() > 1 {
             let disks: Vec<_> = disks.into_iter().collect();
             let text = format!(
@@ -265,8 +279,8 @@ fn with_disk(options: &Options, end: Instant) -> Result<Vec<String>, Failure> {
 }
 
 /// The disks with which node `id` waits to be added, by what all members know.
-fn applications(id: &str, connect: &[String], end: Instant) -> BTreeSet<String> {
-    let mut nodes = Crawl::new(connect, || end.min(Instant::now() + PATIENCE));
+fn applications(id: &str, options: &Options, end: Instant) -> BTreeSet<String> {
+    let mut nodes = options.crawl(end);
     let mut disks = BTreeSet::new();
     while nodes.next().is_some() {
         let Ok(Value::Array(members)) = nodes.ask(&["MEMBER", "LIST"]) else { continue };
@@ -287,20 +301,25 @@ enum Found {
     Leader(BlockingConnection),
     /// Somebody answered, and nobody leads.
     NoLeader,
+    /// A node refused the connection or the question, for this reason.
+    Refusal(String),
     /// Nobody answered.
     Nobody,
 }
 
 /// Looks for the leader among these nodes and those that they know.
-fn search(connect: &[String], end: Instant) -> Found {
-    let mut nodes = Crawl::new(connect, || end.min(Instant::now() + PATIENCE));
+fn search(options: &Options, end: Instant) -> Found {
+    let mut nodes = options.crawl(end);
     let mut found = Found::Nobody;
-    while let Some((_, answer)) = nodes.next() {
+    while let Some((address, answer)) = nodes.next() {
         match answer {
             Ok(info) if info.leads() => {
                 return nodes.into_connection().map_or(Found::NoLeader, Found::Leader);
             }
             Ok(_) => found = Found::NoLeader,
+            Err(error) if crate::tls::is_refusal(&error) || error.kind() == io::ErrorKind::Other => {
+                found = Found::Refusal(format!("{address}: {error}"));
+            }
             Err(_) => {}
         }
     }

@@ -10,6 +10,7 @@ mod health;
 mod interrupt;
 mod json;
 mod member;
+mod reach;
 mod recover;
 mod relocation;
 mod serve;

@@ -5,17 +5,19 @@
 //! node. Unchanged settings never undo a `quorate member move`.
 
 use std::fs;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Weak;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
 
 use super::{Failure, member};
-use crate::node_info::NodeInfo;
+use crate::connector::Connector;
+use crate::handle::Handle;
 use crate::stderr::Stderr;
+use crate::tls::Keeper;
 
 /// The file with `PEER/CLIENT` of the last start.
 const NAME: &str = "addresses";
@@ -54,22 +56,31 @@ impl Relocation {
         let _ = fs::write(&new, self.text() + "\n").and_then(|()| fs::rename(&new, &self.file));
     }
 
-    /// Tells the cluster of node `id`, beside all else that the process does. The node itself takes clients at `own`, and others at
-    /// `nodes`.
-    pub(super) fn tell(self, id: NodeId, own: SocketAddr, mut nodes: Vec<String>, stderr: Stderr) {
-        let own = own.to_string();
-        nodes.insert(0, own.clone());
+    /// Tells the cluster of node `id`, beside all else that the process does. `nodes` are client addresses.
+    pub(super) fn tell(
+        self,
+        id: NodeId,
+        own: Handle,
+        nodes: Vec<String>,
+        keeper: Weak<Keeper>,
+        stderr: Stderr,
+    ) {
         let tell = move || {
             let mut complaint = String::new();
             loop {
                 // A copy of a directory is elsewhere too. It is refused, and never hears of a leader.
-                let info = NodeInfo::fetch(&own, Instant::now() + PAUSE);
-                if info.is_ok_and(|info| info.leader().is_some()) {
-                    match member::relocate(id, &self.here, &nodes) {
+                if own
+                    .status()
+                    .wait()
+                    .is_ok_and(|facts| facts.node.raft.is_some_and(|raft| raft.leader.is_some()))
+                {
+                    let tls = keeper.upgrade().and_then(|keeper| keeper.dialler());
+                    match member::relocate(id, &self.here, &nodes, Connector { tls, server_name: None }) {
                         Ok(()) => break,
                         Err(Failure::Failed { text, .. }) if text != complaint => {
                             stderr.note(format_args!(
-                                "could not change this node's address in the cluster to {}: {text}",
+                                "could not change this node's address in the cluster to {}: {text}; \
+                                 'quorate member move' can do it",
                                 self.text()
                             ));
                             complaint = text;

@@ -14,10 +14,11 @@ use crate::address::{self, Site};
 use crate::event_loop::End;
 use crate::flags::Usage;
 use crate::server::{Prepared, ServerError, locate};
-use crate::settings::{self, Chosen, Settings};
-use crate::signals::StopSignal;
-use crate::sources::{self, Given};
+use crate::settings::{self, Chosen};
+use crate::signals::{self, StopSignal};
+use crate::sources::{Given, Sources};
 use crate::stderr::Stderr;
+use crate::tls::Keeper;
 
 const COMMAND: &str = "serve";
 
@@ -35,7 +36,8 @@ const MORE_HELP: &str = "  \
   --config FILE             read settings from lines such as 'max-clients = 100' (TOML)
 
 Each setting can also be given as a variable, such as QUORATE_MAX_CLIENTS. Flags count more than
-variables, and variables more than the file.
+variables, and variables more than the file. SIGHUP reloads the settings of TLS. Certificates and keys
+are also reloaded when their files change.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is invalid; 3 the disk
 failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is too old for the cluster.
@@ -45,7 +47,8 @@ failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is to
 #[derive(Debug)]
 pub(crate) struct Options {
     site: Site,
-    settings: Settings,
+    chosen: Chosen,
+    sources: Sources,
     /// Whether the node is a founder, and so in the list itself.
     founds: bool,
     exit_with_parent: bool,
@@ -85,12 +88,13 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         let value = if row.value.is_empty() { OsString::new() } else { parser.value().map_err(refused)? };
         given.push((row, value, format!("--{}", row.name)));
     }
-    finish(sources::gather(config, given)?, exit_with_parent).map(Some)
+    finish(Sources { config, given }, exit_with_parent).map(Some)
 }
 
 /// Checks that the settings fit together.
-fn finish(chosen: Chosen, exit_with_parent: bool) -> Result<Options, Usage> {
-    let Chosen { id, data_dir, cluster, join, settings } = chosen;
+fn finish(sources: Sources, exit_with_parent: bool) -> Result<Options, Usage> {
+    let chosen = sources.gather()?;
+    let Chosen { id, data_dir, cluster, join, settings } = chosen.clone();
     let missing = |flag| move || Usage::missing(COMMAND, flag);
     let id = NodeId(id.ok_or_else(missing("id"))?);
     let data_dir = data_dir.ok_or_else(missing("data-dir"))?;
@@ -122,38 +126,60 @@ fn finish(chosen: Chosen, exit_with_parent: bool) -> Result<Options, Usage> {
     let founds = own.is_some();
     let site = locate(id, data_dir, members, own, &settings)?;
     settings.check()?;
-    Ok(Options { site, settings, founds, exit_with_parent })
+    Ok(Options { site, chosen, sources, founds, exit_with_parent })
 }
 
 /// Runs the node until it ends.
 fn serve<S: Service>(options: Options) -> Result<(), Failure> {
     let system = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
-    let Options { site, settings, founds, exit_with_parent } = options;
     let stop = StopSignal::install().map_err(system)?;
-    if exit_with_parent {
+    if options.exit_with_parent {
         stop.watch_stdin().map_err(system)?;
     }
-    let prepared = Prepared::new(site.clone(), &settings)?;
-    let (stderr, writer) = Stderr::start(&format!("node {}:", site.id)).map_err(system)?;
+    let prepared = Prepared::new(options.site.clone(), &options.chosen.settings)?;
+    let (stderr, writer) = Stderr::start(&format!("node {}:", options.site.id)).map_err(system)?;
     stderr.note(format_args!("quorate {}", super::build()));
-    let here = site.members.get(&site.id).filter(|_| founds);
-    if let Some(moved) = here.and_then(|here| Relocation::find(&site.directory, here)) {
-        let nodes = site.members.values().map(|at| at.client.clone()).collect();
-        moved.tell(site.id, site.listen_client, nodes, stderr.clone());
-    }
-    let ended = drive::<S>(prepared, &site, &settings, stop, &stderr);
+    let ended = drive::<S>(prepared, options, stop, &stderr);
     stderr.finish(writer);
     ended
 }
 
+/// Reads all settings again, and puts those of TLS into force. The node was started with `first`.
+fn reload(sources: &Sources, first: &Chosen, keeper: &Keeper) {
+    let reloaded = sources.gather().and_then(|new| {
+        let fixed = first.needing_restart(&new);
+        if !fixed.is_empty() {
+            keeper.note(format_args!("warning: only a restart changes {}", fixed.join(", ")));
+        }
+        keeper.change(|tls| *tls = new.settings.tls)
+    });
+    if let Err(Usage(why)) = reloaded {
+        keeper.note(format_args!("not reloaded, the old settings stay: {why}"));
+    }
+}
+
 fn drive<S: Service>(
     prepared: Prepared,
-    site: &Site,
-    settings: &Settings,
+    options: Options,
     stop: StopSignal,
     stderr: &Stderr,
 ) -> Result<(), Failure> {
-    let mut server = prepared.open::<S>(settings, stop, stderr.clone())?;
+    let Options { ref site, chosen, sources, founds, .. } = options;
+    let here = site.members.get(&site.id).filter(|_| founds);
+    let moved = here.and_then(|here| Relocation::find(&site.directory, here));
+    let mut server = prepared.open::<S>(&chosen.settings, stop, stderr.clone())?;
+    let keeper = server.keeper();
+    if let Some(moved) = moved {
+        let others = site.members.values().map(|at| at.client.clone());
+        let nodes = [site.listen_client.to_string()].into_iter().chain(others).collect();
+        moved.tell(site.id, server.handle(), nodes, keeper.clone(), stderr.clone());
+    }
+    let on_hangup = move || {
+        if let Some(keeper) = keeper.upgrade() {
+            reload(&sources, &chosen, &keeper);
+        }
+    };
+    signals::on_hangup(on_hangup).map_err(ServerError::System)?;
     match server.run(|| announce(site)).map_err(ServerError::from)? {
         End::Stopped => {
             stderr.note("stopped");
@@ -188,7 +214,7 @@ mod tests {
     use quorate::{node, raft::DiskId};
 
     fn node(options: &Options) -> node::Config {
-        options.settings.node(&options.site, 1, DiskId(2))
+        options.chosen.settings.node(&options.site, 1, DiskId(2))
     }
 
     const CLUSTER: &str = "1=127.0.0.1:7201/127.0.0.1:7101,2=127.0.0.1:7202/127.0.0.1:7102";
@@ -206,7 +232,7 @@ mod tests {
             "--id 2 --data-dir d --cluster CLUSTER --listen-client 127.0.0.1:9 --snapshot-log-bytes none";
         let options = parsed(line).unwrap().unwrap();
         assert_eq!(options.site.listen_client.to_string(), "127.0.0.1:9");
-        assert_eq!(options.settings.snapshot_log_bytes, None);
+        assert_eq!(options.chosen.settings.snapshot_log_bytes, None);
     }
 
     #[test]

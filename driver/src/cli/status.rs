@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use lexopt::{Arg, Parser};
 
 use super::json::quoted;
+use super::reach::{Reach, print_help};
 use super::{Failure, NOT_DONE, say};
-use crate::flags::{LOCAL_NODES, Reach, Usage};
+use crate::connector::Connector;
+use crate::flags::{LOCAL_NODES, Usage};
 use crate::node_info::{Crawl, NodeInfo};
 
 const COMMAND: &str = "status";
@@ -65,10 +67,10 @@ type Answer = (String, io::Result<NodeInfo>);
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     let Some(options) = parse(parser)? else {
-        super::print(HELP);
+        print_help(HELP);
         return Ok(());
     };
-    let answers = ask_all(&options.reach);
+    let answers = ask_all(&options.reach.tls.connector()?, &options.reach);
     for line in if options.json { json(&answers) } else { table(&answers) } {
         say(line);
     }
@@ -158,9 +160,9 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::FLAGS.contains(&flag) => {
+            Arg::Long(flag) if Reach::takes(flag) => {
                 let flag = flag.to_owned();
-                options.reach.take(&flag, parser.value().map_err(refused)?)?;
+                options.reach.take(COMMAND, &flag, &mut parser)?;
             }
             Arg::Long("json") => options.json = true,
             other => return Err(refused(other.unexpected())),
@@ -170,8 +172,9 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
 }
 
 /// Asks the nodes named, and those that they name in turn.
-fn ask_all(reach: &Reach) -> Vec<Answer> {
-    let mut answers: Vec<_> = Crawl::new(&reach.connect, || Instant::now() + reach.timeout).collect();
+fn ask_all(connector: &Connector, reach: &Reach) -> Vec<Answer> {
+    let mut answers: Vec<_> =
+        Crawl::new(connector, &reach.connect, || Instant::now() + reach.timeout).collect();
     // The same node may be reached by two names.
     let id = |answer: &Answer| answer.1.as_ref().ok().and_then(|info| info.number("node_id"));
     answers.sort_by_key(|answer| (id(answer).unwrap_or(u64::MAX), answer.0.clone()));

@@ -8,10 +8,10 @@ use std::time::Duration;
 use lexopt::{Arg, Parser};
 use quorate::codec::resp::Value;
 
-use crate::blocking_client::Client;
 use crate::cli::call::failure;
-use crate::cli::{Failure, NO_SUCH_KEY, NOT_DONE};
-use crate::flags::{LOCAL_NODES, Reach, Usage};
+use crate::cli::reach::{Reach, print_help};
+use crate::cli::{Failure, NO_SUCH_KEY};
+use crate::flags::{LOCAL_NODES, Usage};
 
 /// One of the commands about a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,20 +76,17 @@ struct Options {
 
 pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
     let Some(options) = parse(verb, parser)? else {
-        crate::cli::print(verb.help());
+        print_help(verb.help());
         return Ok(());
     };
     let mut command = vec![verb.redis().as_bytes().to_vec()];
     command.extend(options.words.into_iter().map(OsStringExt::into_vec));
-    let system = |error: std::io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
-    let Reach { connect, timeout, .. } = options.reach;
-    let asked = connect.join(", ");
-    let mut client = Client::new(connect, timeout).map_err(system)?;
+    let mut client = options.reach.client()?;
     let reply = match verb {
         Verb::Get => client.read(&command),
         _ => client.write(&command),
     };
-    let reply = reply.map_err(|error| failure(&error, &asked))?;
+    let reply = reply.map_err(|error| failure(&error, &client, &options.reach))?;
     let shown = show(verb, reply);
     client.finish();
     shown
@@ -102,9 +99,9 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::FLAGS.contains(&flag) => {
+            Arg::Long(flag) if Reach::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(&flag, parser.value().map_err(refused)?)?;
+                reach.take(verb.name(), &flag, &mut parser)?;
             }
             Arg::Value(word) if words.len() < wanted => words.push(word),
             other => return Err(refused(other.unexpected())),

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use mio::net::TcpStream;
@@ -12,8 +12,10 @@ use quorate::codec::resp::{ReplyError, reply_length};
 use super::Nanos;
 use super::clock::Clock;
 use super::load::{Kind, Load};
+use crate::connector::Connector;
+use crate::tls::Stream;
 
-/// How long the first connections may take to be made.
+/// How long a connection may take to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A command that was sent.
@@ -59,58 +61,45 @@ impl From<ReplyError> for Lost {
 /// A connection and what is under way on it.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
-    address: SocketAddr,
-    /// Whether the connection is still being made.
-    connecting: bool,
+    stream: Stream,
+    connector: Connector,
+    address: String,
     output: Output,
     replies: Replies,
     flights: VecDeque<Unanswered>,
     /// The first error reply to the command that is answered next, if it has several replies.
     error: Vec<u8>,
     /// Where a reply has said that its command belongs.
-    moved: Option<SocketAddr>,
+    moved: Option<String>,
 }
 
 impl Connection {
-    /// Connects to the first of `addresses` that answers; waits until one does.
-    pub(super) fn open(addresses: &[SocketAddr], registry: &Registry, token: Token) -> io::Result<Self> {
-        let mut last = io::Error::from(ErrorKind::AddrNotAvailable);
-        for &address in addresses {
-            match std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
-                Ok(stream) => {
-                    stream.set_nonblocking(true)?;
-                    let mut connection = Self::new(TcpStream::from_std(stream), address);
-                    connection.register(registry, token)?;
-                    return Ok(connection);
-                }
-                Err(error) => last = error,
-            }
-        }
-        Err(last)
-    }
-
-    fn new(stream: TcpStream, address: SocketAddr) -> Self {
-        Self {
+    /// Connects to `host:port`, and waits until that is done.
+    pub(super) fn open(
+        connector: &Connector,
+        address: &str,
+        registry: &Registry,
+        token: Token,
+    ) -> io::Result<Self> {
+        let stream = connector.connect(address, || Ok(CONNECT_TIMEOUT))?;
+        stream.socket.set_nonblocking(true)?;
+        let mut stream = stream.map(TcpStream::from_std);
+        registry.register(&mut stream.socket, token, Interest::READABLE | Interest::WRITABLE)?;
+        Ok(Self {
             stream,
-            address,
-            connecting: false,
+            connector: connector.clone(),
+            address: address.into(),
             output: Output::default(),
             replies: Replies::default(),
             flights: VecDeque::new(),
             error: Vec::new(),
             moved: None,
-        }
-    }
-
-    fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
-        registry.register(&mut self.stream, token, Interest::READABLE | Interest::WRITABLE)?;
-        self.stream.set_nodelay(true)
+        })
     }
 
     /// Where it leads.
-    pub(super) fn address(&self) -> SocketAddr {
-        self.address
+    pub(super) fn address(&self) -> &str {
+        &self.address
     }
 
     /// How many commands wait for their replies.
@@ -134,20 +123,9 @@ impl Connection {
         self.flights.push_back(Unanswered { flight: Flight { kind, since }, replies: load.replies(kind) });
     }
 
-    /// The socket can be written to: a connection that was being made is there, or has failed.
-    pub(super) fn writable(&mut self) -> Result<(), Lost> {
-        if self.connecting {
-            if let Some(error) = self.stream.take_error()? {
-                return Err(error.into());
-            }
-            self.connecting = false;
-        }
-        self.flush()
-    }
-
     /// Writes what the socket takes.
     pub(super) fn flush(&mut self) -> Result<(), Lost> {
-        if self.connecting { Ok(()) } else { self.output.write_to(&mut self.stream) }
+        self.output.write_to(&mut self.stream)
     }
 
     /// Reads what has come, hands the reply to each command with the command and the time to `answered`, and says how many
@@ -172,7 +150,7 @@ impl Connection {
             self.replies.take(&chunk[..length], |reply| {
                 let front = self.flights.front_mut().ok_or(Lost::Unasked)?;
                 front.replies -= 1;
-                if let Some(target) = moved_to(reply, self.address.ip()) {
+                if let Some(target) = moved_to(reply, &self.address) {
                     self.moved = Some(target);
                 }
                 if front.replies > 0 {
@@ -188,7 +166,7 @@ impl Connection {
                 Ok(())
             })?;
             // A short read has emptied the socket: whatever comes later is told again.
-            if length < chunk.len() && !ends {
+            if length < chunk.len() && !ends && !self.stream.has_more() {
                 return Ok(count);
             }
         }
@@ -196,22 +174,19 @@ impl Connection {
 
     /// Connects to where a reply has pointed, once nothing is in flight here any more.
     pub(super) fn follow(&mut self, registry: &Registry, token: Token) -> Result<(), Lost> {
-        let Some(target) = self.moved.filter(|_| self.flights.is_empty()) else { return Ok(()) };
-        registry.deregister(&mut self.stream)?;
-        let stream = TcpStream::connect(target)?;
-        *self = Self { connecting: true, ..Self::new(stream, target) };
-        Ok(self.register(registry, token)?)
+        let Some(target) = self.moved.as_ref().filter(|_| self.flights.is_empty()) else { return Ok(()) };
+        registry.deregister(&mut self.stream.socket)?;
+        *self = Self::open(&self.connector, target, registry, token)?;
+        Ok(())
     }
 }
 
 /// Where `-MOVED SLOT HOST:PORT` points. An empty host is that of the server which says it.
-fn moved_to(reply: &[u8], here: IpAddr) -> Option<SocketAddr> {
+fn moved_to(reply: &[u8], here: &str) -> Option<String> {
     let text = std::str::from_utf8(reply.strip_prefix(b"-MOVED ")?).ok()?;
     let target = text.trim_end().split(' ').nth(1)?;
-    match target.strip_prefix(':') {
-        Some(port) => Some(SocketAddr::new(here, port.parse().ok()?)),
-        None => target.to_socket_addrs().ok()?.next(),
-    }
+    let host = if target.rfind(':') == Some(0) { here.rsplit_once(':')?.0 } else { "" };
+    Some(format!("{host}{target}")).filter(|target| target.to_socket_addrs().is_ok())
 }
 
 /// Requests on their way into a socket.
@@ -371,8 +346,8 @@ mod tests {
 
     #[test]
     fn a_redirection_is_read_and_nothing_else_is_taken_for_one() {
-        let here = IpAddr::from([10, 0, 0, 1]);
-        let target = |reply: &str| moved_to(reply.as_bytes(), here).map(|address| address.to_string());
+        let here = "10.0.0.1:6379";
+        let target = |reply: &str| moved_to(reply.as_bytes(), here);
         assert_eq!(target("-MOVED 3999 127.0.0.1:6381\r\n").as_deref(), Some("127.0.0.1:6381"));
         assert_eq!(target("-MOVED 3999 :6381\r\n").as_deref(), Some("10.0.0.1:6381"));
         for other in [

@@ -10,7 +10,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::ToSocketAddrs;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -113,14 +113,15 @@ struct OpenLoop {
 impl<'a> Generator<'a> {
     fn connect(options: &'a Options) -> Result<Self, Failure> {
         let broken = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
-        let targets: Vec<Vec<SocketAddr>> =
-            options.addresses.iter().map(|address| resolve(address)).collect::<Result<_, _>>()?;
+        options.addresses.iter().try_for_each(|address| check_name(address))?;
+        let connector = options.tls.connector()?;
         let poll = Poll::new().map_err(broken)?;
         let alarm = Alarm::new(poll.registry(), ALARM).map_err(broken)?;
         let mut connections = Vec::with_capacity(options.connections);
         for number in 0..options.connections {
-            let place = number % targets.len();
-            let connection = Connection::open(&targets[place], poll.registry(), Token(number));
+            let place = number % options.addresses.len();
+            let connection =
+                Connection::open(&connector, &options.addresses[place], poll.registry(), Token(number));
             connections.push(connection.map_err(|error| Failure::Failed {
                 code: NOT_DONE,
                 text: format!(
@@ -242,7 +243,7 @@ impl<'a> Generator<'a> {
         let Token(number) = event.token();
         let Some(connection) = self.connections.get_mut(number) else { return Ok(()) };
         if event.is_writable() {
-            connection.writable().map_err(|lost| self.lost(number, &lost))?;
+            connection.flush().map_err(|lost| self.lost(number, &lost))?;
         }
         if event.is_readable() || event.is_read_closed() {
             self.receive(number, event.is_read_closed())?;
@@ -339,11 +340,11 @@ impl OpenLoop {
     }
 }
 
-fn resolve(address: &str) -> Result<Vec<SocketAddr>, Usage> {
-    let resolved = address
+fn check_name(address: &str) -> Result<(), Usage> {
+    address
         .to_socket_addrs()
         .map_err(|error| Usage::flag("address", format_args!("'{address}' cannot be resolved: {error}")))?;
-    Ok(resolved.collect())
+    Ok(())
 }
 
 /// A bar on standard error, if that is a terminal.

@@ -1,0 +1,107 @@
+//! The flags with which a command reaches a cluster.
+
+use std::time::Duration;
+
+use lexopt::Parser;
+
+use crate::address;
+use crate::blocking_client::Client;
+use crate::connector::Connector;
+use crate::flags::{self, Usage};
+use crate::tls::TlsFiles;
+
+use super::{Failure, NOT_DONE};
+
+const TLS_HELP: &str = "\
+TLS
+  --tls                    connect with TLS; each of the following flags implies it
+  --tls-ca-cert-file FILE  the CAs of the servers' certificates, in PEM form
+  --tls-cert-file FILE     a client certificate, for servers that ask for one
+  --tls-key-file FILE      its private key
+  --tls-server-name NAME   the name that the servers' certificates must have (the host that is dialled)
+
+Exit codes:";
+
+/// Prints the help of a command that takes the flags of TLS.
+pub(super) fn print_help(text: impl AsRef<str>) {
+    super::print(text.as_ref().replacen("Exit codes:", TLS_HELP, 1));
+}
+
+/// `--tls` and its relatives.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct TlsFlags {
+    is_on: bool,
+    files: TlsFiles,
+    server_name: Option<String>,
+}
+
+impl TlsFlags {
+    pub(super) fn takes(flag: &str) -> bool {
+        matches!(flag, "tls" | "tls-ca-cert-file" | "tls-cert-file" | "tls-key-file" | "tls-server-name")
+    }
+
+    /// Takes a flag of `command`, and its value.
+    pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
+        let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
+        self.is_on = true;
+        match flag {
+            "tls-ca-cert-file" => self.files.ca = Some(flags::file(flag, value()?)?),
+            "tls-cert-file" => self.files.certificate = Some(flags::file(flag, value()?)?),
+            "tls-key-file" => self.files.key = Some(flags::file(flag, value()?)?),
+            "tls-server-name" => self.server_name = Some(flags::text(flag, value()?)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Reads the files.
+    pub(super) fn connector(&self) -> Result<Connector, Usage> {
+        if !self.is_on {
+            return Ok(Connector::default());
+        }
+        Connector::tls(&self.files, self.server_name.as_deref()).map_err(|error| Usage(error.to_string()))
+    }
+}
+
+/// Which nodes are asked, how, and for how long.
+#[derive(Debug)]
+pub(super) struct Reach {
+    /// Client addresses.
+    pub(super) connect: Vec<String>,
+    pub(super) timeout: Duration,
+    pub(super) tls: TlsFlags,
+    /// The longest timeout that is taken, in milliseconds.
+    max_ms: u64,
+}
+
+impl Reach {
+    /// What holds where no flag is given.
+    pub(super) fn new(connect: &[&str], timeout: Duration, max_ms: u64) -> Self {
+        let connect = connect.iter().map(|&address| address.to_owned()).collect();
+        Self { connect, timeout, tls: TlsFlags::default(), max_ms }
+    }
+
+    pub(super) fn takes(flag: &str) -> bool {
+        matches!(flag, "connect" | "timeout-ms") || TlsFlags::takes(flag)
+    }
+
+    /// Takes a flag of `command`, and its value.
+    pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
+        let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
+        match flag {
+            "connect" => self.connect = address::connect(flag, &flags::text(flag, value()?)?)?,
+            "timeout-ms" => {
+                self.timeout = Duration::from_millis(flags::number(flag, &value()?, 1..=self.max_ms)?)
+            }
+            _ => self.tls.take(command, flag, parser)?,
+        }
+        Ok(())
+    }
+
+    /// A client of the whole cluster.
+    pub(super) fn client(&self) -> Result<Client, Failure> {
+        let client = Client::new(self.connect.clone(), self.timeout);
+        let client = client.map_err(|error| Failure::Failed { code: NOT_DONE, text: error.to_string() })?;
+        Ok(client.with_connector(self.tls.connector()?))
+    }
+}

@@ -1,0 +1,118 @@
+//! One client: its socket, its [`Connection`], and what can be done with them.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read, Write};
+
+use quorate::gateway::Connection;
+use quorate::time::Micros;
+
+use crate::appetite::Appetite;
+use crate::tls::Stream;
+use crate::work_list::WorkList;
+
+/// Bytes read from one connection in one turn.
+const READ_PER_TURN: usize = 128 << 10;
+
+/// Least space for one read.
+const READ_SPACE: usize = 4096;
+
+/// A client that has sent as much at once is given as much space for the next read. What is longer says so itself.
+pub(super) const READ_SPACE_MOST: usize = 16 << 10;
+
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) stream: Stream,
+    pub(super) connection: Connection,
+    /// There may be something to read; not acted upon while the connection wants no input.
+    pub(super) readable: bool,
+    pub(super) writable: bool,
+    pub(super) appetite: Appetite,
+    /// The poll has told of the end: a short read does not mean that nothing follows.
+    pub(super) ending: bool,
+    /// Nothing more is read.
+    pub(super) ended: bool,
+    /// Bytes were read that the connection has not been told of.
+    pub(super) fresh: bool,
+    /// To be closed when all is written.
+    pub(super) closing: bool,
+    pub(super) in_ready: bool,
+    pub(super) in_touched: bool,
+    pub(super) in_answered: bool,
+    pub(super) in_dirty: bool,
+    /// The entry of this connection among the timers.
+    pub(super) timer: Option<Micros>,
+    pub(super) close_by: Option<Micros>,
+}
+
+impl Client {
+    pub(super) fn wants_input(&self) -> bool {
+        !self.closing && !self.ended && self.connection.wants_input()
+    }
+
+    /// Puts itself into the lists of what can be done.
+    pub(super) fn queue(&mut self, name: u64, ready: &mut WorkList, dirty: &mut WorkList) {
+        if self.readable && !self.in_ready && self.wants_input() {
+            self.in_ready = true;
+            ready.push(name);
+        }
+        if self.writable && !self.in_dirty && !self.connection.output().is_empty() {
+            self.in_dirty = true;
+            dirty.push(name);
+        }
+    }
+
+    /// Sets the timer. One that has moved to later is looked at when its old time comes: most are moved with each command.
+    pub(super) fn arm(&mut self, name: u64, timers: &mut BTreeSet<(Micros, u64)>) {
+        let wake_at = self.connection.wake_at().into_iter().chain(self.close_by).min();
+        if let Some(at) = wake_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
+            if let Some(old) = self.timer.replace(at) {
+                timers.remove(&(old, name));
+            }
+            timers.insert((at, name));
+        }
+    }
+
+    /// Reads this turn's share; `readable` stays if there may be more.
+    pub(super) fn read(&mut self) -> io::Result<()> {
+        let mut left = READ_PER_TURN;
+        while self.readable && left > 0 && !self.ended {
+            let space = self.connection.space(self.appetite.get().clamp(READ_SPACE, READ_SPACE_MOST));
+            let room = space.len();
+            match self.stream.read(space) {
+                Ok(0) => self.ended = true,
+                Ok(n) => {
+                    self.appetite.had(n);
+                    self.connection.advance(n);
+                    self.fresh = true;
+                    left = left.saturating_sub(n);
+                    self.readable = n == room || self.ending || self.stream.has_more();
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn write(&mut self) -> io::Result<()> {
+        while self.writable {
+            let output = self.connection.output();
+            let length = output.len();
+            if length == 0 {
+                break;
+            }
+            match self.stream.write(output) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(n) => {
+                    self.connection.written(n);
+                    self.writable = n == length;
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,298 @@
+//! Turns certificates and keys into configurations of rustls, and decides who is a member.
+//!
+//! Sessions are never resumed: every connection is judged by the CAs and the time of its own handshake.
+
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    ALL_VERSIONS, CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error,
+    RootCertStore, ServerConfig, SignatureScheme, SupportedProtocolVersion, version,
+};
+
+use super::files::File;
+use super::session::{Config, flaw};
+use super::{AuthClients, Files, PeerTlsMode, Port, Side, Standing, Tls, TlsSettings};
+use crate::flags::Usage;
+
+/// aws-lc takes a quarter of ring's time for a handshake. It is named, because a program that embeds a
+/// server may have installed another default.
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+
+type Versions = &'static [&'static SupportedProtocolVersion];
+
+static PEER_VERSIONS: Versions = &[&version::TLS13];
+
+/// The ports for clients and for peers. `host` is that of this node's peer address, if it is known.
+pub(super) fn ports(
+    settings: &TlsSettings,
+    [clients, peers]: &[Files; 2],
+    host: Option<&str>,
+) -> Result<[Port; 2], Usage> {
+    if let (Some(theirs), Some(ours), []) = (&clients.ca, &peers.ca, &settings.peer_names[..]) {
+        let keys = |file| Ok::<_, Usage>(roots(file)?.roots.into_iter().map(|ca| ca.subject_public_key_info));
+        let of_clients: Vec<_> = keys(theirs)?.collect();
+        if keys(ours)?.any(|key| of_clients.contains(&key)) {
+            let what = "shares a CA with --tls-ca-cert-file, so every client could join as a member: use \
+                        another CA, or give --peer-tls-names";
+            return Err(Usage::flag(ours.flag, what));
+        }
+    }
+    Ok([client_port(settings, clients)?, peer_port(settings, peers, host)?])
+}
+
+/// For connections to client ports.
+pub(crate) fn dialler(files: &Files) -> Result<Arc<dyn Tls>, Usage> {
+    let missing =
+        || Usage::flag("tls-ca-cert-file", "is missing: TLS needs the CA of the servers' certificates");
+    let ca = files.ca.as_ref().ok_or_else(missing)?;
+    client(files.identity.as_ref().map(identity).transpose()?, roots(ca)?, ALL_VERSIONS)
+}
+
+fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
+    let Some(own @ (file, _)) = &files.identity else { return Ok(Port::default()) };
+    let own = identity(own)?;
+    let verifier = match (&files.ca, settings.auth_clients()) {
+        (None, _) | (_, AuthClients::No) => WebPkiClientVerifier::no_client_auth(),
+        (Some(ca), auth) => verifier(ca, auth)?,
+    };
+    // Which CAs the clients trust is unknown, so only dates and usage can be judged.
+    let error = as_server(&own, &RootCertStore::empty(), UnixTime::now()).err().filter(|error| {
+        use CertificateError::{ExpiredContext, InvalidPurposeContext, NotValidYetContext};
+        let Error::InvalidCertificate(error) = error else { return false };
+        matches!(error, ExpiredContext { .. } | NotValidYetContext { .. } | InvalidPurposeContext { .. })
+    });
+    let requires_tls = settings.requires(Side::Clients);
+    Ok(Port {
+        certificate: Some(standing(file, &own, error)),
+        accept: Some(server(own, verifier, ALL_VERSIONS)?),
+        dial: (requires_tls && files.ca.is_some()).then(|| dialler(files)).transpose()?,
+        requires_tls,
+    })
+}
+
+fn peer_port(settings: &TlsSettings, files: &Files, host: Option<&str>) -> Result<Port, Usage> {
+    let (Some(own @ (file, _)), Some(ca)) = (&files.identity, &files.ca) else { return Ok(Port::default()) };
+    let (own, roots) = (identity(own)?, roots(ca)?);
+    let members = Members::new(verifier(ca, AuthClients::Yes)?, &settings.peer_names)?;
+    let as_others_see_it = || {
+        let (certificate, now) = (own.end_entity_cert()?, UnixTime::now());
+        as_server(&own, &roots, now)?;
+        members.verify_client_cert(certificate, &own.cert[1..], now)?;
+        let name = host.and_then(|host| ServerName::try_from(host).ok());
+        name.map_or(Ok(()), |name| verify_server_name(&certificate.try_into()?, &name))
+    };
+    let dials = settings.peer_mode() != Some(PeerTlsMode::Accept);
+    Ok(Port {
+        certificate: Some(standing(file, &own, as_others_see_it().err())),
+        accept: Some(server(own.clone(), Arc::new(members), PEER_VERSIONS)?),
+        dial: dials.then(|| client(Some(own), roots, PEER_VERSIONS)).transpose()?,
+        requires_tls: settings.requires(Side::Peers),
+    })
+}
+
+fn server(
+    own: CertifiedKey,
+    verifier: Arc<dyn ClientCertVerifier>,
+    versions: Versions,
+) -> Result<Arc<dyn Tls>, Usage> {
+    let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+        .with_protocol_versions(versions)
+        .map_err(|error| Usage(error.to_string()))?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(Config::Server(config.into())))
+}
+
+fn client(
+    own: Option<CertifiedKey>,
+    roots: RootCertStore,
+    versions: Versions,
+) -> Result<Arc<dyn Tls>, Usage> {
+    let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
+        .with_protocol_versions(versions)
+        .map_err(|error| Usage(error.to_string()))?
+        .with_root_certificates(roots);
+    let mut config = match own {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
+        None => builder.with_no_client_auth(),
+    };
+    config.resumption = Resumption::disabled();
+    Ok(Arc::new(Config::Client(config.into())))
+}
+
+fn verifier(ca: &File, auth: AuthClients) -> Result<Arc<dyn ClientCertVerifier>, Usage> {
+    let builder = WebPkiClientVerifier::builder_with_provider(roots(ca)?.into(), PROVIDER.clone());
+    let builder = if auth == AuthClients::Optional { builder.allow_unauthenticated() } else { builder };
+    builder.build().map_err(|error| ca.error(format_args!("cannot be used: {error}")))
+}
+
+/// At least one.
+fn certificates(file: &File) -> Result<Vec<CertificateDer<'static>>, Usage> {
+    match CertificateDer::pem_slice_iter(&file.bytes).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if all.is_empty() => {
+            Err(file.error("has no certificate in PEM form (BEGIN CERTIFICATE, in ASCII)"))
+        }
+        Ok(all) => Ok(all),
+        Err(_) => Err(file.error("is damaged or cut short: it is not valid PEM")),
+    }
+}
+
+fn roots(file: &File) -> Result<RootCertStore, Usage> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(file)? {
+        roots.add(certificate).map_err(|error| file.error(flaw(&error)))?;
+    }
+    Ok(roots)
+}
+
+fn identity((certificate, key): &(File, File)) -> Result<CertifiedKey, Usage> {
+    let chain = certificates(certificate)?;
+    if String::from_utf8_lossy(&key.bytes).contains("ENCRYPTED") {
+        return Err(key.error("is encrypted: 'openssl pkey -in FILE' prints it without its password"));
+    }
+    // The parser's error is left out: it may quote the key.
+    let der =
+        PrivateKeyDer::from_pem_slice(&key.bytes).map_err(|_| key.error("has no private key in PEM form"))?;
+    CertifiedKey::from_der(chain, der, &PROVIDER).map_err(|error| match error {
+        Error::InconsistentKeys(_) => {
+            key.error(format_args!("is not the key of the first certificate in --{}", certificate.flag))
+        }
+        Error::InvalidCertificate(_) => certificate.error(flaw(&error)),
+        _ => key.error("is not a key of ECDSA, Ed25519, or RSA with 2048 bits or more"),
+    })
+}
+
+/// Judges a certificate as a client would, except for its name.
+fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result<(), Error> {
+    let parsed = ParsedCertificate::try_from(own.end_entity_cert()?)?;
+    let algorithms = PROVIDER.signature_verification_algorithms.all;
+    verify_server_cert_signed_by_trust_anchor(&parsed, roots, &own.cert[1..], now, algorithms)
+}
+
+fn standing(file: &File, own: &CertifiedKey, error: Option<Error>) -> Standing {
+    // At the end of time every certificate has expired, and the error says when.
+    let not_after = match as_server(own, &RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX)) {
+        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+            Some(not_after.as_secs().saturating_mul(1000))
+        }
+        _ => None,
+    };
+    Standing { flag: file.flag, not_after, flaw: error.map(|error| file.error(flaw(&error)).0) }
+}
+
+/// Accepts the certificates of the peer CA that have one of `names`, or all if there are no names.
+#[derive(Debug)]
+struct Members {
+    ca: Arc<dyn ClientCertVerifier>,
+    names: Vec<Name>,
+}
+
+#[derive(Debug)]
+enum Name {
+    Exact(ServerName<'static>),
+    /// Any one label before this domain.
+    Below(String),
+}
+
+impl Members {
+    fn new(ca: Arc<dyn ClientCertVerifier>, names: &[String]) -> Result<Self, Usage> {
+        let parse = |text: &String| {
+            let domain = text.strip_prefix("*.");
+            match (domain, ServerName::try_from(domain.unwrap_or(text))) {
+                (None, Ok(name)) => Ok(Name::Exact(name.to_owned())),
+                (Some(domain), Ok(ServerName::DnsName(_))) => Ok(Name::Below(domain.into())),
+                _ => Err(Usage::flag(
+                    "peer-tls-names",
+                    format_args!("'{text}' is no host name, *.DOMAIN or IP address"),
+                )),
+            }
+        };
+        Ok(Self { ca, names: names.iter().map(parse).collect::<Result<_, _>>()? })
+    }
+}
+
+impl Name {
+    fn is_in(&self, certificate: &CertificateDer<'_>) -> bool {
+        let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
+        match self {
+            Self::Exact(name) => certificate.verify_is_valid_for_subject_name(name).is_ok(),
+            Self::Below(domain) => certificate
+                .valid_dns_names()
+                .any(|name| name.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain))),
+        }
+    }
+}
+
+impl ClientCertVerifier for Members {
+    fn verify_client_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.ca.verify_client_cert(certificate, intermediates, now)?;
+        let is_member = self.names.is_empty() || self.names.iter().any(|name| name.is_in(certificate));
+        if is_member { Ok(verified) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.ca.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.ca.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.ca.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.ca.supported_verify_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wildcard_stands_for_one_label_on_either_side() {
+        for (wanted, presented, fits) in [
+            ("*.q.svc", "Q-0.Q.svc", true),
+            ("*.q.svc", "*.q.svc", true),
+            ("*.q.svc", "q.svc", false),
+            ("*.q.svc", "a.b.q.svc", false),
+            ("*.q.svc", "a.xq.svc", false),
+            ("a.q.svc", "*.q.svc", true),
+            ("a.q.svc", "b.q.svc", false),
+            ("10.0.0.1", "10.0.0.1", true),
+            ("10.0.0.1", "10.0.0.2", false),
+        ] {
+            let members = Members::new(WebPkiClientVerifier::no_client_auth(), &[wanted.into()]).unwrap();
+            let made = rcgen::generate_simple_self_signed([presented.into()]).unwrap();
+            assert_eq!(members.names[0].is_in(made.cert.der()), fits, "{wanted}, {presented}");
+        }
+    }
+}

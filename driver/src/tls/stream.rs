@@ -1,0 +1,291 @@
+//! A socket with or without TLS, blocking or not.
+
+use std::cell::RefCell;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::mem;
+
+use super::Wire;
+
+/// The least and the most bytes of one read of encrypted input.
+const LEAST: usize = 4 << 10;
+const MOST: usize = 64 << 10;
+
+thread_local! {
+    /// For encrypted input. rustls would read 4 KiB at a time, and a buffer for each connection would be
+    /// most of its memory.
+    static RECEIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; MOST]);
+}
+
+/// Reads and writes like its socket, with two differences under TLS:
+///
+/// * After a short read there may be more to read: ask [`has_more`](Self::has_more).
+/// * Bytes count as written only once the socket has their records, so no output hides here. Bytes that
+///   were not written may be encrypted already: the next write must begin with them.
+#[derive(Debug)]
+pub(crate) struct Stream<S = mio::net::TcpStream> {
+    pub(crate) socket: S,
+    tls: Option<Box<Layer>>,
+}
+
+#[derive(Debug)]
+struct Layer {
+    wire: Box<dyn Wire>,
+    /// Input for whose plain text the last read had no room.
+    unread: Vec<u8>,
+    /// Whether the last read took all that the socket had.
+    is_drained: bool,
+    /// Bytes that the wire has accepted, and that were not reported as written.
+    accepted: usize,
+}
+
+impl<S: Read + Write> Stream<S> {
+    pub(crate) fn plain(socket: S) -> Self {
+        Self { socket, tls: None }
+    }
+
+    /// Uses TLS from here on. The [`handshake`](Self::handshake) comes next.
+    pub(crate) fn secure(&mut self, wire: Box<dyn Wire>) {
+        self.tls = Some(Box::new(Layer { wire, unread: Vec::new(), is_drained: false, accepted: 0 }));
+    }
+
+    /// The same connection with another type of socket.
+    #[cfg(feature = "cli")]
+    pub(crate) fn map<T>(self, convert: impl FnOnce(S) -> T) -> Stream<T> {
+        Stream { socket: convert(self.socket), tls: self.tls }
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
+    /// Whether the other side has proved who it is.
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.wire.has_certificate())
+    }
+
+    /// Whether to read again after a short read, without waiting for the poll.
+    pub(crate) fn has_more(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| !tls.is_drained || tls.wire.has_ended())
+    }
+
+    /// Completes the handshake. After `WouldBlock`, call it again when the socket is ready.
+    pub(crate) fn handshake(&mut self) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return Ok(()) };
+        loop {
+            tls.wire.flush(&mut self.socket)?;
+            if !tls.wire.is_handshaking() {
+                // The first message may have come with the end of the handshake.
+                tls.is_drained = false;
+                return Ok(());
+            }
+            tls.receive(&mut self.socket, &mut [])?.ok_or(ErrorKind::UnexpectedEof)?;
+        }
+    }
+
+    /// Tells the other side that the output is complete, if the socket has room for that.
+    pub(crate) fn finish(mut self) -> S {
+        if let Some(tls) = &mut self.tls {
+            tls.wire.close();
+            let _ = tls.wire.flush(&mut self.socket);
+        }
+        self.socket
+    }
+}
+
+impl Layer {
+    /// An end without `close_notify` is a normal end: both protocols know where their messages end.
+    fn read(&mut self, socket: &mut (impl Read + Write), plain: &mut [u8]) -> io::Result<usize> {
+        self.is_drained = false;
+        let unread = mem::take(&mut self.unread);
+        let mut filled = self.decrypt(socket, &unread, plain)?;
+        while filled == 0 && !plain.is_empty() && !self.wire.has_ended() {
+            let Some(n) = self.receive(socket, plain)? else { break };
+            filled = n;
+        }
+        Ok(filled)
+    }
+
+    /// Reads the socket once, and decrypts. `None` at its end.
+    fn receive(&mut self, socket: &mut (impl Read + Write), plain: &mut [u8]) -> io::Result<Option<usize>> {
+        RECEIVED.with_borrow_mut(|received| {
+            let room = plain.len().clamp(LEAST, MOST);
+            match socket.read(&mut received[..room]) {
+                Ok(0) => Ok(None),
+                Ok(n) => {
+                    self.is_drained = n < room;
+                    self.decrypt(socket, &received[..n], plain).map(Some)
+                }
+                Err(error) if error.kind() == ErrorKind::Interrupted => Ok(Some(0)),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    fn decrypt(
+        &mut self,
+        socket: &mut impl Write,
+        mut received: &[u8],
+        plain: &mut [u8],
+    ) -> io::Result<usize> {
+        // After an error an alert waits, which tells the other side why.
+        let filled = self.wire.read(&mut received, plain).inspect_err(|_| drop(self.wire.flush(socket)))?;
+        self.unread = received.to_vec();
+        Ok(filled)
+    }
+
+    fn write(&mut self, socket: &mut impl Write, mut plain: &mut [IoSlice<'_>]) -> io::Result<usize> {
+        let (total, mut written) = (plain.iter().map(|piece| piece.len()).sum::<usize>(), 0);
+        loop {
+            match self.wire.flush(socket) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock && written > 0 => return Ok(written),
+                flushed => flushed?,
+            }
+            let sent = self.accepted.min(total - written);
+            (self.accepted, written) = (self.accepted - sent, written + sent);
+            if written == total {
+                return Ok(written);
+            }
+            IoSlice::advance_slices(&mut plain, sent);
+            self.accepted = self.wire.write(plain)?;
+            if self.accepted == 0 {
+                return Err(ErrorKind::WriteZero.into());
+            }
+        }
+    }
+}
+
+impl<S: Read + Write> Read for Stream<S> {
+    #[inline]
+    fn read(&mut self, plain: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.read(plain),
+            Some(tls) => tls.read(&mut self.socket, plain),
+        }
+    }
+}
+
+impl<S: Write> Write for Stream<S> {
+    #[inline]
+    fn write(&mut self, plain: &[u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.write(plain),
+            Some(tls) => tls.write(&mut self.socket, &mut [IoSlice::new(plain)]),
+        }
+    }
+
+    #[inline]
+    fn write_vectored(&mut self, plain: &[IoSlice<'_>]) -> io::Result<usize> {
+        match &mut self.tls {
+            None => self.socket.write_vectored(plain),
+            Some(tls) => tls.write(&mut self.socket, &mut plain.to_vec()),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.socket.flush()
+    }
+}
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use std::collections::VecDeque;
+
+    use quorate::rng::Rng;
+
+    use super::*;
+    use crate::tls::{AuthClients, Files, Side, TlsFiles, TlsSettings, credentials};
+
+    /// A socket that does not block, and has `room` bytes for output.
+    #[derive(Default)]
+    struct Socket {
+        input: VecDeque<u8>,
+        output: Vec<u8>,
+        room: usize,
+    }
+
+    impl Read for Socket {
+        fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+            self.input.make_contiguous();
+            if self.input.is_empty() { Err(ErrorKind::WouldBlock.into()) } else { self.input.read(to) }
+        }
+    }
+
+    impl Write for Socket {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            match bytes.len().min(self.room - self.output.len()) {
+                0 => Err(ErrorKind::WouldBlock.into()),
+                n => self.output.write(&bytes[..n]),
+            }
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    fn ready<T>(result: io::Result<T>) -> Option<T> {
+        result.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}")).ok()
+    }
+
+    fn connected(room: usize) -> [Stream<Socket>; 2] {
+        let made = rcgen::generate_simple_self_signed(["here".into()]).unwrap();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem()).unwrap();
+        let path = || Some(file.path().to_owned());
+        let clients = TlsFiles { certificate: path(), key: path(), ca: path() };
+        let settings = TlsSettings { clients, auth_clients: Some(AuthClients::No), ..TlsSettings::default() };
+        let files =
+            [&settings.clients, &settings.peers].map(|paths| Files::read(paths, Side::Clients).unwrap());
+        let [port, _] = credentials::ports(&settings, &files, None).unwrap();
+        let [mut client, mut server] = [port.dial, port.accept].map(|tls| {
+            let mut stream = Stream::plain(Socket { room, ..Socket::default() });
+            stream.secure(tls.unwrap().open("here").unwrap());
+            stream
+        });
+        while ready(client.handshake()).and(ready(server.handshake())).is_none() {
+            server.socket.input.extend(client.socket.output.drain(..));
+            client.socket.input.extend(server.socket.output.drain(..));
+        }
+        assert!(client.has_certificate() && !server.has_certificate());
+        [client, server]
+    }
+
+    #[test]
+    fn all_that_counts_as_written_is_read_by_the_rules_of_an_edge_triggered_poll() {
+        for room in [1, 100, 5_000, 70_000, 1 << 20] {
+            let mut rng = Rng::stream(room as u64, 0);
+            let all: Vec<u8> = (0..300_000).map(|_| rng.next_u64() as u8).collect();
+            let [mut client, mut server] = connected(room);
+            let (mut written, mut read, mut space) = (0, Vec::new(), vec![0; 1 << 17]);
+            while written < all.len() {
+                let (first, second) =
+                    all[written..].split_at(rng.below((all.len() - written) as u64) as usize);
+                written +=
+                    ready(client.write_vectored(&[IoSlice::new(first), IoSlice::new(second)])).unwrap_or(0);
+                assert!(
+                    written == all.len() || client.socket.output.len() == room,
+                    "short only if it is full"
+                );
+                server.socket.input.extend(client.socket.output.drain(..));
+                let space = &mut space[..1 << rng.below(18)];
+                while let Some(n) = ready(server.read(space)) {
+                    read.extend_from_slice(&space[..n]);
+                    if n < space.len() && !server.has_more() {
+                        break;
+                    }
+                }
+                assert!(read.len() >= written, "{room}");
+            }
+            assert!(read == all, "{room}");
+        }
+    }
+
+    #[test]
+    fn an_end_that_arrives_with_the_last_bytes_is_noticed() {
+        let [mut client, mut server] = connected(1 << 20);
+        client.write_all(b"last").unwrap();
+        server.socket.input.extend(client.finish().output);
+        assert_eq!((server.read(&mut [0; 99]).unwrap(), server.has_more()), (4, true));
+        assert_eq!(server.read(&mut [0; 99]).unwrap(), 0);
+    }
+}

@@ -1,0 +1,168 @@
+//! Modes, certificates and CAs change while the cluster serves.
+
+use std::io::{Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread::{self, JoinHandle};
+
+use quorate::codec::resp::Value;
+use quorate::kv::KvStore;
+use quorate_driver::{Server, TlsMode};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::support::{ask, get};
+use super::*;
+
+/// A shared machine may stand still for longer than the default timeout. `.ci/release` sets the default.
+fn election_timeout() -> String {
+    format!("--election-timeout-ms={}", std::env::var("TEST_ELECTION_MS").unwrap_or_else(|_| "1000".into()))
+}
+
+/// A client at each node that increments one counter.
+struct Load {
+    stop: Arc<AtomicBool>,
+    done: Arc<AtomicU64>,
+    writers: Vec<JoinHandle<()>>,
+}
+
+impl Load {
+    fn start(cluster: &Cluster, connector: &Connector) -> Self {
+        let mut load = Self { stop: Arc::default(), done: Arc::default(), writers: Vec::new() };
+        for address in cluster.fleet.clients() {
+            let mut client = Client::new(vec![address], PATIENCE).unwrap().with_connector(connector.clone());
+            let (stop, done) = (load.stop.clone(), load.done.clone());
+            load.writers.push(thread::spawn(move || {
+                while !stop.load(Relaxed) {
+                    client.write(&["INCR", "n"]).unwrap();
+                    done.fetch_add(1, Relaxed);
+                }
+            }));
+        }
+        load.goes_on(cluster);
+        load
+    }
+
+    fn goes_on(&self, cluster: &Cluster) {
+        let before = self.done.load(Relaxed);
+        cluster.wait_for("writes", || (self.done.load(Relaxed) > before + 50).then_some(()));
+    }
+
+    /// The number of acknowledged writes.
+    fn end(self, cluster: &Cluster) -> u64 {
+        self.goes_on(cluster);
+        self.stop.store(true, Relaxed);
+        self.writers.into_iter().for_each(|writer| writer.join().unwrap());
+        self.done.load(Relaxed)
+    }
+}
+
+#[test]
+fn a_cluster_under_load_moves_to_tls_and_to_new_cas_without_an_election() {
+    let nodes = Secured::planned(3, &[&election_timeout()]);
+    (1..=3).for_each(|id| nodes.configure(id, ""));
+    let mut nodes = nodes.start();
+    let leader = nodes.cluster.leader();
+    let term = nodes.cluster.info(leader).unwrap().number("term").unwrap();
+    let mut idle = nodes.cluster.connection(1);
+    let plain = Load::start(&nodes.cluster, &Connector::default());
+    for mode in ["accept", "dial"] {
+        let settings = nodes.settings(&format!("tls-mode = 'accept'\npeer-tls-mode = '{mode}'"));
+        nodes.reload(&settings, &format!("reloaded: tls-mode accept, peer-tls-mode {mode}"));
+        plain.goes_on(&nodes.cluster);
+        let shown = ask(&mut nodes.cluster.connection(1), &["CONFIG", "GET", "peer-tls-mode"]);
+        assert_eq!(shown, Value::Array(vec![Value::Bulk("peer-tls-mode".into()), Value::Bulk(mode.into())]));
+    }
+    let secure = Load::start(&nodes.cluster, &connector(&nodes.app));
+    let mut written = plain.end(&nodes.cluster);
+    nodes.reload(&nodes.settings(""), "all connections to other nodes use TLS");
+    assert_eq!(idle.reply(Instant::now() + PATIENCE).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+
+    // Trust both CAs, replace the certificates, and trust the new CAs alone.
+    let [client_ca, peer_ca] =
+        ["clients-2", "peers-2"].map(|name| Ca::new(nodes.cluster.directory.path(), name));
+    let pairs = [(&nodes.client_ca, &client_ca), (&nodes.peer_ca, &peer_ca)];
+    pairs.iter().for_each(|(old, new)| fs::write(&old.file, old.pem() + &new.pem()).unwrap());
+    nodes.reload(&nodes.settings(""), "reloaded:");
+    let app = client_ca.issue("app-2", None);
+    let renewed =
+        Load::start(&nodes.cluster, &connector(&TlsFiles { ca: nodes.app.ca.clone(), ..app.clone() }));
+    written += secure.end(&nodes.cluster);
+    peer_ca.issue("peer", None);
+    client_ca.issue("server", None);
+    for id in 1..=3 {
+        nodes.cluster.wait_for("new certificates, without a signal", || nodes.info(id, &app).ok());
+    }
+    pairs.iter().for_each(|(old, new)| fs::write(&old.file, new.pem()).unwrap());
+    nodes.reload(&nodes.settings(""), "reloaded:");
+    nodes.cluster.wait_for("the refusal of an old certificate", || nodes.info(1, &nodes.app).err());
+    nodes.app = app;
+
+    // Its links come back only if the others use the new files.
+    let follower = leader % 3 + 1;
+    nodes.cluster.fleet.kill(follower);
+    nodes.cluster.restart(follower);
+    written += renewed.end(&nodes.cluster);
+    assert_eq!(nodes.office(), (leader, term));
+    assert_eq!(get(&mut nodes.client(), "n").unwrap(), Some(written.to_string()));
+}
+
+#[test]
+fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|now| now.max(4096)), ..limit }).unwrap();
+    let nodes = Secured::planned(3, &[&election_timeout(), "--tls-auth-clients=optional"]).start();
+    let office = nodes.office();
+    let load = Load::start(&nodes.cluster, &connector(&nodes.app));
+    let config = clients::config(&nodes.client_ca, &rustls::version::TLS13);
+    for _ in 0..2 {
+        let mut all: Vec<_> =
+            (0..2_000).map(|_| clients::open(&config, nodes.cluster.address(office.0))).collect();
+        for client in &mut all {
+            client.conn.write_tls(&mut client.sock).unwrap();
+        }
+        all.iter_mut().for_each(|client| client.write_all(b"PING\r\n").unwrap());
+        for client in &mut all {
+            let mut reply = [0; 7];
+            client.read_exact(&mut reply).unwrap();
+            assert_eq!(&reply, b"+PONG\r\n");
+        }
+    }
+    load.end(&nodes.cluster);
+    assert_eq!(nodes.office(), office);
+}
+
+#[test]
+fn wrong_files_and_settings_leave_the_old_ones_in_force() {
+    let nodes = Secured::planned(1, &[]).start();
+    let expired = settings(&nodes.client_ca.issue("old", Some(Flaw::Expired)), &nodes.peer);
+    let foreign = settings(&nodes.server, &nodes.peer_ca.issue("foreign", Some(Flaw::WrongCa)));
+    for (settings, line) in [
+        ("tls-mode = 'perhaps'".into(), "line 1: tls-mode: 'perhaps' must be one of accept, require"),
+        (expired, "old.crt expired at"),
+        (foreign, "foreign.crt is not signed"),
+    ] {
+        nodes.reload(&settings, line);
+        nodes.info(1, &nodes.app).unwrap();
+    }
+    nodes.until_all_log("not reloaded, the old certificates stay: --tls-key-file", || {
+        fs::copy(path(&nodes.app.key), path(&nodes.server.key)).unwrap();
+    });
+    nodes.reload(&nodes.settings("max-clients = 7"), "only a restart changes max-clients\n");
+    nodes.info(1, &nodes.app).unwrap();
+    assert!(!nodes.cluster.log(1).contains("reloaded:"));
+}
+
+#[test]
+fn a_server_within_a_program_changes_its_tls() {
+    let nodes = Secured::planned(1, &[]);
+    let place = nodes.cluster.fleet.place(1).unwrap();
+    let server = Server::<KvStore>::new(1, &place.directory, &support::at(place)).log(|_| ());
+    let server = server.set(|to| (to.tls.clients, to.segment_bytes) = (nodes.server.clone(), 1 << 20));
+    let running = server.start().unwrap();
+    assert!(nodes.info(1, &nodes.app).is_ok() && nodes.cluster.info(1).is_none());
+    let refused = running.reload_tls(|tls| tls.clients.key = None).unwrap_err();
+    assert_eq!(refused.to_string(), "tls-cert-file: needs --tls-key-file, too");
+    running.reload_tls(|tls| tls.mode = Some(TlsMode::Accept)).unwrap();
+    nodes.cluster.wait_for("plain text", || nodes.cluster.info(1));
+    running.stop(PATIENCE).unwrap();
+}

@@ -1,0 +1,173 @@
+//! The client port, and the tools.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::process::Command;
+use std::sync::Arc;
+
+use quorate::codec::resp::Value;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
+
+use super::support::{QUORATE, ask, get};
+use super::*;
+
+/// A client of rustls itself, without a certificate.
+pub(super) fn config(ca: &Ca, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(&ca.file).unwrap()).unwrap();
+    ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into())
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth()
+        .into()
+}
+
+pub(super) fn open(config: &Arc<ClientConfig>, address: &str) -> StreamOwned<ClientConnection, TcpStream> {
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_nodelay(true).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    StreamOwned::new(ClientConnection::new(config.clone(), "127.0.0.1".try_into().unwrap()).unwrap(), socket)
+}
+
+#[test]
+fn a_client_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
+    for auth in ["--tls-auth-clients=yes", "--tls-auth-clients=optional"] {
+        let nodes = Secured::planned(1, &[auth]).start();
+        for flaw in [Flaw::WrongCa, Flaw::Expired, Flaw::ServerOnly] {
+            let said = nodes.info(1, &nodes.client_ca.issue("bad", Some(flaw))).unwrap_err().to_string();
+            assert!(said.contains(complaints(flaw).1), "{flaw:?}: {said}");
+            nodes.logs(1, complaints(flaw).0);
+        }
+        nodes.info(1, &nodes.client_ca.issue("good", Some(Flaw::ClientOnly))).unwrap();
+        assert_eq!(nodes.info(1, &anonymous(&nodes.app)).is_ok(), auth.ends_with("optional"));
+    }
+}
+
+#[test]
+fn a_server_with_a_bad_certificate_is_refused_and_both_sides_say_why() {
+    for flaw in [Flaw::WrongCa, Flaw::WrongName, Flaw::Expired, Flaw::ClientOnly] {
+        let nodes = Secured::planned(1, &[]);
+        nodes.client_ca.issue("server", Some(flaw));
+        let nodes = nodes.start();
+        let said = nodes.connect(1, &nodes.app).unwrap_err().to_string();
+        assert!(said.contains(complaints(flaw).0), "{flaw:?}: {said}");
+        nodes.logs(1, complaints(flaw).1);
+    }
+}
+
+#[test]
+fn every_tool_speaks_tls_and_says_why_it_is_refused() {
+    let nodes = Secured::planned(3, &["--redirect=moved", "--election-timeout-ms=1000"]).start();
+    nodes.office();
+    let run = |line: &str, files| nodes.cluster.run(&[line.split(' ').collect(), flags(files)].concat());
+    let (plain, anonymous) = (TlsFiles::default(), anonymous(&nodes.app));
+    for (line, answer) in
+        [("put a 1", "OK"), ("status", "leader"), ("health", "accepted"), ("member list", "voter")]
+    {
+        assert_says(&run(&format!("{line} --timeout-ms=30000"), &nodes.app), 0, answer);
+        let hasty = format!("{line} --timeout-ms=1000");
+        assert_says(&run(&hasty, &plain), 3, "this port speaks TLS only");
+        assert_says(&run(&hasty, &anonymous), 3, "it requires a certificate");
+    }
+    assert_says(&run("get a --tls-server-name server.test", &nodes.app), 0, "1");
+    assert_says(
+        &run("status --tls-server-name other.test", &nodes.app),
+        3,
+        "not valid for the name other.test",
+    );
+    assert_says(&run("status --tls", &plain), 2, "--tls-ca-cert-file: is missing");
+    nodes.logs(1, "it speaks plain text");
+    nodes.logs(1, "it showed no certificate");
+    let mut bench = Command::new(QUORATE);
+    bench.args(
+        "bench --requests 300 --warm-up 0 --connections 3 --keys 9 --value-bytes 20k --json".split(' '),
+    );
+    bench.arg("--address").arg(nodes.cluster.fleet.clients().join(",")).args(flags(&nodes.app));
+    assert_says(&bench.output().unwrap(), 0, "MOVED");
+}
+
+#[test]
+fn the_longest_value_passes_through_a_follower() {
+    let nodes = Secured::planned(2, &["--election-timeout-ms=1000"]).start();
+    let value: String = (0..1 << 20).map(|n| format!("{n:08}")).collect();
+    let follower = nodes.cluster.address(3 - nodes.office().0).to_owned();
+    let mut client = Client::new(vec![follower], PATIENCE).unwrap().with_connector(connector(&nodes.app));
+    client.write(&["SET", "long", &value]).unwrap();
+    assert!(get(&mut client, "long").unwrap() == Some(value));
+}
+
+/// Sends each byte in a packet of its own.
+struct Trickle(TcpStream);
+
+impl Write for Trickle {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        std::thread::sleep(std::time::Duration::from_micros(200));
+        self.0.write(&bytes[..1])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Read for Trickle {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        self.0.read(to)
+    }
+}
+
+#[test]
+fn one_byte_at_a_time_is_served_in_both_versions_and_refused_in_plain_text() {
+    let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
+    for version in rustls::ALL_VERSIONS {
+        let StreamOwned { conn, sock } = open(&config(&nodes.client_ca, version), nodes.cluster.address(1));
+        let mut stream = StreamOwned::new(conn, Trickle(sock));
+        b"PING\r\nQUIT\r\n".iter().for_each(|&byte| stream.write_all(&[byte]).unwrap());
+        assert_eq!(io::read_to_string(stream).unwrap(), "+PONG\r\n+OK\r\n");
+    }
+    let mut plain = Trickle(TcpStream::connect(nodes.cluster.address(1)).unwrap());
+    plain.write_all(b"PING\r\n").unwrap();
+    assert_eq!(io::read_to_string(plain).unwrap(), "-ERR this port speaks TLS only\r\n");
+}
+
+#[test]
+fn half_a_command_never_runs_however_the_connection_ends() {
+    let nodes = Secured::planned(1, &["--tls-auth-clients=no"]).start();
+    nodes.office();
+    for end in ["close_notify", "between records", "within a record", "a changed record"] {
+        let mut stream = open(&config(&nodes.client_ca, &rustls::version::TLS13), nodes.cluster.address(1));
+        stream.write_all(b"SET a whole\r\n*3\r\n$3\r\nSET\r\n$1\r\na\r\n$4\r\nha").unwrap();
+        stream.read_exact(&mut [0; 5]).unwrap();
+        let mut last = Vec::new();
+        match end {
+            "close_notify" => stream.conn.send_close_notify(),
+            _ => stream.conn.writer().write_all(b"lf\r\n").unwrap(),
+        }
+        stream.conn.write_tls(&mut last).unwrap();
+        match end {
+            "between records" => last.clear(),
+            "within a record" => last.truncate(last.len() - 1),
+            "a changed record" => last[5] ^= 1,
+            _ => {}
+        }
+        stream.sock.write_all(&last).unwrap();
+        if end != "close_notify" {
+            stream.sock.shutdown(Shutdown::Write).unwrap();
+        }
+        let rest = io::read_to_string(stream).unwrap_or_else(|error| error.to_string());
+        assert_eq!(rest, if end == "a changed record" { "received fatal alert: BadRecordMac" } else { "" });
+        assert_eq!(get(&mut nodes.client(), "a").unwrap().as_deref(), Some("whole"), "{end}");
+    }
+    nodes.logs(1, "closed a client's connection: TLS failed");
+}
+
+#[test]
+fn a_client_above_the_limit_is_told_so_within_tls() {
+    let nodes = Secured::planned(1, &["--max-clients=1"]).start();
+    let mut first = nodes.connect(1, &nodes.app).unwrap();
+    assert_eq!(ask(&mut first, &["PING"]), Value::Simple("PONG".into()));
+    assert_eq!(nodes.info(1, &nodes.app).unwrap_err().to_string(), "ERR max number of clients reached");
+}

@@ -1,0 +1,172 @@
+//! TLS with real processes: what is refused, and what changes while a cluster serves.
+#![cfg(feature = "tls")]
+
+mod changes;
+mod clients;
+mod peers;
+mod pki;
+mod settings;
+#[path = "../support/mod.rs"]
+mod support;
+
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::Instant;
+use std::{fs, io};
+
+use pki::{Ca, Flaw};
+use quorate_driver::TlsFiles;
+use quorate_driver::blocking_client::{BlockingConnection, Client, Connector};
+use quorate_driver::node_info::NodeInfo;
+use rustix::process::Signal;
+use support::{Cluster, PATIENCE};
+
+/// A cluster with a CA for clients and one for peers, and a configuration file for each node.
+struct Secured {
+    cluster: Cluster,
+    client_ca: Ca,
+    peer_ca: Ca,
+    /// The files of all nodes for their two ports, and those of an application.
+    server: TlsFiles,
+    peer: TlsFiles,
+    app: TlsFiles,
+}
+
+impl Secured {
+    /// Nodes that will require TLS and certificates on both ports.
+    fn planned(nodes: u64, flags: &[&str]) -> Self {
+        let cluster = Cluster::planned(nodes, flags);
+        let [client_ca, peer_ca] = ["clients", "peers"].map(|name| Ca::new(cluster.directory.path(), name));
+        let [server, app] = ["server", "app"].map(|name| client_ca.issue(name, None));
+        let mut this = Self { peer: peer_ca.issue("peer", None), cluster, client_ca, peer_ca, server, app };
+        for id in 1..=nodes {
+            let flag = format!("--config={}", this.config(id).display());
+            this.cluster.fleet.set_flags(id, vec![flag]);
+            this.configure(id, &this.settings(""));
+        }
+        this
+    }
+
+    fn start(mut self) -> Self {
+        self.cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
+        self
+    }
+
+    fn config(&self, id: u64) -> PathBuf {
+        self.cluster.directory.path().join(format!("{id}.toml"))
+    }
+
+    /// The usual settings, and `more`.
+    fn settings(&self, more: &str) -> String {
+        settings(&self.server, &self.peer) + more
+    }
+
+    fn configure(&self, id: u64, settings: &str) {
+        fs::write(self.config(id), settings).unwrap();
+    }
+
+    /// Gives all nodes these settings at once, and waits until each has logged `line` once more.
+    fn reload(&self, settings: &str, line: &str) {
+        self.until_all_log(line, || {
+            for id in self.cluster.ids() {
+                self.configure(id, settings);
+                self.cluster.fleet.signal(id, Signal::HUP);
+            }
+        });
+    }
+
+    fn until_all_log(&self, line: &str, cause: impl FnOnce()) {
+        let count = |id| self.cluster.log(id).matches(line).count();
+        let before: Vec<_> = self.cluster.ids().into_iter().map(|id| (id, count(id))).collect();
+        cause();
+        self.cluster.wait_for(line, || before.iter().all(|&(id, before)| count(id) > before).then_some(()));
+    }
+
+    fn logs(&self, id: u64, line: &str) {
+        self.cluster.wait_for(line, || self.cluster.log(id).contains(line).then_some(()));
+    }
+
+    fn connect(&self, id: u64, files: &TlsFiles) -> io::Result<BlockingConnection> {
+        BlockingConnection::connect_with(
+            &connector(files),
+            self.cluster.address(id),
+            Instant::now() + PATIENCE,
+        )
+    }
+
+    fn info(&self, id: u64, files: &TlsFiles) -> io::Result<NodeInfo> {
+        NodeInfo::ask(&mut self.connect(id, files)?, Instant::now() + PATIENCE)
+    }
+
+    /// The leader that all nodes follow, and its term.
+    fn office(&self) -> (u64, u64) {
+        self.cluster.wait_for("a leader that all follow", || {
+            let of =
+                |id| self.info(id, &self.app).ok().and_then(|info| info.leader().zip(info.number("term")));
+            of(1).filter(|first| self.cluster.ids().into_iter().all(|id| of(id) == Some(*first)))
+        })
+    }
+
+    fn client(&self) -> Client {
+        self.cluster.client().with_connector(connector(&self.app))
+    }
+}
+
+fn connector(files: &TlsFiles) -> Connector {
+    Connector::tls(files, None).unwrap()
+}
+
+fn path(file: &Option<PathBuf>) -> &Path {
+    file.as_ref().unwrap()
+}
+
+fn anonymous(files: &TlsFiles) -> TlsFiles {
+    TlsFiles { certificate: None, key: None, ..files.clone() }
+}
+
+/// Lines of a configuration file.
+fn settings(server: &TlsFiles, peer: &TlsFiles) -> String {
+    [
+        ("tls-cert-file", &server.certificate),
+        ("tls-key-file", &server.key),
+        ("tls-ca-cert-file", &server.ca),
+        ("peer-tls-cert-file", &peer.certificate),
+        ("peer-tls-key-file", &peer.key),
+        ("peer-tls-ca-file", &peer.ca),
+    ]
+    .iter()
+    .filter_map(|(name, file)| Some(format!("{name} = '{}'\n", file.as_ref()?.display())))
+    .collect()
+}
+
+/// The flags of a tool.
+fn flags(files: &TlsFiles) -> Vec<&str> {
+    [
+        ("--tls-cert-file", &files.certificate),
+        ("--tls-key-file", &files.key),
+        ("--tls-ca-cert-file", &files.ca),
+    ]
+    .into_iter()
+    .filter_map(|(flag, file)| Some([flag, file.as_ref()?.to_str()?]))
+    .flatten()
+    .collect()
+}
+
+#[track_caller]
+fn assert_says(output: &Output, code: i32, text: &str) {
+    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(code) && said.contains(text), "{text}: {}: {said}", output.status);
+}
+
+/// What the side that checks a certificate says of a flaw, and what the side that showed it says.
+fn complaints(flaw: Flaw) -> (&'static str, &'static str) {
+    match flaw {
+        Flaw::WrongCa => ("its certificate is not signed by a CA", "it does not trust the CA"),
+        Flaw::WrongName => {
+            ("its certificate is not valid for the name 127.0.0.1", "the name that was dialled")
+        }
+        Flaw::Expired => ("its certificate expired at 2001-01-01", "it refuses our certificate: expired"),
+        Flaw::ClientOnly => ("its certificate lacks the extended key usage for server", "it lacks the usage"),
+        Flaw::ServerOnly => ("its certificate lacks the extended key usage for client", "it lacks the usage"),
+    }
+}

@@ -1,0 +1,72 @@
+//! CAs and certificates, good and bad.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use quorate_driver::TlsFiles;
+use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Flaw {
+    WrongCa,
+    WrongName,
+    Expired,
+    ClientOnly,
+    ServerOnly,
+}
+
+pub(crate) struct Ca {
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    pub(crate) file: PathBuf,
+}
+
+fn key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
+}
+
+fn issuer(name: &str) -> CertifiedIssuer<'static, KeyPair> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, key()).unwrap()
+}
+
+impl Ca {
+    pub(crate) fn new(directory: &Path, name: &str) -> Self {
+        let ca = Self { issuer: issuer(name), file: directory.join(format!("{name}-ca.crt")) };
+        fs::write(&ca.file, ca.pem()).unwrap();
+        ca
+    }
+
+    pub(crate) fn pem(&self) -> String {
+        self.issuer.pem()
+    }
+
+    /// Writes `NAME.crt` for `NAME.test` and 127.0.0.1, and `NAME.key`.
+    pub(crate) fn issue(&self, name: &str, flaw: Option<Flaw>) -> TlsFiles {
+        let mut params = CertificateParams::new([format!("{name}.test"), "127.0.0.1".into()]).unwrap();
+        params.extended_key_usages = vec![ServerAuth, ClientAuth];
+        let mut stranger = None;
+        match flaw {
+            None => {}
+            Some(Flaw::WrongCa) => stranger = Some(issuer("stranger")),
+            Some(Flaw::WrongName) => params.subject_alt_names.truncate(1),
+            Some(Flaw::Expired) => params.not_after = rcgen::date_time_ymd(2001, 1, 1),
+            Some(Flaw::ClientOnly) => params.extended_key_usages = vec![ClientAuth],
+            Some(Flaw::ServerOnly) => params.extended_key_usages = vec![ServerAuth],
+        }
+        let key = key();
+        let certificate = params.signed_by(&key, stranger.as_ref().unwrap_or(&self.issuer)).unwrap();
+        let write = |extension, pem| {
+            let file = self.file.with_file_name(name).with_extension(extension);
+            fs::write(&file, pem).unwrap();
+            Some(file)
+        };
+        TlsFiles {
+            certificate: write("crt", certificate.pem()),
+            key: write("key", key.serialize_pem()),
+            ca: Some(self.file.clone()),
+        }
+    }
+}
