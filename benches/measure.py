@@ -83,21 +83,25 @@ class Server:
 class Redis(Server):
     """A master with so many replicas, each with a sync of its file before it answers or acknowledges."""
 
-    def __init__(self, replicas=0):
+    def __init__(self, replicas=0, tls=None):
+        """`tls`: settings with the files of certificates, for clients and replicas."""
         super().__init__()
-        self.replicas = replicas
+        self.replicas, self.tls = replicas, tls
 
     def __enter__(self):
         try:
-            ports = free_ports(1 + self.replicas)
+            both = free_ports(2 * (1 + self.replicas))
+            ports, serving = both[::2], both[1::2] if self.tls else both[::2]
+            files = [word for name, file in (self.tls or {}).items() if name.startswith("tls-") for word in (f"--{name}", file)]
             for n, port in enumerate(ports):
                 os.mkdir(directory := os.path.join(self.dir, str(n)))
                 self.spawn("redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", directory, "--save", "", "--appendonly", "yes",
-                           "--appendfsync", "always", *(["--replicaof", f"127.0.0.1 {ports[0]}"] if n else []))
+                           "--appendfsync", "always", *(["--replicaof", f"127.0.0.1 {serving[0]}"] if n else []),
+                           *(["--tls-port", str(serving[n]), "--tls-replication", "yes", *files] if self.tls else []))
             for port in ports:
                 self.await_port(port)
-            self.port = ports[0]
-            online = lambda: command(self.port, "INFO", "replication").count(b"state=online") == self.replicas
+            self.port = serving[0]
+            online = lambda: command(ports[0], "INFO", "replication").count(b"state=online") == self.replicas
             # Until its file is written anew, a replica that has just been copied to syncs nothing.
             settled = lambda port: (info := command(port, "INFO", "persistence")) and b"aof_rewrite_in_progress:0" in info and b"aof_rewrite_scheduled:0" in info
             wait(60, "the replicas", lambda: online() and all(settled(port) for port in ports))
@@ -200,10 +204,10 @@ class Bench:
         return judged(self.process.returncode, out, error)
 
 
-def load(port, keys, value_bytes=100):
+def load(port, keys, value_bytes=100, **flags):
     """Writes each key once."""
     depth = max(1, min(32, (1 << 20) // value_bytes))
-    return bench(port, reads=0, distribution="sequential", keys=keys, requests=keys, connections=16, pipeline=depth, warm_up=0, value_bytes=value_bytes)
+    return bench(port, reads=0, distribution="sequential", keys=keys, requests=keys, connections=16, pipeline=depth, warm_up=0, value_bytes=value_bytes, **flags)
 
 
 def cpu_seconds(pids):

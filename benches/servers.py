@@ -18,8 +18,9 @@ With --other BINARY two builds of Quorate are measured instead, this one and tha
 In each round all servers are started anew, and each cell is measured on one after the other: what disturbs the machine for minutes disturbs all, and over four
 rounds (or six, where three are beside each other) each follows each other one equally often. Ratios are those of the same round. What is not installed or not given
 is left out."""
-import contextlib, itertools, os, shutil
+import contextlib, itertools, os, shutil, tempfile
 from measure import Cluster, Redis, Relay, Spread, arguments, bench, cpu_seconds, load, machine, order, parsed, patiently, port_of, report, say, table, wait
+from recipe import certificates
 
 CELLS = [(1, 1), (64, 1), (256, 1), (64, 16)]
 KEYS = 100_000
@@ -51,6 +52,16 @@ def settle(server):
     if isinstance(server, Cluster):
         ready = lambda i: sum(name.startswith("spare-0") for name in os.listdir(server.data_dir(i))) >= 2
         wait(60, "spare segments", lambda: all(ready(i) for i in server.ids))
+
+
+def with_tls(directory):
+    """Contestants with the same keys on every connection, and a client that shows a certificate."""
+    files = certificates(directory)
+    app = {"tls_ca_cert_file": files["tls-ca-cert-file"], "tls_cert_file": f"{directory}/app.crt", "tls_key_file": f"{directory}/app.key"}
+    # This script asks for the leader in plain text.
+    flags = [f"--{name}={file}" for name, file in files.items()] + ["--tls-mode=accept"]
+    both = [("quorate", lambda: Cluster(3, *flags), app), ("without TLS", lambda: Cluster(3), {}), ("redis 1", lambda: Redis(0, files), app)]
+    return {"SET": [*both, ("redis 3 + WAIT", lambda: Redis(2, files), app | {"wait": 1})], "GET": both}
 
 
 def contestants(a):
@@ -112,12 +123,12 @@ def rounds(a, numbers, rows, cells, size, found):
     with contextlib.ExitStack() as stack:
         running = {}
         for row, entries in rows.items():
-            for name, start, _ in entries:
+            for name, start, flags in entries:
                 # The same servers answer writes and reads.
                 place = (name, row == "GET by lease")
                 if place not in running:
                     server = running[place] = stack.enter_context(start())
-                    patiently(lambda: load(port_of(server), keys, size))
+                    patiently(lambda: load(port_of(server), keys, size, **flags | {"wait": None}))
                     if long:
                         age(server, size)
                     settle(server)
@@ -132,7 +143,7 @@ def rounds(a, numbers, rows, cells, size, found):
 
 def main():
     parser = arguments(__doc__, rounds=3)
-    parser.add_argument("--seconds", type=int, help="measured in each cell (5, after one of warm-up; with --other or --value-bytes 2, without)")
+    parser.add_argument("--seconds", type=int, help="measured in each cell (5, after one of warm-up; with --other, --tls or --value-bytes 2, without)")
     parser.add_argument("--other", metavar="BINARY", help="another build of the same command, to compare this one with")
     parser.add_argument("--relay", metavar="COMMAND", help="starts the relay: 'COMMAND … {port} … {dir} …'")
     parser.add_argument("--relay-lease", metavar="COMMAND", help="... one that answers reads without asking its followers")
@@ -141,12 +152,14 @@ def main():
     parser.add_argument("--connections", metavar="LIST", help="one command in flight on each of so many connections, instead of the usual cells")
     parser.add_argument("--against", metavar="NAMES", help="only these of the other servers, such as 'relay,redis 1'")
     parser.add_argument("--rows", metavar="NAMES", help="only these kinds of commands, such as 'SET,GET'")
+    parser.add_argument("--tls", action="store_true", help="Quorate and Redis with TLS on all connections, beside Quorate without")
     a = parsed(parser)
     if a.other and not os.access(a.other, os.X_OK):
         parser.error(f"{a.other} is not there")
     # Ten rounds of a comparison are worth more than the same time in a few long ones.
-    a.warm_up, a.seconds = (0, a.seconds or 2) if a.other or a.value_bytes else (1, a.seconds or 5)
-    rows, found = contestants(a), {}
+    a.warm_up, a.seconds = (0, a.seconds or 2) if a.other or a.tls or a.value_bytes else (1, a.seconds or 5)
+    keys = tempfile.TemporaryDirectory(prefix="quorate-keys-")
+    rows, found = with_tls(keys.name) if a.tls else contestants(a), {}
     if a.against is not None:
         rows = {row: [entry for entry in entries if entry[0] in ["quorate", *a.against.split(",")]] for row, entries in rows.items()}
     if a.rows:

@@ -32,6 +32,9 @@ pub mod testing {}
 #[doc = include_str!("storage_rows.md")]
 pub mod storage_rows {}
 
+#[doc = include_str!("security.md")]
+pub mod security {}
+
 #[doc = include_str!("upgrading.md")]
 pub mod upgrading {}
 

@@ -27,4 +27,5 @@ if { command -v go >/dev/null && [ -d $go_path/src/gopkg.in/redis.v5 ]; } || deb
   GO111MODULE=off GOPATH=$go_path GOCACHE="$target/go" go build -o "$target/go_redis" go_redis/main.go
 fi
 
+command -v openssl >/dev/null || debian openssl
 command -v redis-benchmark >/dev/null || debian redis-tools || true
