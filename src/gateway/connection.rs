@@ -98,7 +98,9 @@ impl Connection {
             Event::Wake => self.on_wake(step.now),
         }
         self.pump(step);
-        self.send_gathered(step);
+        if !step.out.gathered.is_empty() {
+            self.send_gathered(step);
+        }
         if self.phase == Phase::Closed {
             return;
         }
@@ -371,12 +373,9 @@ impl Connection {
 
     /// Moves the replies that are next in order to the output.
     fn flush(&mut self, step: &Step<'_>) {
-        while let Some((protocol, stamp, mut reply)) = self.queue.pop() {
+        while let Some((protocol, stamp, reply)) = self.queue.pop() {
             stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
-            match reply.take_long() {
-                Some(bytes) => self.output.push(bytes),
-                None => reply.render(protocol, self.output.end()),
-            }
+            reply.send(protocol, &mut self.output);
             self.answered = self.answered.wrapping_add(1);
         }
     }

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Capacity that an empty buffer keeps.
-pub(super) const KEEP: usize = 4 * 1024;
+const KEEP: usize = 4 * 1024;
 
 /// A buffer that grows at its end and is written from its start.
 #[derive(Debug, Default)]
@@ -20,10 +20,10 @@ impl Output {
         &mut self.buffer
     }
 
-    /// Appends long `bytes`. If nothing waits, their memory becomes the buffer.
-    #[inline(never)]
+    /// Appends `bytes`. If they are long and nothing waits, their memory becomes the buffer.
+    #[inline]
     pub(super) fn push(&mut self, bytes: Bytes) {
-        if self.buffer.is_empty() {
+        if bytes.len() > KEEP && self.buffer.is_empty() {
             self.buffer = bytes.into();
         } else {
             self.buffer.extend_from_slice(&bytes);

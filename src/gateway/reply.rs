@@ -11,8 +11,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::output::KEEP;
-use super::{Look, Protocol, cluster};
+use super::{Look, Output, Protocol, cluster};
 use crate::codec::resp::{ProtocolError, downgrade, write};
 use crate::kv::CommandError;
 use crate::raft::ChangeRefused;
@@ -61,14 +60,13 @@ impl Reply {
         self.bytes().first() == Some(&b'-')
     }
 
-    /// Takes the bytes of a long bulk string, which is the same in both versions.
+    /// Moves the reply to a connection's output, in the version `protocol`.
     #[inline]
-    pub(super) fn take_long(&mut self) -> Option<Bytes> {
+    pub(super) fn send(self, protocol: Protocol, output: &mut Output) {
         match self {
-            Self::Canonical(bytes) if bytes.len() > KEEP && bytes.starts_with(b"$") => {
-                Some(core::mem::take(bytes))
-            }
-            Self::Canonical(_) | Self::Own(_) => None,
+            // Strings and integers are the same in both versions.
+            Self::Canonical(bytes) if matches!(bytes.first(), Some(b'$' | b'+' | b':')) => output.push(bytes),
+            other => other.render(protocol, output.end()),
         }
     }
 
