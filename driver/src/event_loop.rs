@@ -384,7 +384,7 @@ where
         let now = self.clock.mono();
         let time = if busy { 0 } else { self.sleep(now) };
         self.alarm.ask(now);
-        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time);
+        let polled = self.sleeper.wait(&mut self.poll, readiness, now, time);
         self.bell.get_up();
         match polled {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),

@@ -1,78 +1,38 @@
-//! How the event loop waits. For a client that sends one command after the other, falling asleep and
-//! waking up cost more than the commands.
+//! One timer for many sleeps of the event loop.
 //!
-//! * **One timer serves many sleeps.** A poll with a timeout starts and cancels a timer of the kernel each
-//!   time. If that is the processor's next one, both reprogram the hardware, which is slow in a virtual
-//!   machine. So on Linux the poll has no timeout, and a `timerfd` is set only when it would come too late.
-//! * **A quick exchange is polled for.** After many waits in a row that one event ended within [`SHORT`],
-//!   the loop polls for that long before it sleeps, and yields the processor in between. An idle node, a
-//!   busy one and one with distant peers never do.
+//! A poll with a timeout starts and cancels a timer of the kernel each time. If that is the processor's
+//! next one, both reprogram the hardware, which is slow in a virtual machine. So on Linux the poll has no
+//! timeout, and a `timerfd` is set only when it would come too late.
 
 use std::io;
-use std::thread;
 use std::time::Duration;
 
 use mio::{Events, Poll, Token};
 use quorate::time::Micros;
 
-use crate::clock::Clock;
-
-/// About two wake-ups of a sleeping processor. Microseconds.
-const SHORT: Micros = 100;
-
-/// So many short waits in a row let the loop expect another. Each poll in vain starts the count again.
-const STREAK: u32 = 8;
-
 /// The waits of one poll.
 #[derive(Debug)]
-pub(crate) struct Sleeper {
-    timer: Timer,
-    streak: Streak,
-}
+pub(crate) struct Sleeper(Timer);
 
 impl Sleeper {
     /// Events of `token` only end a sleep.
     pub(crate) fn new(poll: &Poll, token: Token) -> io::Result<Self> {
-        Ok(Self { timer: Timer::new(poll, token)?, streak: Streak::default() })
+        Timer::new(poll, token).map(Self)
     }
 
     /// Waits for events, from `now` on for `time` microseconds, rounded up to milliseconds. It may return
-    /// early without any.
+    /// early.
     pub(crate) fn wait(
         &mut self,
         poll: &mut Poll,
         events: &mut Events,
-        clock: &Clock,
         now: Micros,
         time: Micros,
     ) -> io::Result<()> {
         if time == 0 {
             return poll.poll(events, Some(Duration::ZERO));
         }
-        events.clear();
-        while self.streak.is_long() && events.is_empty() && clock.mono() < now + SHORT {
-            thread::yield_now();
-            poll.poll(events, Some(Duration::ZERO))?;
-        }
-        if events.is_empty() {
-            poll.poll(events, self.timer.timeout(now, time.next_multiple_of(1_000))?)?;
-        }
-        self.streak.count(clock.mono().saturating_sub(now), events.iter().count());
-        Ok(())
-    }
-}
-
-/// Short waits in a row.
-#[derive(Debug, Default)]
-struct Streak(u32);
-
-impl Streak {
-    fn count(&mut self, waited: Micros, events: usize) {
-        self.0 = if waited < SHORT && events == 1 { self.0.saturating_add(1) } else { 0 };
-    }
-
-    fn is_long(&self) -> bool {
-        self.0 >= STREAK
+        poll.poll(events, self.0.timeout(now, time.next_multiple_of(1_000))?)
     }
 }
 
@@ -131,18 +91,7 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_long_wait_or_a_busy_turn_ends_the_polling() {
-        for (waited, events) in [(SHORT, 1), (1, 2), (1, 0)] {
-            let mut streak = Streak::default();
-            (0..STREAK).for_each(|_| streak.count(SHORT - 1, 1));
-            assert!(streak.is_long());
-            streak.count(waited, events);
-            (1..STREAK).for_each(|_| streak.count(SHORT - 1, 1));
-            assert!(!streak.is_long());
-        }
-    }
+    use crate::clock::Clock;
 
     #[test]
     #[cfg(target_os = "linux")]
@@ -161,7 +110,7 @@ mod tests {
         let mut sleeper = Sleeper::new(&poll, Token(0)).unwrap();
         for _ in 0..3 {
             let now = clock.mono();
-            sleeper.wait(&mut poll, &mut Events::with_capacity(1), &clock, now, 700).unwrap();
+            sleeper.wait(&mut poll, &mut Events::with_capacity(1), now, 700).unwrap();
             assert!(clock.mono() >= now + 700);
         }
     }
