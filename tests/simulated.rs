@@ -14,7 +14,8 @@ use std::cell::Cell;
 
 use quorate::client::{CallKind, ClerkError};
 use quorate::codec::resp::Value;
-use quorate::replica::{Outcome, Request};
+use quorate::raft::NodeId;
+use quorate::replica::{Amendment, Catalog, Outcome, Request};
 use quorate::rng::Rng;
 use quorate::sim::{Answer, Checked, Cluster, Crash, Settings, Weather};
 use support::{
@@ -221,5 +222,123 @@ fn a_partitioned_leader_acknowledges_nothing() {
             other => panic!("a minority acknowledged a write: {other:?}"),
         }
         check_end(sim, &mut clients)
+    });
+}
+
+/// Changes a record through `node`, by what that node knows.
+fn amendment(sim: &support::Sim, node: NodeId, name: &[u8], value: &str) -> Option<Request> {
+    let mut amendment = Amendment::default();
+    amendment.set(sim.replica(node)?.catalog(), name, value.as_bytes());
+    Some(amendment.into_request())
+}
+
+/// The simulator compares the digests of all nodes at every index, and these include the catalog.
+#[test]
+fn users_and_memory_limits_are_alike_on_all_nodes_through_crashes_cuts_and_snapshots() {
+    let [refused, evicted, installed, amended] = [0; 4].map(Cell::new);
+    with_seeds(0..12, |seed, slot| {
+        let mut settings = Settings::new(seed, 3);
+        (settings.node.snapshot_log_bytes, settings.node.raft.trailing_bytes) = (Some(2_000), 0);
+        let (sim, mut rng) = (formed(settings, slot)?, Rng::stream(seed, 51));
+        let (nodes, mut asked) = (sim.nodes(), Vec::new());
+        for n in 0..3_000 {
+            let (node, key, user) =
+                (nodes[rng.below(3) as usize], rng.below(60).to_string(), format!("user/{n}"));
+            match rng.below(400) {
+                0 => sim.crash(node, Crash::Power),
+                1 => sim.network.partition(&[node], nodes.clone()),
+                2..=5 => sim.network.heal(),
+                6..=9 => sim.start_all()?,
+                _ => {}
+            }
+            let command = |words: &[&[u8]]| Some(Request::Write(write(words)));
+            let kind = rng.below(30);
+            let request = match kind {
+                0 => amendment(sim, node, user.as_bytes(), "on"),
+                1 => amendment(sim, node, Catalog::MAXMEMORY, &rng.below(5_000).to_string()),
+                2 => amendment(sim, node, Catalog::MAXMEMORY_POLICY, ["", "volatile-ttl"][n % 2]),
+                3..=6 => command(&[b"DEL", key.as_bytes()]),
+                7..=12 => command(&[b"APPEND", key.as_bytes(), b"more"]),
+                _ => command(&[
+                    b"SET",
+                    key.as_bytes(),
+                    b"v",
+                    b"PX",
+                    (1 + rng.below(3_000)).to_string().as_bytes(),
+                ]),
+            };
+            asked.extend(request.map(|request| (sim.request(node, request), (kind == 0).then_some(user))));
+            sim.run_for(rng.below(10_000))?;
+        }
+        sim.network.heal();
+        sim.start_all()?;
+        ask(sim, &Request::Write(write(&[b"DEL", b"0"])))?;
+        equal_states(sim, 20 * SECOND)?;
+        let catalog = sim.replica(nodes[0]).unwrap().catalog().clone();
+        for (id, user) in asked {
+            match (sim.take_answer(id), user) {
+                (Some(Answer::Outcome(Outcome::Reply(_))), Some(user)) => {
+                    assert_eq!(catalog.get(user.as_bytes()), b"on");
+                    amended.update(|count| count + 1);
+                }
+                (Some(Answer::Outcome(Outcome::Refused(_))), Some(user)) => {
+                    assert_eq!(catalog.get(user.as_bytes()), b"")
+                }
+                (Some(Answer::Outcome(Outcome::Reply(reply))), None) if reply.starts_with(b"-OOM") => {
+                    refused.update(|count| count + 1)
+                }
+                _ => {}
+            }
+        }
+        for node in nodes {
+            evicted.update(|count| count + sim.replica(node).unwrap().usage().evicted);
+            installed.update(|count| count + sim.status(node).unwrap().counters.snapshots_installed);
+        }
+        Ok(())
+    });
+    let met = [refused, evicted, installed, amended].map(Cell::into_inner);
+    assert!(met.iter().all(|count| *count > 5), "{met:?}");
+}
+
+#[test]
+fn a_node_that_has_missed_an_amendment_forwards_nothing_that_it_took_before() {
+    with_seeds(0..8, |seed, slot| {
+        let sim = formed(Settings::new(seed, 3), slot)?;
+        sim.run_for(SECOND)?;
+        let leader = sim.leader().unwrap();
+        let away = sim.nodes().into_iter().rfind(|node| *node != leader).unwrap();
+        sim.crash(away, Crash::Process);
+        ask(sim, &amendment(sim, leader, b"user/default", "off").unwrap())?;
+        sim.start(away)?;
+        let mut early = Vec::new();
+        while sim.replica(away).is_none_or(|replica| replica.catalog().get(b"user/default").is_empty()) {
+            early.push(sim.request(away, Request::Write(write(&[b"INCR", b"k"]))));
+            sim.run_for(5_000)?;
+        }
+        // The last one may arrive after the amendment.
+        early.pop();
+        for id in early {
+            assert!(!matches!(sim.answer(id)?, Answer::Outcome(Outcome::Reply(_))));
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn after_a_barrier_a_node_has_applied_every_acknowledged_write() {
+    with_seeds(0..6, |seed, slot| {
+        let mut settings = Settings::new(seed, 3);
+        settings.node.forward = seed % 2 == 0;
+        let (sim, mut passed) = (formed(settings, slot)?, 0);
+        for (n, node) in sim.nodes().repeat(10).into_iter().enumerate() {
+            ask(sim, &Request::Write(write(&[b"SET", n.to_string().as_bytes(), b"v"])))?;
+            let id = sim.request(node, Request::Barrier);
+            if let Answer::Outcome(Outcome::Applied(_)) = sim.answer(id)? {
+                assert_eq!(sim.replica(node).unwrap().state().len(), n + 1);
+                passed += 1;
+            }
+        }
+        assert!(passed > 20, "{passed}");
+        Ok(())
     });
 }

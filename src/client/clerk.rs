@@ -478,9 +478,11 @@ fn judge(reply: &Value) -> Verdict {
     }
 }
 
-/// Whether the server refuses the connection itself, so that no retry helps.
+/// Whether the server refuses the connection or its user, so that no retry helps.
 fn is_denial(text: &[u8]) -> bool {
-    text.starts_with(b"DENIED ") || text.starts_with(b"ERR this port speaks ")
+    ["DENIED ", "NOAUTH ", "NOPERM ", "WRONGPASS ", "ERR this port speaks "]
+        .iter()
+        .any(|start| text.starts_with(start.as_bytes()))
 }
 
 /// Adds the brackets of an IPv6 host, which servers leave out, so that the endpoint has the form of

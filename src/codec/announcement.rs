@@ -8,6 +8,7 @@
 //! [version, kind, tag("QUOR" · link level · cluster version)( tag(process)( tag(machine)( [field, …] ) ) )]
 //! ```
 //!
+//! Once a cluster has a catalog, two more tags follow: term and index of its newest amendment.
 //! A handshake without these tags comes from a build that supports only what release 0.1.0 does.
 
 use bytes::Bytes;
@@ -15,7 +16,7 @@ use bytes::Bytes;
 use super::frame::Frame;
 use super::numbers;
 use super::peer::{PeerMessage, sealed};
-use crate::raft::{CLUSTER_VERSION, Version};
+use crate::raft::{CLUSTER_VERSION, LogId, Version};
 
 /// The highest [`PeerMessage::level`] that this build supports.
 pub const LINK_LEVEL: u16 = 2;
@@ -37,17 +38,19 @@ pub struct Announcement {
     /// A random number that identifies the process, even among those that have run on the same
     /// disk. `None` if it was not announced.
     pub process: Option<u64>,
+    /// The newest entry that changes the [`Catalog`](crate::replica::Catalog), if it knows of one.
+    pub amendment: Option<LogId>,
 }
 
 impl Announcement {
     /// What a build supports that announces nothing.
-    pub const SILENT: Self = Self { link_level: 0, can_do: Version::FIRST, process: None };
+    pub const SILENT: Self = Self { link_level: 0, can_do: Version::FIRST, process: None, amendment: None };
 
     /// The announcement of this build, for the process number `process` and a state machine of
     /// level `machine`.
     pub const fn of_this_build(process: u64, machine: u64) -> Self {
         let can_do = Version::new(CLUSTER_VERSION, machine);
-        Self { link_level: LINK_LEVEL, can_do, process: Some(process) }
+        Self { link_level: LINK_LEVEL, can_do, process: Some(process), amendment: None }
     }
 
     /// Encodes a message of the handshake (`Hello`, `Welcome` or `Refuse`) with this announcement.
@@ -62,6 +65,9 @@ impl Announcement {
         if let Some(process) = self.process {
             numbers::put_tag(&mut out, process);
             numbers::put_tag(&mut out, self.can_do.machine);
+            for number in self.amendment.iter().flat_map(|id| [id.term, id.index]) {
+                numbers::put_tag(&mut out, number);
+            }
         }
         out.extend_from_slice(fields);
         Frame::seal([Bytes::from(out)])
@@ -76,7 +82,14 @@ impl Announcement {
         };
         let process = numbers::take_tag(&mut rest);
         let machine = numbers::take_tag(&mut rest).unwrap_or_default();
-        Self { link_level: (said >> 16) as u16, can_do: Version::new(said as u16, machine), process }
+        let amendment = numbers::take_tag(&mut rest)
+            .and_then(|term| Some(LogId::new(term, numbers::take_tag(&mut rest)?)));
+        Self {
+            link_level: (said >> 16) as u16,
+            can_do: Version::new(said as u16, machine),
+            process,
+            amendment,
+        }
     }
 }
 
@@ -103,7 +116,12 @@ mod tests {
     fn a_build_that_knows_no_announcement_reads_the_same_message() {
         for process in [None, Some(0), Some(7), Some(u64::MAX)] {
             let machine = process.map_or(0, |process| process / 2);
-            let said = Announcement { link_level: 700, can_do: Version::new(u16::MAX, machine), process };
+            let said = Announcement {
+                link_level: 700,
+                can_do: Version::new(u16::MAX, machine),
+                process,
+                amendment: process.map(|n| LogId::new(n, 9)),
+            };
             for message in greetings() {
                 let payload = payload(&said.seal(&message));
                 assert_eq!(PeerMessage::open(&payload), Ok((message, Bytes::new())));

@@ -60,10 +60,14 @@ impl Forwarded {
             Request::OpenSession { .. } => (2, 0, 0, 0),
             Request::CloseSession { session } => (3, *session, 0, 0),
             Request::Read(_) => (4, 0, 0, 0),
+            // Sent from cluster version 4 on, which every member knows then.
+            Request::Amend(_) => (6, 0, 0, 0),
             // These are not sent on; a reader refuses them.
-            Request::ReadLocal(_) | Request::Reconfigure(_) | Request::Transfer(_) | Request::Raise(_) => {
-                (5, 0, 0, 0)
-            }
+            Request::ReadLocal(_)
+            | Request::Reconfigure(_)
+            | Request::Transfer(_)
+            | Request::Raise(_)
+            | Request::Barrier => (5, 0, 0, 0),
         };
         let data = payload(&self.request);
         out.reserve(FORWARDED_HEADER + data.len());
@@ -104,6 +108,7 @@ impl Forwarded {
                 2 => Request::OpenSession { nonce: data },
                 3 if data.is_empty() => Request::CloseSession { session },
                 4 => Request::Read(data),
+                6 => Request::Amend(data),
                 _ => return Err(MALFORMED),
             };
             all.push(Self { id, connection, epoch, budget, request });
@@ -115,12 +120,14 @@ impl Forwarded {
 /// The command or query in a request, as bytes.
 pub fn payload(request: &Request) -> &[u8] {
     match request {
-        Request::Write(data) | Request::Read(data) | Request::ReadLocal(data) => data,
+        Request::Write(data) | Request::Read(data) | Request::ReadLocal(data) | Request::Amend(data) => data,
         Request::Once { command, .. } => command,
         Request::OpenSession { nonce } => nonce,
-        Request::CloseSession { .. } | Request::Reconfigure(_) | Request::Transfer(_) | Request::Raise(_) => {
-            &[]
-        }
+        Request::CloseSession { .. }
+        | Request::Reconfigure(_)
+        | Request::Transfer(_)
+        | Request::Raise(_)
+        | Request::Barrier => &[],
     }
 }
 
@@ -142,6 +149,7 @@ impl Answered {
             Outcome::Reconfigured(_)
             | Outcome::Transferred
             | Outcome::Raised(_)
+            | Outcome::Applied(_)
             | Outcome::Refused(Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_)) => (7, 0),
             Outcome::Refused(refused) => (4, refused_code(*refused)),
             Outcome::Undetermined => (6, 0),
@@ -219,7 +227,8 @@ const fn refused_code(refused: Refused) -> u64 {
     match refused {
         // Kind 5 carries it, with the leader.
         Refused::NotLeader(_) | Refused::NoLeader => 0,
-        Refused::Busy => 1,
+        // The sender has applied the raise, and the leader will soon.
+        Refused::Busy | Refused::NotRaised => 1,
         Refused::TooLarge => 2,
         Refused::DiskFull => 3,
         Refused::AfterRefusal => 4,

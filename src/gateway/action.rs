@@ -28,6 +28,23 @@ pub enum Action {
     TakeSnapshot,
     /// Close the connection once its output is written.
     Close,
+    /// Perform the order, and step `Event::Reply` with the client's reply in RESP3 as
+    /// [`Outcome::Reply`](crate::replica::Outcome::Reply). Only if
+    /// [`Process::takes_orders`](super::Process::takes_orders) is set.
+    Order {
+        /// The connection, and the number for the reply.
+        id: RequestId,
+        /// What to do.
+        order: alloc::boxed::Box<super::Order>,
+    },
+    /// Log a refused login or an administrative command. Only if
+    /// [`Process::takes_orders`](super::Process::takes_orders) is set.
+    Audit {
+        /// Who, from where, and what. Printable ASCII without passwords.
+        line: alloc::string::String,
+        /// Whether it is an allowed command that changes nothing, such as those of monitoring.
+        is_routine: bool,
+    },
 }
 
 /// Commands of at most this many bytes share an allocation.

@@ -9,7 +9,7 @@ use super::command_stats::CommandId;
 use super::commands::Commands;
 use super::help::other_subcommand;
 use super::reply::{Reply, c_string, number, of_error};
-use super::{Connection, Step};
+use super::{Connection, Order, Step, Victims};
 use crate::codec::resp::{parse_integer, write};
 use crate::kv::CommandError;
 use crate::time::{Micros, Now};
@@ -26,7 +26,7 @@ const SHOWN: usize = 24;
 /// The data for CLIENT LIST.
 #[derive(Debug)]
 pub(super) struct About {
-    peer: alloc::string::String,
+    pub(super) peer: alloc::string::String,
     name: Vec<u8>,
     library: Vec<u8>,
     library_version: Vec<u8>,
@@ -145,6 +145,10 @@ impl Connection {
                 write::verbatim(out, &line);
             }),
             (b"info", _) => of_error(&CommandError::Arity("client|info")),
+            (b"kill", filters) => match Victims::parse(filters, self.id, &step.context.process.access) {
+                Ok(victims) => return self.order(Order::Kill(victims), step),
+                Err(error) => error,
+            },
             (b"list", filter) => match list_filter(filter) {
                 Ok(filter) => {
                     self.list_clients(filter, step);
@@ -152,7 +156,7 @@ impl Connection {
                 }
                 Err(error) => error,
             },
-            // Nothing is ever evicted, and no key has a time of access: both are as wished already.
+            // No client is ever evicted, and no key has a time of access: both are as wished already.
             (b"no-evict", [switch]) | (b"no-touch", [switch]) if is_switch(switch) => Reply::ok(),
             (b"no-evict" | b"no-touch", [_]) => of_error(&CommandError::Syntax),
             (b"no-evict", _) => of_error(&CommandError::Arity("client|no-evict")),
@@ -209,11 +213,24 @@ impl Connection {
             b"" => out.extend_from_slice(b"NULL"),
             name => out.extend(name.iter().map(shown)),
         }
-        write::text(out, format_args!(" user=default redir=-1 resp={} lib-name=", self.protocol.number()));
+        out.extend_from_slice(b" user=");
+        out.extend_from_slice(self.login.name());
+        write::text(out, format_args!(" redir=-1 resp={} lib-name=", self.protocol.number()));
         out.extend_from_slice(&about.library);
         out.extend_from_slice(b" lib-ver=");
         out.extend_from_slice(&about.library_version);
         out.push(b'\n');
+    }
+}
+
+/// Whether a type of clients is `normal`, which all clients of Quorate are.
+pub(super) fn is_normal_type(kind: &[u8]) -> Result<bool, Reply> {
+    match &kind.to_ascii_lowercase()[..] {
+        b"normal" => Ok(true),
+        b"master" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        _ => Err(Reply::of(|out| {
+            write::error_bytes(out, &[b"ERR Unknown client type '", c_string(kind), b"'"])
+        })),
     }
 }
 
@@ -227,13 +244,7 @@ fn list_filter(arguments: &[Bytes]) -> Result<Filter, Reply> {
     if option.eq_ignore_ascii_case(b"type")
         && let [kind] = values
     {
-        return match &kind.to_ascii_lowercase()[..] {
-            b"normal" => Ok(Filter::All),
-            b"master" | b"replica" | b"slave" | b"pubsub" => Ok(Filter::None),
-            _ => Err(Reply::of(|out| {
-                write::error_bytes(out, &[b"ERR Unknown client type '", c_string(kind), b"'"])
-            })),
-        };
+        return Ok(if is_normal_type(kind)? { Filter::All } else { Filter::None });
     }
     if option.eq_ignore_ascii_case(b"id") && !values.is_empty() {
         // Redis takes any number; no connection has one below 1.

@@ -4,13 +4,15 @@ use alloc::boxed::Box;
 
 use bytes::{Bytes, BytesMut};
 
+use super::acl::Login;
 use super::command_stats::Row;
 use super::commands::Commands;
 use super::control::{Control, Verb};
 use super::listing::Listing;
 use super::reply::{Reply, of_error};
-use super::transaction::{OnceNumbers, Then};
-use super::{Kind, Look, Settings, membership, session, slot};
+use super::then::Then;
+use super::transaction::OnceNumbers;
+use super::{Kind, Look, Process, Settings, membership, session, slot};
 use crate::codec::resp::write;
 use crate::kv::{self, CommandInfo, Needs};
 use crate::replica::Request;
@@ -56,8 +58,8 @@ pub(super) enum Command {
 pub(super) struct Terms<'a> {
     pub(super) commands: &'static Commands,
     pub(super) settings: &'a Settings,
-    /// The level of the state machine to which the cluster was raised.
-    pub(super) level: u64,
+    pub(super) process: &'a Process,
+    pub(super) login: &'a Login,
 }
 
 /// Classifies `arguments`, whose first element is the name of `row`. `reads_local` is set by
@@ -88,7 +90,9 @@ pub(super) fn classify(
         }
         Row::Control(control) => match control.verb {
             Verb::Once => session::once(arguments, terms, space),
-            Verb::Session => session::session(arguments),
+            Verb::Session => {
+                session::session(arguments, terms, || u128::from(node.id.0) << 64 | u128::from(draw()))
+            }
             Verb::Member => membership::member(arguments, node),
             Verb::Transfer => membership::transfer(arguments),
             Verb::Upgrade => Ok(membership::upgrade()),
@@ -148,7 +152,7 @@ pub(super) fn pack(
 ) -> Result<(kv::Call, u16), Reply> {
     let slot = check_limits(arguments, info, terms.settings)?;
     let info = info.ok_or_else(|| of_error(&kv::CommandError::unknown(arguments)))?;
-    if info.level > terms.level {
+    if info.level > terms.process.version.machine {
         return Err(too_new(info));
     }
     Ok((info.call(arguments, space).map_err(|error| of_error(&error))?, slot))

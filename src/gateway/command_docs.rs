@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::acl::Categories;
 use super::commands::Commands;
-use super::control::{CONTROLS, Control, Verb};
+use super::control::{Control, Verb};
 use super::glob;
 use super::help::{self, other_subcommand};
 use super::reply::{Reply, fields, number, of_error};
@@ -25,9 +26,7 @@ enum Known {
 }
 
 fn all(commands: &Commands) -> impl Iterator<Item = Known> + use<> {
-    let has_transactions = commands.transactions.is_some();
-    let controls = CONTROLS.iter().filter(move |control| has_transactions || !control.is_for_transactions());
-    commands.iter().map(Known::Data).chain(controls.map(Known::Control))
+    commands.iter().map(Known::Data).chain(commands.controls().map(Known::Control))
 }
 
 fn find(name: &[u8], commands: &Commands) -> Option<Known> {
@@ -88,7 +87,7 @@ fn list(filter: &[Bytes], commands: &Commands) -> Reply {
             match &kind.to_ascii_lowercase()[..] {
                 b"pattern" => names(&|known| glob::fits(argument, known.name().as_bytes())),
                 b"aclcat" => names(&|known| {
-                    known.categories().any(|category| category.as_bytes().get(1..) == Some(&**argument))
+                    Categories::find(argument).is_some_and(|category| known.categories().contain(category))
                 }),
                 b"module" => names(&|_| false),
                 _ => of_error(&CommandError::Syntax),
@@ -174,25 +173,11 @@ impl Known {
         }
     }
 
-    fn categories(&self) -> impl Iterator<Item = &'static str> + use<> {
-        let group = match self.group() {
-            "string" => Some("@string"),
-            "bitmap" => Some("@bitmap"),
-            "generic" => Some("@keyspace"),
-            "server" if matches!(self, Self::Data(_)) => Some("@keyspace"),
-            "connection" => Some("@connection"),
-            _ => None,
-        };
-        let kind = if self.has("write") {
-            Some("@write")
-        } else if self.has("readonly") {
-            Some("@read")
-        } else {
-            None
-        };
-        let speed = if self.has("fast") { "@fast" } else { "@slow" };
-        let is_dangerous = matches!(&*self.name(), "keys" | "flushall" | "flushdb");
-        [kind, group, Some(speed), is_dangerous.then_some("@dangerous")].into_iter().flatten()
+    fn categories(&self) -> Categories {
+        match self {
+            Self::Data(info) => Categories::of_data(info),
+            Self::Control(control) => control.categories,
+        }
     }
 
     /// Writes the ten elements of COMMAND INFO.
@@ -206,8 +191,8 @@ impl Known {
         for position in [keys.first, keys.last, keys.step] {
             write::integer(out, i64::from(position));
         }
-        write::set(out, self.categories().count());
-        self.categories().for_each(|category| write::simple(out, category));
+        write::set(out, self.categories().names().count());
+        self.categories().names().for_each(|name| write::simple(out, &alloc::format!("@{name}")));
         write::set(out, 0);
         write::set(out, usize::from(keys.first != 0));
         if keys.first != 0 {
@@ -250,7 +235,10 @@ impl Known {
             Self::Data(info) => (info.summary, info.since, info.complexity),
             Self::Control(control) => (control.summary, control.since, "O(1)"),
         };
-        let subcommands = help::subcommands(&self.name());
+        let subcommands = match self {
+            Self::Data(_) => Vec::new(),
+            Self::Control(control) => help::subcommands(control.name),
+        };
         write::bulk(out, self.name().as_bytes());
         write::map(out, if subcommands.is_empty() { 4 } else { 5 });
         let about = |out: &mut Vec<u8>, summary: &str| {

@@ -50,6 +50,34 @@ pub(super) enum Row {
     None,
 }
 
+impl Row {
+    pub(super) fn find(name: &[u8], commands: &Commands) -> Self {
+        CommandId::find(name, commands).map_or(Self::None, |id| id.row(commands))
+    }
+}
+
+/// The calls of one command since the start of the process. CONFIG RESETSTAT does not reset them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Totals {
+    /// Calls that were answered, also with an error.
+    pub calls: u64,
+    /// Their latencies together, in microseconds.
+    pub micros: u64,
+    /// Those of them that ended with an error.
+    pub failed: u64,
+    /// Calls that were refused before they reached the state machine.
+    pub rejected: u64,
+    /// How many of `calls` took at most each of [`BOUNDS`](Self::BOUNDS), with an error of 1/32 in the bound.
+    pub within: [u64; 12],
+}
+
+impl Totals {
+    /// The upper bounds of latencies, in microseconds.
+    pub const BOUNDS: [Micros; 12] =
+        [100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 100_000, 250_000, 1_000_000, 5_000_000];
+}
+
 /// The statistics of all commands. They are counted through a shared reference, because connections
 /// only borrow the process.
 #[derive(Debug, Clone)]
@@ -69,6 +97,26 @@ struct Stats {
     failed: Cell<u64>,
     /// Created by the first call.
     latencies: OnceCell<Histogram>,
+    /// The totals at the last reset.
+    before: Cell<Totals>,
+}
+
+impl Stats {
+    fn totals(&self) -> Totals {
+        let Totals { calls, micros, failed, rejected, mut within } = self.before.get();
+        for (count, bound) in within.iter_mut().zip(Totals::BOUNDS) {
+            let buckets =
+                self.latencies.get().into_iter().flat_map(|all| all.0.iter().take(bucket_of(bound) + 1));
+            *count += buckets.map(Cell::get).sum::<u64>();
+        }
+        Totals {
+            calls: calls + self.calls.get(),
+            micros: micros.saturating_add(self.micros.get()),
+            failed: failed + self.failed.get(),
+            rejected: rejected + self.rejected.get(),
+            within,
+        }
+    }
 }
 
 impl Default for CommandStats {
@@ -112,6 +160,7 @@ impl CommandStats {
     /// Sets all counters to 0.
     pub(super) fn reset(&self) {
         for stats in &self.all {
+            stats.before.set(stats.totals());
             for count in [&stats.calls, &stats.micros, &stats.rejected, &stats.failed] {
                 count.set(0);
             }
@@ -119,6 +168,13 @@ impl CommandStats {
                 latencies.0.iter().for_each(|bucket| bucket.set(0));
             }
         }
+    }
+
+    /// The names and totals of the commands that were sent at least once.
+    pub fn totals(&self) -> impl Iterator<Item = (&'static str, Totals)> {
+        self.each()
+            .map(|(name, stats)| (name, stats.totals()))
+            .filter(|(_, totals)| *totals != Totals::default())
     }
 
     fn each(&self) -> impl Iterator<Item = (&'static str, &Stats)> {

@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::control::CONTROLS;
+use super::control::{CONTROLS, Control};
 use crate::kv::{self, Call, CommandError, CommandInfo, KvStore, Needs, position_by_name};
 use crate::replica::StateMachine;
 
@@ -126,6 +126,16 @@ impl Commands {
         self.get(self.position(name)?)
     }
 
+    /// The control commands that a server with these commands has.
+    pub(super) fn controls(&self) -> impl Iterator<Item = &'static Control> + use<> {
+        let own = *self;
+        let is_replaced =
+            move |control: &Control| control.yields() && own.find(control.name.as_bytes()).is_some();
+        CONTROLS
+            .iter()
+            .filter(move |it| (own.transactions.is_some() || !it.is_for_transactions()) && !is_replaced(it))
+    }
+
     /// The command at this position.
     pub(super) fn get(&self, at: usize) -> Option<&'static CommandInfo> {
         match self.rows {
@@ -163,7 +173,7 @@ impl Commands {
 pub(crate) const fn is_reserved(name: &str) -> bool {
     let mut at = 0;
     while at < CONTROLS.len() {
-        if is_same(CONTROLS[at].name, name) {
+        if is_same(CONTROLS[at].name, name) && !CONTROLS[at].yields() {
             return true;
         }
         at += 1;

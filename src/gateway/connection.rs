@@ -7,18 +7,19 @@ use core::mem;
 
 use bytes::{Bytes, BytesMut};
 
+use super::acl::Login;
 use super::command::{Command, Data, Held, Terms, classify};
 use super::command_stats::Row;
 use super::commands::Commands;
 use super::pipeline::{self, Pipelines};
 use super::queue::{Queue, Stamp};
 use super::reply::{self, Reply};
-use super::transaction::Then;
+use super::then::Then;
 use super::{
     Action, Connection, Deadlines, Event, Kind, Look, Output, Protocol, Settings, Step, client, cluster,
 };
 use crate::codec::input::Input;
-use crate::codec::resp::{RequestLimits, RequestParser, write};
+use crate::codec::resp::{RequestParser, write};
 use crate::node::RequestId;
 use crate::replica::{Outcome, Request};
 use crate::rng::Rng;
@@ -50,7 +51,6 @@ impl Connection {
         settings: &Settings,
         commands: &'static Commands,
     ) -> Self {
-        let limits = RequestLimits { bytes: settings.max_command, ..RequestLimits::default() };
         Self {
             id,
             about: client::About::new(peer, now),
@@ -61,7 +61,9 @@ impl Connection {
             reads_local: false,
             is_astray: false,
             input: Input::new(CHUNK),
-            parser: RequestParser::new(limits),
+            parser: RequestParser::new(Login::LIMITS),
+            login: Login::default(),
+            output_limit: Login::LIMITS.bytes,
             arguments: Vec::new(),
             held: None,
             queue: Queue::default(),
@@ -70,7 +72,7 @@ impl Connection {
             transaction: None,
             watched: BTreeMap::new(),
             then: BTreeMap::new(),
-            asks_versions: false,
+            is_blocked: false,
             epoch: 0,
             consumed: 0,
             command_start: 0,
@@ -96,6 +98,10 @@ impl Connection {
             Event::Reply { number, outcome } => self.on_outcome(number, outcome, step),
             Event::Clients(lines) => self.on_clients(&lines),
             Event::Wake => self.on_wake(step.now),
+            Event::Kill => self.dismiss(),
+        }
+        if self.login.is_outdated(&step.context.process.access) {
+            self.renew_login(step);
         }
         self.pump(step);
         if !step.out.gathered.is_empty() {
@@ -143,7 +149,7 @@ impl Connection {
                 }
                 return;
             }
-            if self.phase != Phase::Open || self.asks_versions {
+            if self.phase != Phase::Open || self.is_blocked {
                 return;
             }
             if self.is_full() {
@@ -160,7 +166,7 @@ impl Connection {
                 }
                 Err(error) => {
                     self.current = Stamp::default();
-                    self.answer_now(reply::of_protocol_error(error));
+                    self.answer_now(reply::of_protocol_error(error, self.login.user().is_some()));
                     self.phase = Phase::Closing;
                 }
             }
@@ -186,24 +192,35 @@ impl Connection {
         self.has_spoken = true;
         let command = arguments.first().and_then(|name| self.about.runs(name, self.commands));
         self.current = Stamp { command, parsed: step.now.mono, rejected: false };
-        let reads_local = self.reads_local && (self.watched.is_empty() || self.transaction.is_some());
-        let node = step.context.node;
         let row = command.map_or(Row::None, |command| command.row(self.commands));
-        let draw = || self.draw(step.now);
-        // What waits for EXEC may do so for long: it keeps no others' memory alive.
-        let shared = if self.transaction.is_none() { step.out.space_for(&arguments) } else { None };
-        let mut own = BytesMut::new();
-        let space = shared.unwrap_or(&mut own);
-        let level = step.context.process.version.machine;
-        let terms = Terms { commands: self.commands, settings: &self.settings, level };
-        let command = classify(&arguments, row, &terms, reads_local, draw, node, space);
-        match command {
-            Command::Data(data) if self.transaction.is_none() => self.hold(data, step),
-            command => self.queue_up_or_run(command, &arguments, step),
+        if self.login.passes(row) || self.admit(row, &arguments, step) {
+            self.run(row, &arguments, step);
         }
         arguments.clear();
         arguments.shrink_to(ARGUMENTS_KEPT);
         self.arguments = arguments;
+    }
+
+    #[inline]
+    fn run(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
+        let reads_local = self.reads_local && (self.watched.is_empty() || self.transaction.is_some());
+        let node = step.context.node;
+        let draw = || self.draw(step.now);
+        // What waits for EXEC may do so for long: it keeps no others' memory alive.
+        let shared = if self.transaction.is_none() { step.out.space_for(arguments) } else { None };
+        let mut own = BytesMut::new();
+        let space = shared.unwrap_or(&mut own);
+        let terms = Terms {
+            commands: self.commands,
+            settings: &self.settings,
+            process: step.context.process,
+            login: &self.login,
+        };
+        let command = classify(arguments, row, &terms, reads_local, draw, node, space);
+        match command {
+            Command::Data(data) if self.transaction.is_none() => self.hold(data, step),
+            command => self.queue_up_or_run(command, arguments, step),
+        }
     }
 
     /// Queues a command after MULTI, and runs it otherwise.
@@ -257,7 +274,7 @@ impl Connection {
     #[cold]
     fn refusal(&self, request: &Request, step: &Step<'_>) -> Option<Reply> {
         if step.context.process.loading {
-            return Some(reply::loading());
+            return Some(Reply::error(reply::LOADING));
         }
         let writes = matches!(request, Request::Write(_) | Request::Once { .. });
         (self.is_astray && writes).then(|| {
@@ -300,7 +317,7 @@ impl Connection {
             return step.out.gathered.add(number, &data.request);
         }
         if !matches!(data.then, Then::Pass) {
-            self.asks_versions |= matches!(data.then, Then::Watch(_));
+            self.is_blocked |= data.then.blocks();
             self.then.insert(number, data.then);
         }
         self.send_request(number, data.request, step);
@@ -326,16 +343,19 @@ impl Connection {
         self.held = Some(Held::Wait);
     }
 
-    pub(super) fn quit(&mut self) {
-        self.phase = Phase::Closing;
+    /// Runs no more commands, and closes after the replies to those that the node has.
+    pub(super) fn dismiss(&mut self) {
+        if self.phase == Phase::Open {
+            (self.phase, self.held) = (Phase::Closing, None);
+        }
     }
 
     pub(super) fn on_reply(&mut self, number: u64, outcome: Outcome, node: &Look<'_>) {
         let Some(waiting) = self.queue.waiting(number) else { return };
         let then = if self.then.is_empty() { None } else { self.then.remove(&number) }.unwrap_or_default();
         let is_watch = matches!(then, Then::Watch(_));
-        if is_watch {
-            self.asks_versions = false;
+        if then.blocks() {
+            self.is_blocked = false;
         }
         // An EXEC that was sent behind a WATCH relies on it as on a write.
         let is_refusal = match outcome {
@@ -388,14 +408,14 @@ impl Connection {
     }
 
     fn has_much_output(&self) -> bool {
-        self.output.len().saturating_add(self.queue.reply_bytes()) >= self.settings.output_soft_limit.max(1)
+        self.output.len().saturating_add(self.queue.reply_bytes()) >= self.output_limit
     }
 
     pub(super) fn takes_input(&self) -> bool {
         if self.phase != Phase::Open || self.input_ended || self.has_much_output() {
             return false;
         }
-        let waits = self.held.is_some() || self.asks_versions || self.is_full();
+        let waits = self.held.is_some() || self.is_blocked || self.is_full();
         !waits || self.input.filled().len() < CHUNK
     }
 
@@ -410,7 +430,8 @@ impl Connection {
         if !self.queue.under_way().is_empty() {
             return None;
         }
-        self.patience().map(|patience| self.about.last_heard.saturating_add(patience))
+        let silence = self.patience().map(|patience| self.about.last_heard.saturating_add(patience));
+        self.login.deadline.map_or(silence, |login| Some(silence.map_or(login, |at| at.min(login))))
     }
 
     /// Whether input is waiting that can be parsed, after the output that stopped it was written.
@@ -428,8 +449,11 @@ impl Connection {
     fn on_wake(&mut self, now: Now) {
         let late = self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
         if late && self.phase == Phase::Open {
-            if self.parser.is_midway(&self.input) {
-                self.current = Stamp::default();
+            self.current = Stamp::default();
+            if self.login.is_in_reserve && self.login.user().is_none() {
+                let error = self.turn_away();
+                self.answer_now(Reply::error(error));
+            } else if self.parser.is_midway(&self.input) {
                 self.answer_now(Reply::error("ERR half a command came, and nothing more for a long time"));
             }
             self.phase = Phase::Closing;

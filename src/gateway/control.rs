@@ -4,9 +4,10 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::acl::Categories as In;
 use super::reply::{self, Reply, c_string, fields, number, of_error};
 use super::{Action, Actions, Connection, Context, Protocol, Step};
-use super::{client, cluster, command_docs, config, info, slow_log, transaction};
+use super::{client, cluster, command_docs, info, slow_log, transaction};
 use crate::codec::resp::{parse_integer, write};
 use crate::kv::{self, CommandError};
 use crate::time::Now;
@@ -21,11 +22,13 @@ pub(super) struct Control {
     pub(super) since: &'static str,
     pub(super) summary: &'static str,
     pub(super) verb: Verb,
+    pub(super) categories: In,
 }
 
 /// What a control command does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verb {
+    Acl,
     Asking,
     Auth,
     Bgsave,
@@ -49,6 +52,7 @@ pub(super) enum Verb {
     Select,
     Session,
     Slowlog,
+    Snapshot,
     Time,
     Transfer,
     Unwatch,
@@ -57,9 +61,13 @@ pub(super) enum Verb {
     Watch,
 }
 
-const fn control(name: &'static str, arity: i32, verb: Verb) -> Control {
-    Control { name, arity, group: "", since: "", summary: "", verb }
+const fn control(name: &'static str, arity: i32, verb: Verb, categories: In) -> Control {
+    Control { name, arity, group: "", since: "", summary: "", verb, categories }
 }
+
+const HELLO_WITHOUT_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
+    HELLO AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
+    the same time";
 
 const CONNECTION: &str = "connection";
 const CLUSTER: &str = "cluster";
@@ -69,63 +77,67 @@ const TRANSACTIONS: &str = "transactions";
 /// All control commands, sorted by name.
 #[rustfmt::skip]
 pub(super) const CONTROLS: &[Control] = &[
-    control("asking", 1, Verb::Asking)
+    control("acl", -2, Verb::Acl, In::SLOW)
+        .docs(SERVER, "6.0.0", "A container for commands about users and their rights."),
+    control("asking", 1, Verb::Asking, In::FAST.and(In::CONNECTION))
         .docs(CLUSTER, "3.0.0", "Signals that a cluster client is following an -ASK redirect."),
-    control("auth", -2, Verb::Auth)
+    control("auth", -2, Verb::Auth, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Authenticates the connection."),
-    control("bgsave", -1, Verb::Bgsave)
+    control("bgsave", -1, Verb::Bgsave, In::ADMIN)
         .docs(SERVER, "1.0.0", "Asynchronously saves a snapshot of this node's applied state."),
-    control("client", -2, Verb::Client)
+    control("client", -2, Verb::Client, In::SLOW)
         .docs(CONNECTION, "2.4.0", "A container for client connection commands."),
-    control("cluster", -2, Verb::Cluster)
+    control("cluster", -2, Verb::Cluster, In::SLOW)
         .docs(CLUSTER, "3.0.0", "A container for Redis Cluster commands."),
-    control("command", -1, Verb::Command)
+    control("command", -1, Verb::Command, In::SLOW.and(In::CONNECTION))
         .docs(SERVER, "2.8.13", "Returns detailed information about all commands."),
-    control("config", -2, Verb::Config)
+    control("config", -2, Verb::Config, In::SLOW)
         .docs(SERVER, "2.0.0", "A container for server configuration commands."),
-    control("discard", 1, Verb::Discard)
+    control("discard", 1, Verb::Discard, In::FAST.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "2.0.0", "Discards a transaction."),
-    control("echo", 2, Verb::Echo)
+    control("echo", 2, Verb::Echo, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Returns the given string."),
-    control("exec", 1, Verb::Exec)
+    control("exec", 1, Verb::Exec, In::SLOW.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "1.2.0", "Executes all commands in a transaction."),
-    control("hello", -1, Verb::Hello)
+    control("hello", -1, Verb::Hello, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "6.0.0", "Handshakes with the server."),
-    control("info", -1, Verb::Info)
+    control("info", -1, Verb::Info, In::SLOW.and(In::DANGEROUS))
         .docs(SERVER, "1.0.0", "Returns information and statistics about the server."),
-    control("member", -2, Verb::Member)
+    control("member", -2, Verb::Member, In::ADMIN)
         .docs(SERVER, "0.1.0", "A container for commands about the members of the cluster."),
-    control("multi", 1, Verb::Multi)
+    control("multi", 1, Verb::Multi, In::FAST.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "1.2.0", "Starts a transaction."),
-    control("once", -5, Verb::Once)
+    control("once", -5, Verb::Once, In::FAST.and(In::CONNECTION))
         .docs(SERVER, "0.1.0", "Runs a command of a session exactly once, however often it is sent."),
-    control("ping", -1, Verb::Ping)
+    control("ping", -1, Verb::Ping, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Returns the server's liveliness response."),
-    control("quit", -1, Verb::Quit)
+    control("quit", -1, Verb::Quit, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Closes the connection."),
-    control("readonly", 1, Verb::Readonly)
+    control("readonly", 1, Verb::Readonly, In::FAST.and(In::CONNECTION))
         .docs(CLUSTER, "3.0.0", "Allows reads of this node's own, possibly older state."),
-    control("readwrite", 1, Verb::Readwrite)
+    control("readwrite", 1, Verb::Readwrite, In::FAST.and(In::CONNECTION))
         .docs(CLUSTER, "3.0.0", "Makes reads linearizable again."),
-    control("reset", 1, Verb::Reset)
+    control("reset", 1, Verb::Reset, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "6.2.0", "Resets the connection."),
-    control("select", 2, Verb::Select)
+    control("select", 2, Verb::Select, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Changes the selected database."),
-    control("session", -2, Verb::Session)
+    control("session", -2, Verb::Session, In::FAST.and(In::CONNECTION))
         .docs(SERVER, "0.1.0", "Opens or closes a session for ONCE."),
-    control("slowlog", -2, Verb::Slowlog)
+    control("slowlog", -2, Verb::Slowlog, In::SLOW)
         .docs(SERVER, "2.2.12", "A container for slow log commands."),
-    control("time", 1, Verb::Time)
+    control("snapshot", -2, Verb::Snapshot, In::ADMIN)
+        .docs(SERVER, "0.1.3", "A container for commands that read a backup."),
+    control("time", 1, Verb::Time, In::FAST)
         .docs(SERVER, "2.6.0", "Returns the server time."),
-    control("transfer", -1, Verb::Transfer)
+    control("transfer", -1, Verb::Transfer, In::ADMIN)
         .docs(SERVER, "0.1.0", "Hands leadership over to another node."),
-    control("unwatch", 1, Verb::Unwatch)
+    control("unwatch", 1, Verb::Unwatch, In::FAST.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "2.2.0", "Forgets about watched keys of a transaction."),
-    control("upgrade", 1, Verb::Upgrade)
+    control("upgrade", 1, Verb::Upgrade, In::ADMIN)
         .docs(SERVER, "0.1.1", "Raises the cluster's version as far as all members can do."),
-    control("wait", 3, Verb::Wait)
+    control("wait", 3, Verb::Wait, In::SLOW.and(In::CONNECTION))
         .docs("generic", "3.0.0", "Returns how many replicas surely have the earlier writes of this connection."),
-    control("watch", -2, Verb::Watch)
+    control("watch", -2, Verb::Watch, In::FAST.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "2.2.0", "Monitors changes to keys to determine the execution of a transaction."),
 ];
 
@@ -137,6 +149,15 @@ impl Control {
 
     const fn docs(self, group: &'static str, since: &'static str, summary: &'static str) -> Self {
         Self { group, since, summary, ..self }
+    }
+
+    /// Whether a service may have a command of this name, which then counts: services were there first.
+    pub(super) const fn yields(&self) -> bool {
+        matches!(self.verb, Verb::Acl | Verb::Snapshot)
+    }
+
+    pub(super) fn takes_passwords(&self) -> bool {
+        matches!(self.verb, Verb::Acl | Verb::Auth | Verb::Config | Verb::Hello)
     }
 
     /// Whether it runs immediately even after MULTI.
@@ -152,10 +173,11 @@ impl Control {
     /// Whether it may stand between MULTI and EXEC. Commands that the driver answers may not, and
     /// neither may those that change how the following bytes are read.
     pub(super) fn may_be_queued(&self, arguments: &[Bytes]) -> bool {
-        let asks_driver = || arguments.get(1).is_some_and(|verb| verb.eq_ignore_ascii_case(b"list"));
+        let is = |name: &str| arguments.get(1).is_some_and(|verb| verb.eq_ignore_ascii_case(name.as_bytes()));
         match self.verb {
-            Verb::Auth | Verb::Bgsave | Verb::Hello => false,
-            Verb::Client => !asks_driver(),
+            Verb::Auth | Verb::Bgsave | Verb::Hello | Verb::Snapshot => false,
+            Verb::Acl => !["deluser", "genpass", "load", "setuser"].into_iter().any(is),
+            Verb::Client => !is("list") && !is("kill"),
             _ => true,
         }
     }
@@ -189,6 +211,12 @@ impl Connection {
             // Nothing may be waited for in a transaction.
             return wait_error(arguments).unwrap_or_else(|| cluster::wait(step.context.node));
         }
+        if control.verb == Verb::Config
+            && arguments.len() > 3
+            && arguments.get(1).is_some_and(|it| it.eq_ignore_ascii_case(b"set"))
+        {
+            return transaction::not_allowed();
+        }
         self.control(control, arguments, step).unwrap_or_else(transaction::not_allowed)
     }
 
@@ -201,31 +229,33 @@ impl Connection {
     ) -> Option<Reply> {
         let (now, context) = (step.now, step.context);
         Some(match control.verb {
+            Verb::Acl => return self.acl(arguments, step),
             Verb::Asking => Reply::ok(),
-            Verb::Auth => auth(arguments),
+            Verb::Auth => self.auth(arguments, step),
             Verb::Bgsave => bgsave(arguments, step.out),
             Verb::Client => return self.client(arguments, step),
             Verb::Cluster => cluster::reply(arguments, context),
             Verb::Command => command_docs::reply(arguments, self.commands),
-            Verb::Config => config::reply(arguments, &self.settings, context),
+            Verb::Config => return self.config(arguments, step),
             Verb::Discard => self.discard(),
             Verb::Echo => Reply::of(|out| write::bulk(out, arguments.get(1).map_or(&[], |text| text))),
-            Verb::Hello => self.hello(arguments, context),
+            Verb::Hello => self.hello(arguments, step),
             Verb::Info => info::reply(arguments, now, context),
             Verb::Multi => self.multi(),
-            Verb::Ping if context.process.loading => reply::loading(),
+            Verb::Ping if context.process.loading => Reply::error(reply::LOADING),
             Verb::Ping => ping(arguments),
             Verb::Quit => {
-                self.quit();
+                self.dismiss();
                 Reply::ok()
             }
             verb @ (Verb::Readonly | Verb::Readwrite) => {
                 self.reads_local = verb == Verb::Readonly;
                 Reply::ok()
             }
-            Verb::Reset => self.reset(),
+            Verb::Reset => self.reset(step),
             Verb::Select => self.select(arguments),
             Verb::Slowlog => slow_log::reply(arguments, &context.process.slow_log),
+            Verb::Snapshot => return self.snapshot(arguments, step).unwrap_or_else(Some),
             Verb::Time => time(now),
             Verb::Unwatch => self.unwatch(),
             Verb::Wait => match wait_error(arguments) {
@@ -244,7 +274,8 @@ impl Connection {
     }
 
     /// RESET. It answers in RESP2. Sessions stay open, because they do not belong to a connection.
-    fn reset(&mut self) -> Reply {
+    fn reset(&mut self, step: &Step<'_>) -> Reply {
+        self.log_out(step);
         self.protocol = Protocol::Resp2;
         self.reads_local = false;
         self.is_astray = false;
@@ -267,9 +298,9 @@ impl Connection {
         }
     }
 
-    /// HELLO [protover [AUTH user password] [SETNAME name]]. If one part is wrong, nothing is
-    /// changed.
-    fn hello(&mut self, arguments: &[Bytes], context: &Context<'_>) -> Reply {
+    /// HELLO [protover [AUTH user password] [SETNAME name]]. If one part is wrong, only a login
+    /// before it stays.
+    fn hello(&mut self, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
         let mut protocol = self.protocol;
         if let Some(version) = arguments.get(1) {
             protocol = match parse_integer(version) {
@@ -284,9 +315,10 @@ impl Connection {
         while let Some(option) = options.next() {
             let is = |text: &[u8]| option.eq_ignore_ascii_case(text);
             if is(b"auth") && options.len() >= 2 {
-                let (user, _password) = (options.next(), options.next());
-                if !user.is_some_and(|user| is_default_user(user)) {
-                    return wrong_password();
+                if let Some((user, password)) = options.next().zip(options.next())
+                    && let Err(error) = self.log_in(user, password, step)
+                {
+                    return error;
                 }
             } else if is(b"setname") && options.len() >= 1 {
                 name = options.next();
@@ -299,11 +331,18 @@ impl Connection {
                 });
             }
         }
+        if self.login.user().is_none() {
+            return Reply::error(if self.login.is_in_reserve {
+                self.turn_away()
+            } else {
+                HELLO_WITHOUT_LOGIN
+            });
+        }
         if let Some(name) = name {
             self.about.set_name(name);
         }
         self.protocol = protocol;
-        Reply::of(|out| self.greet(context, out))
+        Reply::of(|out| self.greet(step.context, out))
     }
 
     fn greet(&self, context: &Context<'_>, out: &mut Vec<u8>) {
@@ -317,27 +356,6 @@ impl Connection {
         fields(out, [("mode", "cluster"), ("role", role)]);
         write::bulk(out, b"modules");
         write::array(out, 0);
-    }
-}
-
-fn is_default_user(user: &[u8]) -> bool {
-    user == b"default"
-}
-
-fn wrong_password() -> Reply {
-    Reply::error("WRONGPASS invalid username-password pair or user is disabled.")
-}
-
-/// Answers AUTH as a Redis without a password does.
-fn auth(arguments: &[Bytes]) -> Reply {
-    match arguments {
-        [_, _] => Reply::error(
-            "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
-             configuration is correct?",
-        ),
-        [_, user, _] if is_default_user(user) => Reply::ok(),
-        [_, _, _] => wrong_password(),
-        _ => of_error(&CommandError::Syntax),
     }
 }
 

@@ -22,13 +22,14 @@ type Section = fn(&mut String, Now, &Context<'_>) -> core::fmt::Result;
 /// Sections that INFO shows only if they are named, or with `all` and `everything`.
 const NOT_BY_DEFAULT: [&str; 2] = ["commandstats", "latencystats"];
 
-const SECTIONS: [(&str, &str, Section); 11] = [
+const SECTIONS: [(&str, &str, Section); 12] = [
     ("server", "Server", server),
     ("clients", "Clients", clients),
     ("memory", "Memory", memory),
     ("persistence", "Persistence", persistence),
     ("stats", "Stats", stats),
     ("replication", "Replication", replication),
+    ("cpu", "CPU", cpu),
     ("commandstats", "Commandstats", |to, _, context| context.process.command_stats.describe_counts(to)),
     ("latencystats", "Latencystats", |to, _, context| context.process.command_stats.describe_latencies(to)),
     ("cluster", "Cluster", cluster_section),
@@ -82,16 +83,30 @@ fn clients(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
     let process = context.process;
     let connected = context.node.connected.len().saturating_sub(1);
     write!(to, "connected_clients:{}\r\ncluster_connections:{connected}\r\n", process.clients)?;
+    if let Some((_, most)) = super::config::find(&process.settings, b"max-clients") {
+        write!(to, "maxclients:{most}\r\n")?;
+    }
     write!(to, "blocked_clients:0\r\ntracking_clients:0\r\n")
 }
 
 fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
-    let memory = context.process.memory;
-    let mib = memory / (1 << 20);
-    let hundredths = memory % (1 << 20) * 100 / (1 << 20);
-    write!(to, "used_memory:{memory}\r\nused_memory_human:{mib}.{hundredths:02}M\r\n")?;
-    write!(to, "used_memory_rss:{memory}\r\nmaxmemory:0\r\nmaxmemory_human:0B\r\n")?;
-    write!(to, "maxmemory_policy:noeviction\r\n")?;
+    let process = context.process;
+    let (limit, data) = (process.access.catalog().memory_limit(), process.usage.bytes.unwrap_or_default());
+    // Alerts compare `used_memory` with `maxmemory`.
+    let used = if limit.bytes > 0 { data } else { process.memory };
+    for (name, bytes) in [
+        ("used_memory", used),
+        ("used_memory_rss", process.memory),
+        ("used_memory_peak", process.memory_peak),
+        ("maxmemory", limit.bytes),
+    ] {
+        write!(to, "{name}:{bytes}\r\n{name}_human:")?;
+        match bytes {
+            0 => write!(to, "0B\r\n")?,
+            _ => write!(to, "{}.{:02}M\r\n", bytes >> 20, bytes % (1 << 20) * 100 / (1 << 20))?,
+        }
+    }
+    write!(to, "used_memory_dataset:{data}\r\nmaxmemory_policy:{}\r\n", limit.policy())?;
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
 }
 
@@ -103,7 +118,7 @@ fn log_memory(raft: &raft::Status) -> u64 {
 }
 
 fn persistence(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
-    let loading = u8::from(context.node.phase == Phase::Recovering);
+    let loading = u8::from(context.node.phase == Phase::Recovering || context.process.loading);
     write!(to, "loading:{loading}\r\nasync_loading:0\r\nrdb_changes_since_last_save:0\r\n")?;
     let Saves { under_way, last_failed } = context.node.saves;
     write!(to, "rdb_bgsave_in_progress:{}\r\n", u8::from(under_way))?;
@@ -117,7 +132,25 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     let process = context.process;
     write!(to, "total_connections_received:{}\r\n", process.connections_received)?;
     write!(to, "total_commands_processed:{}\r\n", process.command_stats.total())?;
-    write!(to, "evicted_keys:0\r\npubsub_channels:0\r\npubsub_patterns:0\r\n")
+    for (name, count) in [
+        ("total_net_input_bytes", process.bytes_in),
+        ("total_net_output_bytes", process.bytes_out),
+        ("rejected_connections", process.connections_refused),
+        ("expired_keys", process.usage.expired),
+        ("evicted_keys", process.usage.evicted),
+        ("keyspace_hits", process.usage.hits),
+        ("keyspace_misses", process.usage.misses),
+    ] {
+        write!(to, "{name}:{count}\r\n")?;
+    }
+    write!(to, "pubsub_channels:0\r\npubsub_patterns:0\r\n")
+}
+
+fn cpu(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
+    let times = [("sys", context.process.cpu_system_us), ("user", context.process.cpu_user_us)];
+    times
+        .iter()
+        .try_for_each(|(name, us)| write!(to, "used_cpu_{name}:{}.{:06}\r\n", us / 1_000_000, us % 1_000_000))
 }
 
 fn replication(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
@@ -206,6 +239,9 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         node.members.keys().filter(|id| !node.connected.contains(id)).map(ToString::to_string).collect();
     write!(to, "absent_members:{}\r\n", absent.join(","))?;
     write!(to, "sessions:{}\r\nrequests_pending:{}\r\n", node.sessions, node.pending)?;
+    if let Some(bytes) = process.usage.bytes {
+        write!(to, "data_bytes:{bytes}\r\ndata_limit:{}\r\n", process.access.catalog().memory_limit().bytes)?;
+    }
     let counters = &node.counters;
     write!(to, "log_syncs:{}\r\nlog_sync_us:{}\r\n", process.log_syncs, process.log_sync_us)?;
     write!(to, "log_sync_max_us:{}\r\nlog_batches:{}\r\n", process.log_sync_max_us, counters.log_batches)?;

@@ -9,8 +9,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::transaction::Then;
-use super::{Connection, Step};
 use crate::codec::resp::{reply_length, write};
 use crate::kv::{self, Call, MAX_REPLY, MAX_SCAN_KEYS};
 use crate::replica::{Outcome, Request};
@@ -32,7 +30,16 @@ impl Listing {
         Self { pattern, is_local, found: None }
     }
 
-    /// Handles a reply. `Ok` is the cursor for the next piece, `Err` the result.
+    /// Handles a reply. `Ok` is the request for the next piece, `Err` the result.
+    pub(super) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
+        let (cursor, count) = (self.take(reply)?, MAX_SCAN_KEYS.to_string().into());
+        let words = ["SCAN".into(), cursor, "MATCH".into(), self.pattern.clone(), "COUNT".into(), count];
+        let (Call::Read(query) | Call::Write(query)) =
+            kv::parse(&words).map_err(|_| Outcome::Undetermined)?;
+        Ok(if self.is_local { Request::ReadLocal(query) } else { Request::Read(query) })
+    }
+
+    /// Keeps the keys of a reply. `Ok` is the cursor for the next piece, `Err` the result.
     fn take(&mut self, reply: Bytes) -> Result<Bytes, Outcome> {
         let Some((count, keys)) = &mut self.found else {
             if !reply.starts_with(kv::TOO_MANY_TO_LIST) {
@@ -65,33 +72,4 @@ fn piece(reply: &[u8]) -> Option<(&[u8], usize, &[u8])> {
     let head = keys.iter().position(|byte| *byte == b'\n')?;
     let count = core::str::from_utf8(keys.get(1..head.checked_sub(1)?)?).ok()?.parse().ok()?;
     Some((cursor, count, keys.get(head + 1..)?))
-}
-
-impl Connection {
-    /// Continues a KEYS. Returns the result for the client once it is complete.
-    #[cold]
-    pub(super) fn go_on_listing(
-        &mut self,
-        number: u64,
-        outcome: Outcome,
-        step: &mut Step<'_>,
-    ) -> Option<Outcome> {
-        let Some(Then::List(listing)) = self.then.get_mut(&number) else { return Some(outcome) };
-        let Outcome::Reply(reply) = outcome else { return Some(outcome) };
-        let cursor = match listing.take(reply) {
-            Ok(cursor) => cursor,
-            Err(end) => return Some(end),
-        };
-        let count = Bytes::from(MAX_SCAN_KEYS.to_string());
-        let [scan, matching, counting] =
-            ["SCAN", "MATCH", "COUNT"].map(|word| Bytes::from_static(word.as_bytes()));
-        let words = [scan, cursor, matching, listing.pattern.clone(), counting, count];
-        let is_local = listing.is_local;
-        let Ok(Call::Read(query) | Call::Write(query)) = kv::parse(&words) else {
-            return Some(Outcome::Undetermined);
-        };
-        let request = if is_local { Request::ReadLocal(query) } else { Request::Read(query) };
-        self.send_request(number, request, step);
-        None
-    }
 }

@@ -25,7 +25,7 @@ use super::Kind;
 use super::command::Data;
 use super::help::other_subcommand;
 use super::reply::{Reply, fields, number, of_error};
-use super::transaction::Then;
+use super::then::Then;
 use crate::codec::resp::write;
 use crate::kv::CommandError;
 use crate::node::Status;

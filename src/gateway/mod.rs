@@ -31,11 +31,13 @@
 //! HELLO, CLIENT, CLUSTER and other control commands are answered while they are parsed, even if an
 //! earlier GET is pending. That is safe, because they change only the connection itself, and
 //! because each reply uses the protocol version that was active when its command was parsed. Only
-//! WAIT waits for earlier commands.
+//! WAIT waits for earlier commands. Those that change users or need the driver are answered later, and
+//! no command is parsed meanwhile (`edit`, `order`). Before all this, `acl` judges each command.
 //!
 //! After MULTI, commands are queued, and EXEC sends them as one request (`transaction`). After
 //! WATCH, no command runs before the versions of its keys have arrived.
 
+mod acl;
 mod action;
 mod client;
 mod cluster;
@@ -46,13 +48,17 @@ mod commands;
 mod config;
 mod connection;
 mod control;
+mod edit;
 mod glob;
 mod help;
 mod info;
+mod kill;
 mod listing;
 mod membership;
+mod order;
 mod output;
 mod pipeline;
+mod process;
 mod queue;
 mod reply;
 mod session;
@@ -60,12 +66,18 @@ mod slot;
 mod slow_log;
 #[cfg(test)]
 mod tests;
+mod then;
 mod transaction;
 
+pub use acl::{Access, UserFile, UserFileError};
 pub use action::{Action, Actions};
-pub use command_stats::CommandStats;
+pub use command_stats::{CommandStats, Totals};
 pub use commands::{Commands, Service};
 pub(crate) use commands::{is_reserved, is_same};
+pub use config::parse_size;
+pub use kill::Victims;
+pub use order::Order;
+pub use process::Process;
 pub use slow_log::{SlowCommand, SlowLog};
 
 use bytes::Bytes;
@@ -73,7 +85,6 @@ use bytes::Bytes;
 use crate::codec::input::Input;
 use crate::codec::resp::RequestParser;
 use crate::node::Status;
-use crate::raft::Version;
 use crate::replica::Outcome;
 use crate::time::{Micros, Now};
 use command::Held;
@@ -99,6 +110,8 @@ pub enum Event {
     Clients(alloc::vec::Vec<u8>),
     /// The time of [`Connection::wake_at`] has come.
     Wake,
+    /// Run no more commands, and close after the pending replies.
+    Kill,
 }
 
 /// Gives access to a node's status. This can be the status itself, or a
@@ -117,46 +130,6 @@ impl core::fmt::Debug for Context<'_> {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.debug_struct("Context").field("process", self.process).finish_non_exhaustive()
     }
-}
-
-/// Facts about the process for INFO, CONFIG GET and CLIENT. The driver keeps them up to date.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Process {
-    /// The process id.
-    pub pid: u32,
-    /// When the process started, on the monotonic clock.
-    pub started: Micros,
-    /// The port for clients.
-    pub port: u16,
-    /// The commit of the build, or an empty string if it is unknown.
-    pub commit: &'static str,
-    /// The version of the cluster.
-    pub version: Version,
-    /// The highest cluster version that this build supports.
-    pub can_do: Version,
-    /// Whether the node is still reading its disk. All commands then fail with `LOADING`.
-    pub loading: bool,
-    /// Whether the node's disk has no space for the log.
-    pub disk_full: bool,
-    /// Connected clients.
-    pub clients: u64,
-    /// Connections accepted since the start.
-    pub connections_received: u64,
-    /// Bytes of memory in use, or 0 if unknown.
-    pub memory: u64,
-    /// Number of `fdatasync` calls for the log since the start.
-    pub log_syncs: u64,
-    /// Total time of these calls, in microseconds.
-    pub log_sync_us: u64,
-    /// Time of the longest of these calls, in microseconds.
-    pub log_sync_max_us: u64,
-    /// Commands that took the state machine long. The driver adds them.
-    pub slow_log: SlowLog,
-    /// Statistics of the commands. Connections update them.
-    pub command_stats: CommandStats,
-    /// The settings of the server, by their names, for CONFIG GET.
-    pub settings: alloc::sync::Arc<[(&'static str, alloc::string::String)]>,
 }
 
 /// Limits of a connection.
@@ -253,6 +226,9 @@ enum Kind {
 pub struct Connection {
     id: u64,
     about: client::About,
+    login: acl::Login,
+    /// While so many bytes of output wait, no input is read. Small before the login.
+    output_limit: usize,
     settings: Settings,
     commands: &'static Commands,
     deadlines: Deadlines,
@@ -276,9 +252,9 @@ pub struct Connection {
     /// The watched keys, with their versions at the time of WATCH.
     watched: alloc::collections::BTreeMap<Bytes, u64>,
     /// What to do with replies that are not passed on unchanged, by request number.
-    then: alloc::collections::BTreeMap<u64, transaction::Then>,
-    /// Whether a WATCH waits for the versions of its keys.
-    asks_versions: bool,
+    then: alloc::collections::BTreeMap<u64, then::Then>,
+    /// Whether later commands wait for the reply to a pending one, such as WATCH.
+    is_blocked: bool,
     epoch: u32,
     /// How many bytes of input were parsed.
     consumed: u64,
@@ -316,6 +292,22 @@ impl Connection {
     /// Replaces the default deadlines.
     pub fn with_deadlines(self, deadlines: Deadlines) -> Self {
         Self { deadlines, ..self }
+    }
+
+    /// Changes [`Deadlines::idle`].
+    pub fn set_idle_timeout(&mut self, idle: Option<Micros>) {
+        self.deadlines.idle = idle;
+    }
+
+    /// Marks a new connection as above the limit of clients. It is closed unless it logs in within two seconds,
+    /// as a user who may run a command of `@admin`.
+    pub fn reserve_for_admins(&mut self) {
+        self.login.is_in_reserve = true;
+    }
+
+    /// Whether it has a user. The default one counts from the first step on, if it needs no password.
+    pub fn is_logged_in(&self) -> bool {
+        self.login.user().is_some()
     }
 
     /// Takes one of the driver's spare read buffers if the connection has none. Idle connections

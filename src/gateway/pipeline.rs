@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use super::command::Data;
 use super::commands::Joining;
 use super::reply::Reply;
-use super::transaction::Then;
+use super::then::Then;
 use super::{Connection, Kind, Step};
 use crate::codec::resp::reply_length;
 use crate::kv;
@@ -180,7 +180,7 @@ impl Connection {
         match (self.pipelines.remove(number), outcome) {
             (None, outcome) if self.then.is_empty() => self.on_reply(number, outcome, step.context.node),
             (None, outcome) => {
-                if let Some(outcome) = self.go_on_listing(number, outcome, step) {
+                if let Some(outcome) = self.go_on(number, outcome, step) {
                     self.on_reply(number, outcome, step.context.node);
                 }
             }

@@ -39,6 +39,16 @@ impl Reply {
         Self::of(|out| write::error(out, text))
     }
 
+    /// Creates an error that repeats the beginning of a client's argument.
+    pub(super) fn quoting(before: &str, argument: &[u8], after: &str) -> Self {
+        let shown = c_string(argument.get(..256).unwrap_or(argument));
+        Self::of(|out| write::error_bytes(out, &[before.as_bytes(), shown, after.as_bytes()]))
+    }
+
+    pub(super) fn into_outcome(self) -> Outcome {
+        Outcome::Reply(Bytes::copy_from_slice(self.bytes()))
+    }
+
     /// `+OK`.
     pub(super) fn ok() -> Self {
         Self::of(|out| write::simple(out, "OK"))
@@ -106,7 +116,7 @@ pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Loo
         Outcome::Reply(bytes) => Reply::Canonical(bytes),
         Outcome::SessionOpened(session) => Reply::of(|out| number(out, session)),
         Outcome::SessionClosed | Outcome::Transferred => Reply::ok(),
-        Outcome::Reconfigured(index) => Reply::of(|out| number(out, index)),
+        Outcome::Reconfigured(index) | Outcome::Applied(index) => Reply::of(|out| number(out, index)),
         Outcome::Raised(version) => Reply::of(|out| number(out, version.cluster.into())),
         Outcome::Session(error) => Reply::error(session_error(error)),
         Outcome::Refused(Refused::NotLeader(leader)) => match node.members.get(&leader) {
@@ -153,9 +163,7 @@ fn change_code(reason: &ChangeRefused) -> &'static str {
 
 /// The reply of a node that is still reading its disk. Clients know Redis's code `LOADING`, and
 /// retry.
-pub(super) fn loading() -> Reply {
-    Reply::error("LOADING this node is loading its data; nothing was done")
-}
+pub(super) const LOADING: &str = "LOADING this node is loading its data; nothing was done";
 
 /// Refuses a command that followed a refused write in the same pipeline.
 pub(super) fn after_refusal() -> Reply {
@@ -177,6 +185,7 @@ fn refusal(refused: Refused) -> &'static str {
         Refused::Stopping => "CLUSTERDOWN this node is stopping; nothing was done",
         Refused::TimedOut => "TRYAGAIN the read did not get its answer in time",
         Refused::Transferring => "TRYAGAIN the leader is handing over; nothing was done",
+        Refused::NotRaised => "TRYAGAIN the cluster was not upgraded for this yet; nothing was done",
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
         Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",
@@ -203,8 +212,14 @@ fn session_error(error: SessionError) -> &'static str {
 }
 
 /// The reply to malformed bytes.
-pub(super) fn of_protocol_error(error: ProtocolError) -> Reply {
+pub(super) fn of_protocol_error(error: ProtocolError, is_logged_in: bool) -> Reply {
     Reply::of(|out| match error {
+        ProtocolError::MultibulkLength if !is_logged_in => {
+            write::error(out, "ERR Protocol error: unauthenticated multibulk length")
+        }
+        ProtocolError::BulkLength | ProtocolError::TooBigRequest if !is_logged_in => {
+            write::error(out, "ERR Protocol error: unauthenticated bulk length")
+        }
         // Redis sends the byte itself, which need not be text.
         ProtocolError::ExpectedDollar(got) => {
             write::error_bytes(out, &[b"ERR Protocol error: expected '$', got '", &[got], b"'"]);

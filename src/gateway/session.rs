@@ -14,13 +14,20 @@ use bytes::{Bytes, BytesMut};
 
 use super::Kind;
 use super::command::{Data, Terms, pack};
+use super::control::Control;
 use super::reply::{Reply, of_error};
-use super::transaction::{OnceNumbers, Then};
+use super::then::Then;
+use super::transaction::OnceNumbers;
 use crate::kv::{self, CommandError};
 use crate::replica::{MAX_NONCE, Request};
 
-/// Parses SESSION into a request for the node.
-pub(super) fn session(arguments: &[Bytes]) -> Result<Data, Reply> {
+/// Parses SESSION into a request for the node. `unique` returns a number that no other command has.
+pub(super) fn session(
+    arguments: &[Bytes],
+    terms: &Terms<'_>,
+    unique: impl FnOnce() -> u128,
+) -> Result<Data, Reply> {
+    let owner = terms.login.owner(terms.process);
     let is = |name: &[u8]| arguments.get(1).is_some_and(|verb| verb.eq_ignore_ascii_case(name));
     let request = match (is(b"open"), is(b"close"), arguments.get(2), arguments.len()) {
         (true, _, nonce, 2 | 3) => {
@@ -28,10 +35,9 @@ pub(super) fn session(arguments: &[Bytes]) -> Result<Data, Reply> {
             if nonce.len() > MAX_NONCE {
                 return Err(Reply::error("ERR a session's nonce has at most 64 bytes"));
             }
-            // A copy: the request may outlive the buffer that the client's bytes were read into.
-            Request::OpenSession { nonce: Bytes::copy_from_slice(&nonce) }
+            Request::OpenSession { nonce: owner.nonce(&nonce, unique) }
         }
-        (_, true, Some(session), 3) => Request::CloseSession { session: number(session)? },
+        (_, true, Some(session), 3) => Request::CloseSession { session: owner.claim(number(session)?) },
         (true, ..) => return Err(of_error(&CommandError::Arity("session|open"))),
         (_, true, ..) => return Err(of_error(&CommandError::Arity("session|close"))),
         _ => {
@@ -62,8 +68,13 @@ pub(super) fn once(arguments: &[Bytes], terms: &Terms<'_>, space: &mut BytesMut)
     let (Some([session, seq, ack]), Some(inner @ [_, ..])) = (arguments.get(1..4), arguments.get(4..)) else {
         return Err(of_error(&CommandError::Arity("once")));
     };
-    let (session, seq, ack) = (number(session)?, number(seq)?, number(ack)?);
+    let (session, seq, ack) =
+        (terms.login.owner(terms.process).claim(number(session)?), number(seq)?, number(ack)?);
     let info = inner.first().and_then(|name| terms.commands.find(name));
+    // The error for an unknown command repeats its arguments.
+    let is_secret = info.is_none()
+        && inner.first().and_then(|name| Control::find(name)).is_some_and(Control::takes_passwords);
+    let inner = if is_secret { inner.get(..1).unwrap_or_default() } else { inner };
     let (call, slot) = pack(inner, info, terms, space)?;
     match call {
         kv::Call::Write(command) => {
@@ -83,7 +94,7 @@ pub(super) fn once(arguments: &[Bytes], terms: &Terms<'_>, space: &mut BytesMut)
 }
 
 /// Parses an unsigned 64-bit integer.
-fn number(argument: &[u8]) -> Result<u64, Reply> {
+pub(super) fn number(argument: &[u8]) -> Result<u64, Reply> {
     let digits = core::str::from_utf8(argument).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
     digits.and_then(|text| text.parse().ok()).ok_or_else(|| of_error(&CommandError::NotInteger))
 }

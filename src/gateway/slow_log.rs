@@ -75,10 +75,11 @@ pub struct SlowLog {
     /// The newest first.
     entries: RefCell<VecDeque<SlowEntry>>,
     next: Cell<u64>,
+    max_len: Option<usize>,
 }
 
 impl SlowLog {
-    /// The highest number of entries.
+    /// The highest number of entries, by default.
     pub const MAX: usize = 128;
 
     /// A command that takes at least this long is slow. In microseconds.
@@ -88,9 +89,15 @@ impl SlowLog {
     pub fn add(&self, wall: Millis, command: SlowCommand) {
         let id = self.next.get();
         let mut entries = self.entries.borrow_mut();
-        entries.truncate(Self::MAX - 1);
         entries.push_front(SlowEntry { id, wall, command });
+        entries.truncate(self.max_len.unwrap_or(Self::MAX));
         self.next.set(id.wrapping_add(1));
+    }
+
+    /// Keeps at most so many entries from now on.
+    pub fn set_max_len(&mut self, entries: usize) {
+        self.max_len = Some(entries);
+        self.entries.get_mut().truncate(entries);
     }
 
     /// Removes all entries. Their ids are not used again.
@@ -124,7 +131,7 @@ pub(super) fn reply(arguments: &[Bytes], log: &SlowLog) -> Reply {
     match (&subcommand.to_ascii_lowercase()[..], rest) {
         (b"get", []) => Reply::of(|out| log.get(SHOWN, out)),
         (b"get", [count]) => match parse_integer(count) {
-            Some(-1) => Reply::of(|out| log.get(SlowLog::MAX, out)),
+            Some(-1) => Reply::of(|out| log.get(usize::MAX, out)),
             count => match count.and_then(|count| usize::try_from(count).ok()) {
                 Some(count) => Reply::of(|out| log.get(count, out)),
                 None => Reply::error("ERR count should be greater than or equal to -1"),

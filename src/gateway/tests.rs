@@ -1,5 +1,6 @@
 //! A connection between a scripted client and a node that is a bare key-value store.
 
+mod acl;
 mod clerk;
 mod control;
 mod course;
@@ -72,6 +73,8 @@ pub(super) struct Harness {
     pub(super) snapshots: usize,
     pub(super) closed: bool,
     pub(super) actions: Actions,
+    pub(super) catalog: replica::Catalog,
+    pub(super) audit: Vec<String>,
     applied: u64,
 }
 
@@ -93,6 +96,8 @@ impl Harness {
             snapshots: 0,
             closed: false,
             actions: Actions::new(),
+            catalog: replica::Catalog::default(),
+            audit: Vec::new(),
             applied: 0,
         }
     }
@@ -110,6 +115,8 @@ impl Harness {
                 }
                 Action::ListClients => self.lists += 1,
                 Action::TakeSnapshot => self.snapshots += 1,
+                Action::Order { order, .. } => panic!("{order:?} needs a driver"),
+                Action::Audit { line, is_routine } => self.audit.extend((!is_routine).then_some(line)),
                 Action::Close => self.closed = true,
             }
         }
@@ -134,6 +141,14 @@ impl Harness {
             Request::Read(query) | Request::ReadLocal(query) => {
                 let context = replica::Context::at(self.applied, self.now.wall);
                 self.store.query(context, query, &mut out);
+            }
+            Request::Amend(amendment) => {
+                self.applied += 1;
+                self.catalog.amend(LogId::new(7, self.applied), amendment, &mut out);
+            }
+            Request::Barrier => {
+                self.process.access.adopt(&self.catalog);
+                return Outcome::Applied(self.applied);
             }
             Request::OpenSession { .. } => return Outcome::SessionOpened(100),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
@@ -204,7 +219,11 @@ impl Harness {
             Request::ReadLocal(_) => 'L',
             Request::Once { .. } => 'O',
             Request::OpenSession { .. } | Request::CloseSession { .. } => 'S',
-            Request::Reconfigure(_) | Request::Transfer(_) | Request::Raise(_) => 'A',
+            Request::Reconfigure(_)
+            | Request::Transfer(_)
+            | Request::Raise(_)
+            | Request::Amend(_)
+            | Request::Barrier => 'A',
         };
         self.requests.iter().map(letter).collect()
     }

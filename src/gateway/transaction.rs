@@ -13,17 +13,19 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::acl::User;
 use super::command::{Command, Data};
 use super::commands::Commands;
 use super::control::Control;
-use super::listing::Listing;
 use super::reply::{self, Reply};
+use super::then::Then;
 use super::{Connection, Kind, Look, Protocol, Step, cluster, help};
-use crate::codec::resp::{parse_integer, reply_length, write};
+use crate::codec::resp::{Value, parse_integer, reply_length, write};
 use crate::kv::Call;
 use crate::replica::{Outcome, Request};
 
@@ -45,6 +47,9 @@ pub(super) struct Transaction {
     bytes: usize,
     /// Whether a command could not be queued. EXEC then fails.
     failed: bool,
+    /// The user at MULTI, and the commands as RESP: they are judged again if users change before EXEC.
+    user: Option<Arc<User>>,
+    words: Vec<u8>,
 }
 
 /// A command that waits for EXEC.
@@ -57,20 +62,6 @@ enum Queued {
     /// A reply that is known already: mostly an error that Redis reports only when the command
     /// runs.
     Answer(Reply),
-}
-
-/// What to do with the node's reply to a request.
-#[derive(Debug, Default)]
-pub(super) enum Then {
-    /// Pass it on unchanged.
-    #[default]
-    Pass,
-    /// It contains the versions of these watched keys.
-    Watch(Vec<Bytes>),
-    /// It belongs to EXEC.
-    Exec(Assembly),
-    /// It belongs to KEYS, and may be only a part of the list.
-    List(alloc::boxed::Box<Listing>),
 }
 
 /// The parts of the reply to EXEC, and the protocol version for it.
@@ -185,7 +176,7 @@ impl Connection {
         if self.transaction.is_some() {
             return Reply::error("ERR MULTI calls can not be nested");
         }
-        self.transaction = Some(Transaction::default());
+        self.transaction = Some(Transaction { user: self.login.user().cloned(), ..Transaction::default() });
         Reply::ok()
     }
 
@@ -209,6 +200,42 @@ impl Connection {
     pub(super) fn forget_transaction(&mut self) {
         self.transaction = None;
         self.watched = BTreeMap::new();
+    }
+
+    /// Makes EXEC fail, because a command was not queued.
+    pub(super) fn fail_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.failed = true;
+        }
+    }
+
+    /// Discards the transaction of an EXEC that is refused with `error`.
+    pub(super) fn abort_transaction(&mut self, error: &str) -> Reply {
+        self.forget_transaction();
+        Reply::error(&alloc::format!(
+            "EXECABORT Transaction discarded because of: {}",
+            error.trim_start_matches("ERR ")
+        ))
+    }
+
+    /// The error for the first queued command whose right was taken away since.
+    fn revoked(&self, step: &Step<'_>) -> Option<String> {
+        let has_changed =
+            |it: &&Transaction| it.user.as_ref().map(Arc::as_ptr) != self.login.user().map(Arc::as_ptr);
+        let mut rest = &self.transaction.as_ref().filter(has_changed)?.words[..];
+        while !rest.is_empty() {
+            let next = split_reply(rest)
+                .map(|(command, after)| (Value::parse(&Bytes::copy_from_slice(command)), after));
+            let Some((Ok(Value::Array(words)), after)) = next else {
+                return Some("NOPERM the rights have changed".into());
+            };
+            let words: Vec<Bytes> = words.iter().filter_map(Value::text).cloned().collect();
+            if let Some(error) = self.judge_again(&words, step) {
+                return Some(error);
+            }
+            rest = after;
+        }
+        None
     }
 
     /// WATCH. Returns an error, or `None` after the node was asked.
@@ -242,10 +269,8 @@ impl Connection {
         let is_exec = arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
         if is_exec && matches!(command, Command::Answer(_)) {
             // With an argument it ends what it was to run, and says the same if there is nothing.
-            self.forget_transaction();
-            let text =
-                "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command";
-            self.answer_now(Reply::error(text));
+            let reply = self.abort_transaction("wrong number of arguments for 'exec' command");
+            self.answer_now(reply);
             return None;
         }
         let Some(transaction) = &mut self.transaction else { return Some(command) };
@@ -262,10 +287,13 @@ impl Connection {
             Command::Answer(error) if is_known(self.commands, arguments) => Ok(Queued::Answer(error)),
             Command::Answer(error) => Err(error),
         };
-        let bytes = arguments.iter().map(Bytes::len).sum();
+        let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
         let most = self.settings.max_command;
         let reply = match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
-            Ok(()) => Reply::of(|out| write::simple(out, "QUEUED")),
+            Ok(()) => {
+                write::request(&mut transaction.words, arguments);
+                Reply::of(|out| write::simple(out, "QUEUED"))
+            }
             Err(error) => {
                 transaction.failed = true;
                 error
@@ -277,6 +305,10 @@ impl Connection {
 
     /// EXEC.
     pub(super) fn exec(&mut self, once: Option<OnceNumbers>, step: &mut Step<'_>) {
+        if let Some(error) = self.revoked(step) {
+            let reply = self.abort_transaction(&error);
+            return self.answer_now(reply);
+        }
         let Some(transaction) = self.transaction.take() else {
             return self.answer_now(Reply::error("ERR EXEC without MULTI"));
         };
@@ -309,6 +341,7 @@ impl Connection {
         let Some(transactions) = self.commands.transactions else { return };
         let (kind, request) = match ((transactions.join)(&watched, &calls), once) {
             (Call::Write(command) | Call::Read(command), Some(OnceNumbers { session, seq, ack })) => {
+                let session = self.login.owner(step.context.process).claim(session);
                 (Kind::Write, Request::Once { session, seq, ack, command })
             }
             (Call::Write(command), None) => (Kind::Write, Request::Write(command)),

@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[CommandInfo] = &[
 ];
 
 pub(super) const OPERATIONS: &[Row] =
-    &[Row::write::<SetBit>(), Row::read::<GetBit>(), Row::read::<BitCount>(), Row::read::<BitPos>()];
+    &[Row::growing::<SetBit>(), Row::read::<GetBit>(), Row::read::<BitCount>(), Row::read::<BitPos>()];
 
 /// Bits of the longest value.
 const MAX_BITS: u64 = 8 * MAX_VALUE as u64;
@@ -175,7 +175,7 @@ impl Operation for GetBit {
 
 impl Read for GetBit {
     fn run(store: &KvStore, _: Context, (key, offset): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let byte = store.record(key).and_then(|record| byte_of(record.value(), offset));
+        let byte = store.look_up(key).and_then(|record| byte_of(record.value(), offset));
         reply::count(out, usize::from(byte.unwrap_or_default() & mask_of(offset) != 0));
     }
 }
@@ -202,7 +202,7 @@ impl Operation for BitCount {
 
 impl Read for BitCount {
     fn run(store: &KvStore, _: Context, (key, range): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let value = store.record(key).map_or(&[][..], Record::value);
+        let value = store.look_up(key).map_or(&[][..], Record::value);
         // Redis looks at these two before it knows the length; so it is with GETRANGE.
         let is_reversed =
             |range: &BitRange| range.end.is_some_and(|end| range.start < 0 && end < 0 && range.start > end);
@@ -237,7 +237,7 @@ impl Operation for BitPos {
 
 impl Read for BitPos {
     fn run(store: &KvStore, _: Context, (key, bit, range): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let Some(record) = store.record(key) else {
+        let Some(record) = store.look_up(key) else {
             // An absent key is zeros without end.
             return reply::integer(out, if bit { -1 } else { 0 });
         };

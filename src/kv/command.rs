@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 use super::arguments::Call;
 use super::error::CommandError;
 use super::number::parse_i64;
+use super::rights::KeyUse;
 
 /// A command, as COMMAND and COMMAND DOCS describe it.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +27,7 @@ pub struct CommandInfo {
     /// The time complexity.
     pub complexity: &'static str,
     pub(super) pack: Pack,
+    pub(super) key_use: KeyUse,
     pub(crate) needs: Needs,
     pub(crate) level: u64,
 }
@@ -128,7 +130,7 @@ impl CommandInfo {
         Self { group: Group::Module, ..command(name, arity, READ, KeyPositions::NONE, pack) }
     }
 
-    /// Says which arguments are keys, for clients of a Redis Cluster.
+    /// Says which arguments are keys, for clients of a Redis Cluster and for users' key patterns.
     pub const fn with_keys(self, keys: KeyPositions) -> Self {
         Self { keys, ..self }
     }
@@ -147,6 +149,10 @@ impl CommandInfo {
     /// The level to which a cluster must be raised before the command may be used.
     pub const fn level(&self) -> u64 {
         self.level
+    }
+
+    pub(super) const fn using(self, key_use: KeyUse) -> Self {
+        Self { key_use, ..self }
     }
 
     pub(super) const fn needing(self, needs: Needs) -> Self {
@@ -209,6 +215,7 @@ pub(super) const fn command(
         since: "",
         complexity: "O(1)",
         pack,
+        key_use: KeyUse::Value,
         needs: Needs::Nothing,
         level: 0,
     }

@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[CommandInfo] = &[
         .docs(Group::String, "2.6.0", "Increment the float value of a key by the given amount"),
 ];
 
-pub(super) const OPERATIONS: &[Row] = &[Row::write::<IncrBy>(), Row::write::<IncrByFloat>()];
+pub(super) const OPERATIONS: &[Row] = &[Row::growing::<IncrBy>(), Row::growing::<IncrByFloat>()];
 
 /// Longest texts of the numbers that INCRBY and INCRBYFLOAT make.
 const MAX_INTEGER: usize = 20;

@@ -13,6 +13,7 @@ use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Packer, Unpacker};
 use super::record::Meta;
 use super::reply;
+use super::rights::KeyUse;
 use super::store::KvStore;
 use super::values::Get;
 use super::words::Words;
@@ -21,18 +22,23 @@ use crate::replica::Context;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandInfo] = &[
     command("expire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::Seconds, "expire", args, space))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "1.0.0", "Set a key's time to live in seconds"),
     command("expireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::UnixSeconds, "expireat", args, space))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "1.2.0", "Set the expiration for a key as a UNIX timestamp"),
     command("expiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(Tells { millis: false, absolute: true }, args, space))
         .docs(Group::Generic, "7.0.0", "Get the expiration Unix timestamp for a key"),
     command("getex", -2, WRITE_FAST, KeyPositions::ONE, getex)
         .docs(Group::String, "6.2.0", "Get the value of a key and optionally set its expiration"),
     command("persist", 2, WRITE_FAST, KeyPositions::ONE, |args, space| write_key(Persist::OPCODE, args, space))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "2.2.0", "Remove the expiration from a key"),
     command("pexpire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::Millis, "pexpire", args, space))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "2.6.0", "Set a key's time to live in milliseconds"),
     command("pexpireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::UnixMillis, "pexpireat", args, space))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds"),
     command("pexpiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(Tells { millis: true, absolute: true }, args, space))
         .docs(Group::Generic, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
@@ -272,7 +278,7 @@ impl Operation for Ttl {
 
 impl Read for Ttl {
     fn run(store: &KvStore, at: Context, (tells, key): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let Some(deadline) = store.record(key).map(|record| record.meta().deadline) else {
+        let Some(deadline) = store.look_up(key).map(|record| record.meta().deadline) else {
             return reply::integer(out, -2);
         };
         if deadline == 0 {

@@ -6,7 +6,7 @@
 /// After a mismatch, only the last `*` is tried again: it can match whatever an earlier one could.
 /// So the cost is at most the product of the two lengths. Trying every `*` again would take
 /// exponential time.
-pub(super) fn matches(pattern: &[u8], text: &[u8], budget: &mut u64) -> Option<bool> {
+pub(crate) fn matches(pattern: &[u8], text: &[u8], budget: &mut u64) -> Option<bool> {
     if text.is_empty() {
         // Redis looks at a pattern only while there is text, and knows `*` alone beforehand.
         return Some(matches!(pattern, b"" | b"*"));

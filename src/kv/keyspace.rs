@@ -15,6 +15,7 @@ use super::meter::{FIND, Meter, NEXT, STORE, bytes, matched};
 use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Fields, Packer, Unpacker};
 use super::record::Meta;
+use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
 use super::{glob, reply};
@@ -24,6 +25,7 @@ use crate::rng::Rng;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandInfo] = &[
     command("copy", -3, GROW, KeyPositions::TWO, copy)
+        .using(KeyUse::Copy)
         .docs(Group::Generic, "6.2.0", "Copy a key")
         .complexity("O(N) where N is the length of the value."),
     command("dbsize", 1, READ_FAST, KeyPositions::NONE, |_, space| Ok(Call::Read(Packer::new(space, DbSize::OPCODE, 0).finish())))
@@ -42,16 +44,19 @@ pub(super) const COMMANDS: &[CommandInfo] = &[
         .docs(Group::Generic, "1.0.0", "Return a random key from the keyspace")
         .needing(Needs::RandomNumber),
     command("rename", 3, WRITE, KeyPositions::TWO, |args, space| pack_move(Rename::OPCODE, false, args, space))
+        .using(KeyUse::Move)
         .docs(Group::Generic, "1.0.0", "Rename a key"),
     command("renamenx", 3, WRITE_FAST, KeyPositions::TWO, |args, space| pack_move(Rename::OPCODE, true, args, space))
+        .using(KeyUse::Move)
         .docs(Group::Generic, "1.0.0", "Rename a key, only if the new key does not exist"),
     command("type", 2, READ_FAST, KeyPositions::ONE, |args, space| read_key(Type::OPCODE, args, space))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "1.0.0", "Determine the type stored at key"),
 ];
 
 pub(super) const OPERATIONS: &[Row] = &[
     Row::write::<Rename>(),
-    Row::write::<Copy>(),
+    Row::growing::<Copy>(),
     Row::write::<Flush>(),
     Row::read::<DbSize>(),
     Row::read::<Versions>(),
@@ -98,7 +103,7 @@ impl Operation for Type {
 
 impl Read for Type {
     fn run(store: &KvStore, _: Context, key: &[u8], out: &mut Vec<u8>) {
-        let name: &[u8] = if store.record(key).is_some() { b"string" } else { b"none" };
+        let name: &[u8] = if store.look_up(key).is_some() { b"string" } else { b"none" };
         reply::simple(out, name);
     }
 }

@@ -80,7 +80,7 @@ impl Operation for Lcs {
 
 impl Read for Lcs {
     fn run(store: &KvStore, _: Context, (one, other, form): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let value = |key| store.record(key).map_or(&[][..], Record::value);
+        let value = |key| store.look_up(key).map_or(&[][..], Record::value);
         let (one, other) = (value(one), value(other));
         let Some(table) = Table::new(one, other) else {
             let text = b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";

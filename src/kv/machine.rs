@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::any::Any;
 use core::mem;
+use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
@@ -12,7 +13,7 @@ use super::snapshot::{KvRestorer, KvView};
 use super::store::KvStore;
 use super::words::Words;
 use super::{pipeline, table, transaction};
-use crate::replica::{Context, StateMachine, StateSize};
+use crate::replica::{Context, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
 impl StateMachine for KvStore {
@@ -59,6 +60,9 @@ impl StateMachine for KvStore {
     /// Runs an encoded command, or answers an encoded read as of its entry.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         self.time.log_ms = context.unix_ms;
+        if !self.has_room_for(command, out) {
+            return;
+        }
         let done = match command.split_first() {
             Some((opcode, _)) if opcode & READ != 0 => return self.query(context, command, out),
             Some((&transaction::WRITES, all)) => transaction::run(self, context, all, out),
@@ -112,6 +116,16 @@ impl StateMachine for KvStore {
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
         if self.flushed.is_empty() { None } else { Some(Box::new(mem::take(&mut self.flushed))) }
+    }
+
+    fn usage(&self) -> Usage {
+        let [hits, misses] = [&self.hits, &self.misses].map(|count| count.load(Ordering::Relaxed) as u64);
+        Usage { bytes: Some(self.bytes), hits, misses, expired: self.expired, evicted: self.evicted }
+    }
+
+    fn limit_memory(&mut self, limit: MemoryLimit) {
+        self.max_bytes = if limit.bytes == 0 { u64::MAX } else { limit.bytes };
+        self.evicts = limit.evicts;
     }
 
     fn size(&self) -> StateSize {
@@ -220,6 +234,8 @@ mod tests {
             let (Call::Write(packed) | Call::Read(packed)) = parse(&split(line)).expect(line);
             let (Call::Write(again) | Call::Read(again)) = parse(&words(&packed)).expect(line);
             assert_eq!(packed, again, "{line}");
+            let flags = crate::kv::CommandInfo::find(&split(line)[0]).unwrap().flags;
+            assert_eq!(table::grows(&packed), flags.contains(&"denyoom"), "{line}");
         }
         for info in COMMANDS {
             let is_there = lines.iter().any(|line| line.split(' ').next() == Some(info.name));

@@ -10,6 +10,7 @@ use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Fields, Unpacker};
 use super::record::Meta;
 use super::reply;
+use super::rights::KeyUse;
 use super::store::KvStore;
 use super::values::value_or_null;
 use super::words::Words;
@@ -18,32 +19,38 @@ use crate::replica::Context;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandInfo] = &[
     command("del", -2, WRITE, KeyPositions::ALL, |args, space| Ok(Call::Write(pack_keys(Del::OPCODE, keys(args), space)?)))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "1.0.0", "Delete a key")
         .complexity("O(N) where N is the number of keys that will be removed."),
     command("exists", -2, READ_FAST, KeyPositions::ALL, |args, space| Ok(Call::Read(pack_keys(Exists::OPCODE, keys(args), space)?)))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "1.0.0", "Determine if a key exists")
         .complexity("O(N) where N is the number of keys to check."),
     command("mget", -2, READ_FAST, KeyPositions::ALL, |args, space| Ok(Call::Read(pack_keys(MGet::OPCODE, keys(args), space)?)))
         .docs(Group::String, "1.0.0", "Get the values of all the given keys")
         .complexity("O(N) where N is the number of keys to retrieve."),
     command("mset", -3, GROW, KeyPositions::PAIRS, |args, space| write_pairs(MSet::OPCODE, "mset", args, space))
+        .using(KeyUse::Blind)
         .docs(Group::String, "1.0.1", "Set multiple keys to multiple values")
         .complexity("O(N) where N is the number of keys to set."),
     command("msetnx", -3, GROW, KeyPositions::PAIRS, |args, space| write_pairs(MSetNx::OPCODE, "msetnx", args, space))
+        .using(KeyUse::Blind)
         .docs(Group::String, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
         .complexity("O(N) where N is the number of keys to set."),
     command("touch", -2, READ_FAST, KeyPositions::ALL, |args, space| Ok(Call::Read(pack_keys(Exists::OPCODE, keys(args), space)?)))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "3.2.1", "Count the keys that exist; no access times are kept")
         .complexity("O(N) where N is the number of keys that will be touched."),
     command("unlink", -2, WRITE_FAST, KeyPositions::ALL, |args, space| Ok(Call::Write(pack_keys(Del::OPCODE, keys(args), space)?)))
+        .using(KeyUse::Blind)
         .docs(Group::Generic, "4.0.0", "Delete keys; the same as DEL")
         .complexity("O(N) where N is the number of keys that will be removed."),
 ];
 
 pub(super) const OPERATIONS: &[Row] = &[
     Row::write::<Del>(),
-    Row::write::<MSet>(),
-    Row::write::<MSetNx>(),
+    Row::growing::<MSet>(),
+    Row::growing::<MSetNx>(),
     Row::read::<Exists>(),
     Row::read::<MGet>(),
 ];
@@ -188,7 +195,7 @@ impl Operation for Exists {
 
 impl Read for Exists {
     fn run(store: &KvStore, _: Context, keys: Fields<'_>, out: &mut Vec<u8>) {
-        reply::count(out, keys.filter(|key| store.record(key).is_some()).count());
+        reply::count(out, keys.filter(|key| store.look_up(key).is_some()).count());
     }
 }
 
@@ -226,7 +233,7 @@ impl Read for MGet {
         let start = out.len();
         reply::array(out, keys.len());
         for key in keys {
-            value_or_null(store.record(key), out);
+            value_or_null(store.look_up(key), out);
             // One long value named a thousand times would be a reply of gigabytes.
             if out.len().saturating_sub(start) > MAX_REPLY {
                 out.truncate(start);

@@ -16,6 +16,7 @@
 //!
 //! ```text
 //!  machine      what a replica asks of the store           snapshot    the state as a stream of bytes
+//!  memory       maxmemory                                  scanner     its keys, one by one
 //!  transaction  commands that run as one entry             pipeline    short commands that travel together
 //!  table        all commands and operations, found by name or opcode
 //!  ───────────  one file a family of commands  ─────────────────────────────────────────────────
@@ -25,7 +26,7 @@
 //!  operation    an encoded command: what it does and costs packing     its bytes
 //!  meter        what commands cost                         words       an encoded command as text
 //!  store        records with a digest                      lifetime    when a key dies
-//!  record, tree, deadlines, float, number, glob, reply, error, limits
+//!  record, tree, deadlines, float, number, glob, rights, reply, error, limits
 //! ```
 //!
 //! # A new command
@@ -49,6 +50,7 @@ mod lifetime;
 mod limits;
 mod machine;
 mod many;
+mod memory;
 mod meter;
 mod number;
 mod operation;
@@ -56,7 +58,9 @@ mod packing;
 mod pipeline;
 mod record;
 mod reply;
+mod rights;
 mod scan;
+mod scanner;
 mod set;
 mod snapshot;
 mod store;
@@ -73,12 +77,15 @@ pub use arguments::Call;
 pub use command::{CommandInfo, Group, KeyPositions, Pack};
 pub(crate) use command::{Needs, is_arity, position_by_name};
 pub use error::CommandError;
+pub(crate) use glob::matches;
 pub(crate) use keyspace::TOO_MANY_TO_LIST;
 pub use limits::{MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE};
 pub use machine::words;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
+pub(crate) use rights::Rights;
+pub use scanner::{Item, Scanner};
 pub use snapshot::{KvRestorer, KvView};
 pub use store::KvStore;
 pub use table::{COMMANDS, parse};

@@ -103,6 +103,8 @@ pub(super) struct Row {
     pub(super) opcode: u8,
     pub(super) key_at: Option<usize>,
     pub(super) run: Run,
+    /// Whether `maxmemory` refuses it.
+    pub(super) grows: bool,
     pub(super) prolongs: fn(&[u8]) -> bool,
     /// Whether it would run; the flag is that of [`Run`].
     pub(super) admits: fn(&[u8], bool) -> bool,
@@ -118,6 +120,11 @@ impl Row {
         Self { prolongs: T::prolongs, ..Self::of::<T>(Run::Write(write::<T>)) }
     }
 
+    /// The row of a write whose commands have the flag `denyoom`.
+    pub(super) const fn growing<T: Write>() -> Self {
+        Self { grows: true, ..Self::write::<T>() }
+    }
+
     /// The row of a read.
     pub(super) const fn read<T: Read>() -> Self {
         Self::of::<T>(Run::Read(read::<T>))
@@ -128,6 +135,7 @@ impl Row {
             opcode: T::OPCODE,
             key_at: T::KEY_AT,
             run,
+            grows: false,
             prolongs: |_| false,
             admits: |arguments, is_joined| admitted::<T>(arguments, is_joined).is_ok(),
             words: |arguments| whole::<T>(arguments).ok().map(T::words),

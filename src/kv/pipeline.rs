@@ -85,7 +85,9 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
         }
         // As before each entry: the dead must not grow in number with what is joined.
         store.bury_some(EXPIRED_BY_ENTRY);
-        table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
+        if store.has_room_for(packed, out) {
+            table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
+        }
     }
     Ok(())
 }

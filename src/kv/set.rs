@@ -14,6 +14,7 @@ use super::operation::{Operation, Row, Write, metered};
 use super::packing::{Fields, Packer, Unpacker};
 use super::record::Meta;
 use super::reply;
+use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
 use crate::replica::Context;
@@ -21,28 +22,34 @@ use crate::replica::Context;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandInfo] = &[
     command("delex", -2, WRITE_FAST, KeyPositions::ONE, delex)
+        .using(KeyUse::BlindWithoutOptions(2))
         .docs(Group::String, "8.4.0", "Conditionally removes the specified key based on value comparison"),
     command("getset", 3, GROW_FAST, KeyPositions::ONE, getset)
         .docs(Group::String, "1.0.0", "Set the string value of a key and return its old value"),
     command("msetex", -4, GROW_COUNTED, KeyPositions::COUNTED_PAIRS, msetex)
+        .using(KeyUse::Blind)
         .docs(Group::String, "8.4.0", "Set multiple keys to multiple values with expiration")
         .complexity("O(N) where N is the number of keys to set."),
     command("psetex", 4, GROW, KeyPositions::ONE, psetex)
+        .using(KeyUse::Blind)
         .docs(Group::String, "2.6.0", "Set the value and expiration in milliseconds of a key"),
     command("set", -3, GROW, KeyPositions::ONE, set)
+        .using(KeyUse::BlindWithoutOptions(3))
         .docs(Group::String, "1.0.0", "Set the string value of a key"),
     command("setex", 4, GROW, KeyPositions::ONE, setex)
+        .using(KeyUse::Blind)
         .docs(Group::String, "2.0.0", "Set the value and expiration of a key"),
     command("setnx", 3, GROW_FAST, KeyPositions::ONE, |args, space| write_pair(SetNx::OPCODE, args, space))
+        .using(KeyUse::Blind)
         .docs(Group::String, "1.0.0", "Set the value of a key, only if the key does not exist"),
 ];
 
 pub(super) const OPERATIONS: &[Row] = &[
-    Row::write::<Plain>(),
-    Row::write::<With>(),
-    Row::write::<SetNx>(),
+    Row::growing::<Plain>(),
+    Row::growing::<With>(),
+    Row::growing::<SetNx>(),
     Row::write::<DelEx>(),
-    Row::write::<MSetEx>(),
+    Row::growing::<MSetEx>(),
 ];
 
 /// The options of SET that are flags.

@@ -12,6 +12,7 @@ use core::fmt;
 use core::hint::black_box;
 
 use super::deadlines::Deadlines;
+use super::memory::counted;
 use super::record::{ALL, HEADER, MAX_RECORD, Record};
 use super::store::{Keyed, KvStore};
 use super::tree::{Builder, Remaining};
@@ -109,6 +110,9 @@ pub struct KvRestorer {
     builder: Builder,
     /// Of the records so far, with their places.
     deadlines: Vec<(Millis, u64)>,
+    /// Where records go instead, if no store is built.
+    passed: Option<Vec<Record>>,
+    bytes: u64,
     digest: u128,
 }
 
@@ -133,8 +137,19 @@ impl KvRestorer {
             records_left: 0,
             builder: Builder::new(),
             deadlines: Vec::new(),
+            passed: None,
+            bytes: 0,
             digest: 0,
         }
+    }
+
+    /// Verifies records and passes them on. The store that it finishes has the digest, but no keys.
+    pub(super) fn passing() -> Self {
+        Self { passed: Some(Vec::new()), ..Self::new() }
+    }
+
+    pub(super) fn take_passed(&mut self) -> impl Iterator<Item = Record> {
+        self.passed.iter_mut().flat_map(|passed| passed.drain(..))
     }
 
     /// How many bytes the awaited part has.
@@ -195,6 +210,12 @@ impl KvRestorer {
         let record = Record::from_bytes(part).ok_or(RestoreError::Malformed("a record's lengths"))?;
         let place = self.keyed.place(record.key());
         self.digest = self.digest.wrapping_add(self.keyed.digest(place, &record, ALL));
+        self.records_left = self.records_left.saturating_sub(1);
+        if let Some(passed) = &mut self.passed {
+            passed.push(record);
+            return Ok(self.next_record());
+        }
+        self.bytes += counted(&record);
         let deadline = record.meta().deadline;
         if deadline != 0 {
             self.deadlines.push((deadline, place));
@@ -202,7 +223,6 @@ impl KvRestorer {
         if !self.builder.push(place, record) {
             return Err(RestoreError::Malformed("the records are out of order"));
         }
-        self.records_left = self.records_left.saturating_sub(1);
         Ok(self.next_record())
     }
 
@@ -257,7 +277,7 @@ impl Restorer for KvRestorer {
         if !planted!("snapshot-without-deadlines") {
             store.deadlines = Deadlines::of(self.deadlines);
         }
-        store.digest = self.digest;
+        (store.digest, store.bytes) = (self.digest, self.bytes);
         Ok(store)
     }
 }

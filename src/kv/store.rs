@@ -4,10 +4,12 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::mem;
 use core::ops::Range;
+use core::sync::atomic::{AtomicUsize, Ordering};
 
 use siphasher::sip::SipHasher13;
 
 use super::deadlines::{Deadlines, Time};
+use super::memory::{PER_KEY, counted};
 use super::record::{ALL, Meta, Record};
 use super::tree::Tree;
 use crate::time::Millis;
@@ -22,6 +24,15 @@ pub struct KvStore {
     /// Whether dates are told apart from lifetimes: from cluster version 3 on.
     pub(super) has_dates: bool,
     pub(super) digest: u128,
+    /// The [counted](counted) size of all records, and its limit.
+    pub(super) bytes: u64,
+    pub(super) max_bytes: u64,
+    pub(super) evicts: bool,
+    /// Counters, which decide nothing. Queries share the store, and it must stay `Sync`.
+    pub(super) hits: AtomicUsize,
+    pub(super) misses: AtomicUsize,
+    pub(super) expired: u64,
+    pub(super) evicted: u64,
     pub(super) scratch: Vec<u8>,
     /// Trees that FLUSHALL replaced, until somebody takes them: to drop one takes long.
     pub(super) flushed: Vec<(Tree, Deadlines)>,
@@ -89,6 +100,13 @@ impl KvStore {
             time: Time::default(),
             has_dates: false,
             digest: 0,
+            bytes: 0,
+            max_bytes: u64::MAX,
+            evicts: false,
+            hits: AtomicUsize::new(0),
+            misses: AtomicUsize::new(0),
+            expired: 0,
+            evicted: 0,
             scratch: Vec::new(),
             flushed: Vec::new(),
         }
@@ -107,6 +125,15 @@ impl KvStore {
     /// The record of `key`, if it lives.
     pub(super) fn record(&self, key: &[u8]) -> Option<&Record> {
         self.tree.get(self.keyed.place(key), key).filter(|record| self.lives(record))
+    }
+
+    /// The same for a read, which counts as a hit or a miss.
+    #[inline]
+    pub(super) fn look_up(&self, key: &[u8]) -> Option<&Record> {
+        let record = self.record(key);
+        let count = if record.is_some() { &self.hits } else { &self.misses };
+        count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
+        record
     }
 
     /// The version of `key`, or 0 if it is not there.
@@ -128,7 +155,8 @@ impl KvStore {
     /// Gives `key` a value, in place where that can be.
     pub(super) fn put(&mut self, meta: Meta, key: &[u8], value: &[u8]) {
         let place = self.keyed.place(key);
-        let Self { keyed, tree, digest, scratch, .. } = self;
+        let Self { keyed, tree, digest, scratch, bytes, .. } = self;
+        *bytes += (key.len() + value.len()) as u64 + PER_KEY;
         let mut deadline = 0;
         tree.upsert(place, key, |found| {
             let Some(record) = found else {
@@ -137,6 +165,7 @@ impl KvStore {
                 return Some(record);
             };
             deadline = record.meta().deadline;
+            *bytes -= counted(record);
             let before = keyed.whole_digest(place, record);
             record.set_value(meta, value, scratch);
             *digest = digest.wrapping_sub(before).wrapping_add(keyed.new_digest(place, record));
@@ -165,6 +194,7 @@ impl KvStore {
         let before = self.keyed.digest(place, record, end..usize::MAX);
         let meta = Meta { version, ..record.meta() };
         record.append(meta, tail, &mut self.scratch);
+        self.bytes += tail.len() as u64;
         let end = if planted!("append-digests-from-its-end") { record.bytes().len() } else { end };
         let after = self.keyed.digest(place, record, end..usize::MAX);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
@@ -180,7 +210,9 @@ impl KvStore {
         let changed = start.min(record.bytes().len())..start + part.len();
         let before = self.keyed.digest(place, record, changed.clone());
         let meta = Meta { version, ..record.meta() };
+        self.bytes -= counted(record);
         record.patch(meta, at, part, &mut self.scratch);
+        self.bytes += counted(record);
         let after = self.keyed.digest(place, record, changed);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
     }
@@ -200,7 +232,7 @@ impl KvStore {
     pub(super) fn clear(&mut self) {
         let tree = mem::replace(&mut self.tree, Tree::new());
         let deadlines = mem::take(&mut self.deadlines);
-        self.digest = 0;
+        (self.digest, self.bytes) = (0, 0);
         if tree.len() > 0 {
             self.flushed.push((tree, deadlines));
         }
@@ -210,6 +242,7 @@ impl KvStore {
     pub(super) fn take(&mut self, key: &[u8]) -> Option<Record> {
         let place = self.keyed.place(key);
         let record = self.tree.remove(place, key)?;
+        self.bytes -= counted(&record);
         self.digest = self.digest.wrapping_sub(self.keyed.whole_digest(place, &record));
         self.moved(place, record.meta().deadline, 0);
         Some(record).filter(|record| self.lives(record))
@@ -236,21 +269,26 @@ impl KvStore {
     /// Takes at most so many dead records out.
     pub(super) fn bury_some(&mut self, most: usize) {
         for _ in 0..most {
-            if !self.bury() {
+            if !self.remove_soonest(false) {
                 return;
             }
         }
     }
 
-    /// Takes the first dead record out, if there is one.
-    fn bury(&mut self) -> bool {
-        let first = self.deadlines.first(self.time).filter(|(deadline, _)| self.time.is_over(*deadline));
+    /// Takes out the record that expires first, if it has expired or `evicts` is set. Returns whether there was one.
+    #[inline]
+    pub(super) fn remove_soonest(&mut self, evicts: bool) -> bool {
+        let first =
+            self.deadlines.first(self.time).filter(|(deadline, _)| evicts || self.time.is_over(*deadline));
         let Some((deadline, place)) = first else { return false };
         let Some(key) = self.dying(deadline, place).map(|record| record.key().to_vec()) else {
             self.deadlines.remove(deadline, place);
             return true;
         };
-        self.take(&key);
+        match self.take(&key) {
+            Some(_) => self.evicted += 1,
+            None => self.expired += 1,
+        }
         true
     }
 }

@@ -100,6 +100,11 @@ pub(super) fn split(packed: &[u8]) -> Option<(&'static Row, &[u8])> {
     Some((operation(opcode)?, arguments))
 }
 
+/// Whether an encoded command may add data.
+pub(super) fn grows(packed: &[u8]) -> bool {
+    split(packed).is_some_and(|(operation, _)| operation.grows)
+}
+
 /// The first key of an encoded command, if that is quickly found.
 pub(super) fn first_key(packed: &[u8]) -> Option<&[u8]> {
     let (operation, arguments) = split(packed)?;

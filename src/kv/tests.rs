@@ -4,6 +4,7 @@ mod commands;
 mod dates;
 mod expiry;
 mod keyspace;
+mod memory;
 mod pipelines;
 mod snapshots;
 mod state;

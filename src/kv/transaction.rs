@@ -110,6 +110,11 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Transaction<'_>> {
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
 
+/// Whether an encoded command is a transaction that may add data.
+pub(super) fn grows(packed: &[u8]) -> bool {
+    packed.strip_prefix(&[WRITES]).and_then(unpack).is_some_and(|mut it| it.commands.any(table::grows))
+}
+
 /// Runs a transaction.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let transaction = unpack(packed).ok_or(Malformed::Arguments(WRITES))?;

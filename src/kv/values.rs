@@ -15,6 +15,7 @@ use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Packer, Unpacker};
 use super::record::{Meta, Record};
 use super::reply;
+use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
 use crate::replica::Context;
@@ -22,6 +23,7 @@ use crate::replica::Context;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandInfo] = &[
     command("append", 3, GROW_FAST, KeyPositions::ONE, |args, space| write_pair(Append::OPCODE, args, space))
+        .using(KeyUse::Blind)
         .docs(Group::String, "2.0.0", "Append a value to a key")
         .complexity("O(N) where N is the length of the appended value, amortized."),
     command("get", 2, READ_FAST, KeyPositions::ONE, |args, space| read_key(Get::OPCODE, args, space))
@@ -32,9 +34,11 @@ pub(super) const COMMANDS: &[CommandInfo] = &[
         .docs(Group::String, "2.4.0", "Get a substring of the string stored at a key")
         .complexity("O(N) where N is the length of the returned string."),
     command("setrange", 4, GROW, KeyPositions::ONE, setrange)
+        .using(KeyUse::Blind)
         .docs(Group::String, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
         .complexity("O(M) where M is the length of the part."),
     command("strlen", 2, READ_FAST, KeyPositions::ONE, |args, space| read_key(StrLen::OPCODE, args, space))
+        .using(KeyUse::Blind)
         .docs(Group::String, "2.2.0", "Get the length of the value stored in a key"),
     command("substr", 4, READ, KeyPositions::ONE, getrange)
         .docs(Group::String, "1.0.0", "Get a substring of the string stored at a key")
@@ -46,8 +50,8 @@ pub(super) const OPERATIONS: &[Row] = &[
     Row::read::<StrLen>(),
     Row::read::<GetRange>(),
     Row::write::<GetDel>(),
-    Row::write::<Append>(),
-    Row::write::<SetRange>(),
+    Row::growing::<Append>(),
+    Row::growing::<SetRange>(),
 ];
 
 /// The value of a record, or null.
@@ -88,7 +92,7 @@ impl Operation for Get {
 
 impl Read for Get {
     fn run(store: &KvStore, _: Context, key: &[u8], out: &mut Vec<u8>) {
-        value_or_null(store.record(key), out);
+        value_or_null(store.look_up(key), out);
     }
 }
 
@@ -118,7 +122,7 @@ impl Operation for StrLen {
 
 impl Read for StrLen {
     fn run(store: &KvStore, _: Context, key: &[u8], out: &mut Vec<u8>) {
-        reply::count(out, store.record(key).map_or(0, |record| record.value().len()));
+        reply::count(out, store.look_up(key).map_or(0, |record| record.value().len()));
     }
 }
 
@@ -152,7 +156,7 @@ impl Operation for GetRange {
 
 impl Read for GetRange {
     fn run(store: &KvStore, _: Context, (key, start, end): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let value = store.record(key).map_or(&[][..], Record::value);
+        let value = store.look_up(key).map_or(&[][..], Record::value);
         reply::bulk(out, range(value, start, end));
     }
 }

@@ -59,6 +59,8 @@ pub enum Action<S: StateMachine> {
     Discard(Garbage<S>),
     /// A line for the log that people read.
     Note(Note),
+    /// The same, about something that is wrong. Only in [`Actions::with_warnings`].
+    Warn(Note),
     /// The answer to `Event::Stop`: nothing is in progress.
     Stopped,
     /// The node does nothing from now on. End the process with the fault's exit code.
@@ -71,11 +73,14 @@ pub struct Note(pub String);
 
 /// The actions of one step, in order.
 #[derive(Debug)]
-pub struct Actions<S: StateMachine>(SmallVec<[Action<S>; 8]>);
+pub struct Actions<S: StateMachine> {
+    list: SmallVec<[Action<S>; 8]>,
+    has_warnings: bool,
+}
 
 impl<S: StateMachine> Default for Actions<S> {
     fn default() -> Self {
-        Self(SmallVec::new())
+        Self { list: SmallVec::new(), has_warnings: false }
     }
 }
 
@@ -85,24 +90,33 @@ impl<S: StateMachine> Actions<S> {
         Self::default()
     }
 
+    /// For a driver that knows [`Action::Warn`]. Others get warnings as [`Action::Note`].
+    pub fn with_warnings() -> Self {
+        Self { has_warnings: true, ..Self::default() }
+    }
+
+    pub(super) fn warn(&mut self, text: String) {
+        self.push(if self.has_warnings { Action::Warn(Note(text)) } else { Action::Note(Note(text)) });
+    }
+
     /// Adds an action at the end.
     pub fn push(&mut self, action: Action<S>) {
-        self.0.push(action);
+        self.list.push(action);
     }
 
     /// Takes all actions in order, and keeps the memory.
     pub fn drain(&mut self) -> impl Iterator<Item = Action<S>> + '_ {
-        self.0.drain(..)
+        self.list.drain(..)
     }
 
     /// All actions in order.
     pub fn iter(&self) -> core::slice::Iter<'_, Action<S>> {
-        self.0.iter()
+        self.list.iter()
     }
 
     /// Whether there are no actions.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.list.is_empty()
     }
 }
 

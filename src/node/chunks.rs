@@ -120,7 +120,7 @@ impl<S: StateMachine> Node<S> {
         };
         // That an older one is gone is in order.
         if self.newest_snapshot() == Some(snapshot) {
-            out.push(Action::Note(Note(note)));
+            out.warn(note);
         }
     }
 
@@ -353,7 +353,8 @@ impl<S: StateMachine> Node<S> {
             }
             Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
             Err(error) => {
-                out.push(Action::Note(Note(format!("could not use a snapshot from the leader: {error}"))));
+                self.counters.snapshots_failed += 1;
+                out.warn(format!("could not use a snapshot from the leader: {error}"));
                 self.inbox.push(replica::Event::SnapshotFailed { snapshot });
             }
         }

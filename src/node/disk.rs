@@ -5,7 +5,7 @@ use alloc::collections::VecDeque;
 use alloc::format;
 
 use super::job::Work;
-use super::{Action, Actions, Fault, Job, Member, Node, Note};
+use super::{Action, Actions, Fault, Job, Member, Node};
 use crate::raft::{Persist, PersistId};
 use crate::replica::{self, StateMachine};
 use crate::storage::{BatchId, DiskBatch, DiskError};
@@ -127,6 +127,7 @@ impl<S: StateMachine> Node<S> {
                     self.inbox.push(replica::Event::SnapshotSaved { snapshot: Box::new(snapshot) });
                 }
                 Err(error) => {
+                    self.counters.snapshots_failed += 1;
                     self.inbox.push(replica::Event::SnapshotNotSaved);
                     if error.is_full() {
                         self.unpin_older();
@@ -167,7 +168,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn disk_trouble(&mut self, what: &str, error: DiskError, out: &mut Actions<S>) {
         match error {
             DiskError::NoSpace(_) | DiskError::NotSynced(_) | DiskError::NotFound(_) => {
-                out.push(Action::Note(Note(format!("{what}: {}", error))));
+                out.warn(format!("{what}: {}", error));
             }
             DiskError::Io(..) => self.fault = Some(Fault::Disk(error)),
         }

@@ -154,7 +154,7 @@ impl<S: StateMachine> Node<S> {
         if identity.disk.0 >> 64 == 0 {
             let text =
                 "the name of this disk is not random: if the disk is lost, an empty one may be taken for it";
-            out.push(Action::Note(Note(text.into())));
+            out.warn(text.into());
         }
         let formation = Formation::new(self.config.storage(), identity, cluster, &recovered);
         self.forming = Some(recovered);
@@ -193,6 +193,7 @@ impl<S: StateMachine> Node<S> {
         let last = recovered.entries.last_id().map_or(0, |last| last.index);
         let proven =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
+        self.await_amendment(crate::replica::last_amendment(&recovered.entries));
         self.term = recovered.vote.term;
         self.applied_at_start = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
         let mut replica = match Replica::new(self.config.replica(), recovered, restored, self.now) {
@@ -237,7 +238,7 @@ impl<S: StateMachine> Node<S> {
                      moved there: quorate member move {id}={}/{}",
                     flag.peer, flag.client, flag.peer, flag.client
                 );
-                out.push(Action::Note(Note(text)));
+                out.warn(text);
             }
         }
     }
@@ -300,6 +301,6 @@ impl<S: StateMachine> Node<S> {
 
 fn out_notes<S: StateMachine>(notes: Vec<String>, out: &mut Actions<S>) {
     for note in notes {
-        out.push(Action::Note(Note(note)));
+        out.warn(note);
     }
 }

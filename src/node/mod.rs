@@ -45,6 +45,7 @@
 //! some of it, the events are stepped one by one.
 
 mod action;
+mod catalog;
 mod chunks;
 mod contest;
 mod digest;
@@ -64,6 +65,7 @@ mod promises;
 mod refusals;
 mod requests;
 mod room;
+mod status;
 mod step;
 mod stop;
 mod tags;
@@ -77,6 +79,7 @@ pub use action::{Action, Actions, Note};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub use job::{Job, Pace};
+pub use status::{Counters, Phase, Roster, Status};
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -87,12 +90,10 @@ use core::fmt;
 
 use crate::codec::forward::{ANSWERED_HEADER, FORWARDED_HEADER};
 use crate::codec::peer::MAX_HEADER;
-use crate::raft::{
-    Configuration, DiskId, LogIndex, NodeId, PACKED_HEADER, Recovered, Role, SnapshotId, Term,
-};
+use crate::raft::{DiskId, NodeId, PACKED_HEADER, Recovered, Role, SnapshotId, Term};
 use crate::replica::{self, Replica, ReplicaRestorer, Restored, Saves, StateMachine, StateSize};
 use crate::rng::Rng;
-use crate::storage::{EarlyLoad, Identity, LogWriter, Mend, ReadPromises, Recovery, Settings};
+use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, Mend, ReadPromises, Recovery, Settings};
 use crate::time::{Micros, Now};
 use contest::Contests;
 use digest::Digests;
@@ -312,6 +313,8 @@ pub struct Node<S: StateMachine> {
     presence: presence::Presence,
     /// The number of missing founders that was logged last.
     awaited: Option<usize>,
+    /// The newest change of the catalog that the recovered log or a peer has named.
+    awaited_amendment: Option<crate::raft::LogId>,
     requests: Requests,
     packing: Packing,
     digests: Digests,
@@ -395,6 +398,7 @@ impl<S: StateMachine> Node<S> {
             complaints: VecDeque::new(),
             presence: presence::Presence::default(),
             awaited: None,
+            awaited_amendment: None,
             requests: Requests::default(),
             packing: Packing::default(),
             digests: Digests::default(),
@@ -433,6 +437,11 @@ impl<S: StateMachine> Node<S> {
         self.settle(out);
     }
 
+    /// Whether its phase is [`Phase::Recovering`].
+    pub const fn is_recovering(&self) -> bool {
+        matches!(self.phase, Phase::Recovering)
+    }
+
     /// Whether this node leads, as far as it knows.
     pub const fn leads(&self) -> bool {
         matches!(self.role, Role::Leader)
@@ -468,7 +477,7 @@ impl<S: StateMachine> Node<S> {
         let (mut digest, mut size, mut load) = (0, StateSize::default(), (0, 0));
         let mut saves = Saves::default();
         if let Some(Member { replica, .. }) = &self.member {
-            digest = replica.state().digest();
+            digest = replica.digest();
             size = replica.state().size();
             load = replica.load();
             saves = replica.saves();
@@ -493,6 +502,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// A backup of all that this node has applied, or `None` if that is nothing. After a
+    /// [`Barrier`](replica::Request::Barrier) it contains every write that was acknowledged before.
+    pub fn backup(&self) -> Option<Backup> {
+        let (point, view) = self.replica()?.view()?;
+        Some(Backup::new(self.identity?.cluster?, &point, view))
+    }
+
     /// Whether requests are in progress.
     pub fn has_requests(&self) -> bool {
         !self.requests.is_idle()
@@ -510,92 +526,4 @@ impl<S: StateMachine> Node<S> {
         };
         members.iter().map(|(id, member)| (*id, addresses(member))).collect()
     }
-}
-
-/// The state of a node, for people and for redirects.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Status {
-    /// This node.
-    pub id: NodeId,
-    /// Its phase.
-    pub phase: Phase,
-    /// The cluster, once it is formed.
-    pub cluster: Option<u128>,
-    /// The status of the core, once it runs.
-    pub raft: Option<crate::raft::Status>,
-    /// For a leader: the match index of each peer.
-    pub matched: BTreeMap<NodeId, LogIndex>,
-    /// The members by the current configuration. The founders, before there is one.
-    pub members: BTreeMap<NodeId, Addresses>,
-    /// The members in full, and the nodes that wait to be added.
-    pub roster: Arc<Roster>,
-    /// The members with a working connection, including this node.
-    pub connected: alloc::collections::BTreeSet<NodeId>,
-    /// The state machine's digest at the applied index.
-    pub digest: u128,
-    /// The size of the state machine.
-    pub size: StateSize,
-    /// Open sessions.
-    pub sessions: usize,
-    /// Requests in progress.
-    pub pending: usize,
-    /// The state of saving snapshots.
-    pub saves: Saves,
-    /// Counters since the start of the process.
-    pub counters: Counters,
-}
-
-/// The members, and the nodes that wait to be added.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Roster {
-    /// The current configuration. Empty before there is one.
-    pub configuration: Configuration,
-    /// Nodes that wait to be added: their disks belong to no cluster.
-    pub applicants: BTreeMap<NodeId, DiskId>,
-}
-
-/// The phase of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Phase {
-    /// It reads its disk.
-    Recovering,
-    /// It waits for all founders.
-    Forming,
-    /// It is a member.
-    Running,
-    /// It is stopping.
-    Stopping,
-    /// It has halted.
-    Halted,
-}
-
-/// Counters since the start of the process. None of them ever falls.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct Counters {
-    /// Log writes that were synced.
-    pub log_batches: u64,
-    /// Entries written to the log.
-    pub log_entries: u64,
-    /// Bytes written to the log.
-    pub log_bytes: u64,
-    /// Entries applied.
-    pub applied: u64,
-    /// Malformed frames from peers.
-    pub malformed_frames: u64,
-    /// Frames received from peers.
-    pub frames_in: u64,
-    /// Frames sent to peers.
-    pub frames_out: u64,
-    /// Snapshots saved.
-    pub snapshots_saved: u64,
-    /// Snapshots installed from a leader.
-    pub snapshots_installed: u64,
-    /// Elections that this node won.
-    pub elections_won: u64,
-    /// Requests forwarded to the leader.
-    pub forwarded: u64,
-    /// Requests whose outcome is unknown.
-    pub undetermined: u64,
 }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::handshake::{Known, Refusal, foreign, judge};
 use super::links::{Speaker, Stage};
-use super::{Action, Actions, Fault, LinkId, Node, Note, Roster};
+use super::{Action, Actions, Fault, LinkId, Node, Roster};
 use crate::codec::announcement::Announcement;
 use crate::codec::frame::FrameError;
 use crate::codec::peer::{Facts, PeerMessage, Severity};
@@ -45,7 +45,9 @@ impl<S: StateMachine> Node<S> {
         // The seed is another one at each start of a process; where it is not, the count of starts is.
         let process = xxh3_64_with_seed(&boots.to_le_bytes(), self.config.raft.seed);
         self.counters.frames_out += 1;
-        out.push(Action::Send { link, frame: Announcement::of_this_build(process, S::LEVEL).seal(message) });
+        let amendment = self.newest_amendment();
+        let said = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
+        out.push(Action::Send { link, frame: said.seal(message) });
     }
 
     /// Who is no member although this node follows a leader has not just been added: it says hello again, and is judged by what is
@@ -63,7 +65,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn link_closed(&mut self, link: LinkId, error: Option<FrameError>, out: &mut Actions<S>) {
         if let Some(error) = error {
             self.counters.malformed_frames += 1;
-            out.push(Action::Note(Note(format!("connection {link}: {error}"))));
+            out.warn(format!("connection {link}: {error}"));
         }
         self.forget_link(link, out);
     }
@@ -129,7 +131,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     fn malformed(&mut self, link: LinkId, error: FrameError, out: &mut Actions<S>) {
         self.counters.malformed_frames += 1;
-        out.push(Action::Note(Note(format!("connection {link}: {error}"))));
+        out.warn(format!("connection {link}: {error}"));
         self.close_link(link, out);
     }
 
@@ -211,6 +213,7 @@ impl<S: StateMachine> Node<S> {
             // The founders name it, and the table of peers does not: it is no member any more.
             return self.close_link(link, out);
         }
+        self.await_amendment(speaker.said.amendment);
         if self.links.introduce(peer, speaker) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
         }
@@ -251,7 +254,7 @@ impl<S: StateMachine> Node<S> {
         if self.complaints.contains(&text) {
             return;
         }
-        out.push(Action::Note(Note(text.clone())));
+        out.warn(text.clone());
         self.complaints.push_back(text);
         if self.complaints.len() > COMPLAINTS {
             self.complaints.pop_front();

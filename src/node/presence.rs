@@ -42,12 +42,11 @@ impl<S: StateMachine> Node<S> {
         let here = members.into_iter().map(|id| (id, self.links.link_of(id).is_some()));
         for (id, is_here) in self.presence.changes(self.now.mono, here) {
             let address = self.links.address_of(id).unwrap_or_default();
-            let text = if is_here {
-                format!("reconnected to node {id}")
+            if is_here {
+                out.push(Action::Note(Note(format!("reconnected to node {id}"))));
             } else {
-                format!("lost the connection to node {id} at {address}")
-            };
-            out.push(Action::Note(Note(text)));
+                out.warn(format!("lost the connection to node {id} at {address}"));
+            }
         }
     }
 

@@ -121,8 +121,10 @@ pub(super) fn is_write(request: &Request) -> bool {
         Request::Write(_)
         | Request::Once { .. }
         | Request::OpenSession { .. }
-        | Request::CloseSession { .. } => true,
+        | Request::CloseSession { .. }
+        | Request::Amend(_) => true,
         Request::Read(_)
+        | Request::Barrier
         | Request::ReadLocal(_)
         | Request::Reconfigure(_)
         | Request::Transfer(_)
@@ -287,6 +289,7 @@ impl<S: StateMachine> Node<S> {
             _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
             Request::ReadLocal(_) => self.member.is_none().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
+            Request::Amend(_) if self.version().cluster < replica::Catalog::SINCE => Some(Refused::NotRaised),
             _ => long.then_some(Refused::TooLarge),
         }
     }
@@ -314,6 +317,9 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn release(&mut self, out: &mut Actions<S>) {
         if self.requests.held.is_empty() {
             return;
+        }
+        if self.awaits_catalog() {
+            return self.refuse_all_held(Refused::NoLeader, out);
         }
         let Some(destination) = self.destination() else {
             return if self.is_stranger() {
@@ -353,13 +359,21 @@ impl<S: StateMachine> Node<S> {
                     Err(refused) => self.answer(id, epoch, write, Outcome::Refused(refused), out),
                 },
                 Destination::Link { .. }
-                    if matches!(request, Request::Read(_)) && self.requests.sends_reads.is_none() =>
+                    if matches!(request, Request::Read(_) | Request::Barrier)
+                        && self.requests.sends_reads.is_none() =>
                 {
                     let origin = Origin { from: From::Client(id), epoch, write: 0 };
                     let tag = self.step_request(origin, deadline, request.clone());
                     let since = self.now.mono;
                     self.requests.asking.insert(tag, Asking { since, deadline, request });
                     self.requests.wake_by(since.saturating_add(self.patience()));
+                }
+                // This node is too slow for reads, and no other can pass a barrier for it.
+                Destination::Link { .. } if request == Request::Barrier => {
+                    self.answer(id, epoch, write, Outcome::Refused(Refused::TimedOut), out);
+                }
+                Destination::Elsewhere(_) if request == Request::Barrier => {
+                    self.step_request(Origin { from: From::Client(id), epoch, write: 0 }, deadline, request);
                 }
                 Destination::Link { link, term } => {
                     let read = matches!(request, Request::Read(_)).then(|| request.clone());

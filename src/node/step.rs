@@ -66,6 +66,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         loop {
+            self.begin_with_newest();
             self.release(out);
             self.go_on_stopping(out);
             if self.fault.is_some() || !self.step_replica(out) {
@@ -163,11 +164,11 @@ impl<S: StateMachine> Node<S> {
             replica::Action::DropSnapshot { snapshot } => self.drop_incoming(snapshot, out),
             replica::Action::ClockCorrected(correction) => {
                 if let Some(trouble) = correction.trouble() {
-                    out.push(Action::Note(Note(trouble)));
+                    out.warn(trouble);
                 }
             }
             replica::Action::HandingOver { to, trouble } => {
-                out.push(Action::Note(Note(format!("{trouble}: transferring leadership to node {to}"))));
+                out.warn(format!("{trouble}: transferring leadership to node {to}"));
             }
             replica::Action::RoleChanged(change) => self.role_changed(change, out),
             replica::Action::ConfigurationChanged => self.configuration_changed(out),

@@ -1,6 +1,6 @@
 //! Combines all timers into one wake-up time.
 
-use super::{Action, Actions, Fault, Node, Note, Phase};
+use super::{Action, Actions, Fault, Node, Phase};
 use crate::codec::peer::PeerMessage;
 use crate::raft::{LogIndex, NodeId, Role};
 use crate::replica::StateMachine;
@@ -47,7 +47,6 @@ impl<S: StateMachine> Node<S> {
             self.close_link(link, out);
         }
         self.settle_contests(out);
-        self.begin_with_newest();
         self.expire_requests(out);
         if self.timers.housekeeping_at.is_some_and(|at| at <= now) {
             self.timers.housekeep_from(now);
@@ -84,11 +83,11 @@ impl<S: StateMachine> Node<S> {
         let in_vain = self.member.as_ref().map_or(0, |member| member.replica.ticks_in_vain());
         if in_vain >= IN_VAIN && !self.timers.told_in_vain {
             self.timers.told_in_vain = true;
-            out.push(Action::Note(Note(
+            out.warn(
                 "the state machine has a deadline, but expire() changes nothing when it comes; \
                  quorate::sim::check_machine shows it in a test"
                     .into(),
-            )));
+            );
         }
     }
 
@@ -99,7 +98,7 @@ impl<S: StateMachine> Node<S> {
         if index == self.digests.last_index() {
             return;
         }
-        let asked = self.digests.sample(index, member.replica.state().digest());
+        let asked = self.digests.sample(index, member.replica.digest());
         if let Some((index, digest)) = asked {
             self.announce(index, digest, out);
         } else if self.role == Role::Leader

@@ -55,6 +55,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// A cluster that this process has founded begins with the newest version: nobody has a reason yet to go back to an older build.
+    /// It is raised right after its first commit, because its first commands are often those that set users and limits.
     pub(super) fn begin_with_newest(&mut self) {
         let Some(asked) = self.founded else { return };
         if self.version() != Version::FIRST {

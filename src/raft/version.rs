@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 3;
+pub const CLUSTER_VERSION: u16 = 4;
 
 /// From this cluster version on, log time is elapsed time: see `log_time.rs`.
 pub(crate) const STEADY: u16 = 3;

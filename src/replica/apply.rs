@@ -9,7 +9,7 @@ use super::envelope::Envelope;
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
-use super::{Context, Outcome, StateMachine};
+use super::{Catalog, Context, Outcome, SessionId, StateMachine};
 use crate::raft::{
     CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, STEADY,
     SnapshotMeta, Stamp, Version, offset_of,
@@ -32,6 +32,7 @@ pub(super) enum Effect {
 pub(super) struct Machine<S> {
     pub(super) state: S,
     pub(super) sessions: Sessions,
+    pub(super) catalog: Catalog,
     pub(super) applied: LogId,
     pub(super) stamp: Stamp,
     /// What the log may hold behind that entry.
@@ -49,6 +50,7 @@ impl<S: StateMachine> Machine<S> {
         Self {
             state: S::empty(0),
             sessions: Sessions::default(),
+            catalog: Catalog::default(),
             applied: LogId::ZERO,
             stamp: Stamp::default(),
             version: Version::FIRST,
@@ -74,9 +76,19 @@ impl<S: StateMachine> Machine<S> {
 
     /// The machine that a snapshot holds.
     pub(super) fn restored(restored: Restored<S>) -> Self {
-        let Restored { state, sessions, applied, stamp, version, unix } = restored;
-        let mut machine =
-            Self { state, sessions, applied, stamp, version, unix, read_time: 0, told: stamp.unix_ms };
+        let Restored { state, sessions, catalog, applied, stamp, version, unix } = restored;
+        let mut machine = Self {
+            state,
+            sessions,
+            catalog,
+            applied,
+            stamp,
+            version,
+            unix,
+            read_time: 0,
+            told: stamp.unix_ms,
+        };
+        machine.state.limit_memory(machine.catalog.memory_limit());
         // It learns what time it is; what is due is done at the next entry, as on the other nodes.
         machine.state.expire(machine.context(), 0);
         if S::LOG_TIME && version.cluster >= STEADY {
@@ -87,8 +99,8 @@ impl<S: StateMachine> Machine<S> {
 
     /// What [`restored`](Self::restored) takes.
     pub(super) fn into_restored(self) -> Restored<S> {
-        let Self { state, sessions, applied, stamp, version, unix, .. } = self;
-        Restored { state, sessions, applied, stamp, version, unix }
+        let Self { state, sessions, catalog, applied, stamp, version, unix, .. } = self;
+        Restored { state, sessions, catalog, applied, stamp, version, unix }
     }
 
     /// About how many nanoseconds it would take to apply `entry`.
@@ -146,13 +158,35 @@ impl<S: StateMachine> Machine<S> {
                 {
                     Err(Fault::Outdated { version: None })
                 }
-                Some(envelope) => Ok(self.run(envelope, out)),
+                Some(envelope) if !matches!(envelope, Envelope::Amend(_)) || self.has_catalog() => {
+                    Ok(self.run(envelope, out))
+                }
                 // Release 0.1.0 skips what it does not know, and so it stays in its logs. From version 2 on nothing unknown can stand
                 // here unless a later build knows more: it is to decide.
-                None if self.version.cluster > 1 => Err(Fault::Outdated { version: None }),
-                None => Ok(Effect::Nothing),
+                Some(_) | None if self.version.cluster > 1 => Err(Fault::Outdated { version: None }),
+                Some(_) | None => Ok(Effect::Nothing),
             },
         }
+    }
+
+    pub(super) fn has_catalog(&self) -> bool {
+        self.version.cluster >= Catalog::SINCE
+    }
+
+    pub(super) fn digest(&self) -> u128 {
+        self.state.digest().wrapping_add(self.catalog.digest())
+    }
+
+    /// The session that an entry names. Owners came with the catalog.
+    fn session(&self, named: SessionId) -> SessionId {
+        if self.has_catalog() { self.sessions.claimed(named) } else { named }
+    }
+
+    #[cold]
+    fn amend(&mut self, amendment: &[u8], out: &mut Vec<u8>) -> Effect {
+        self.catalog.amend(self.applied, amendment, out);
+        self.state.limit_memory(self.catalog.memory_limit());
+        Effect::Written
     }
 
     #[cold]
@@ -213,7 +247,7 @@ impl<S: StateMachine> Machine<S> {
             sessions.clear();
         }
         let clocks = Clocks { stamp: self.stamp, unix: self.unix };
-        ReplicaView::new(self.applied, clocks, self.version, sessions, self.state.view())
+        ReplicaView::new(self.applied, clocks, self.version, &self.catalog, sessions, self.state.view())
     }
 
     /// Where the last applied entry is.
@@ -235,6 +269,7 @@ impl<S: StateMachine> Machine<S> {
                 Effect::Written
             }
             Envelope::Once { session, seq, ack, command } => {
+                let session = self.session(session);
                 match self.sessions.admit(session, seq, ack, now) {
                     Admission::Run => {
                         let start = out.len();
@@ -252,10 +287,11 @@ impl<S: StateMachine> Machine<S> {
                 Effect::Outcome(opened.map_or_else(Outcome::Session, Outcome::SessionOpened))
             }
             Envelope::CloseSession { session } => {
-                self.sessions.close(session);
+                self.sessions.close(self.session(session));
                 Effect::Outcome(Outcome::SessionClosed)
             }
             Envelope::Tick => Effect::Nothing,
+            Envelope::Amend(amendment) => self.amend(amendment, out),
         }
     }
 }
@@ -267,7 +303,13 @@ pub(super) fn prolongs<S: StateMachine>(data: &[u8]) -> bool {
         Some(Envelope::Write(command) | Envelope::Once { command, .. }) => {
             S::LOG_TIME && S::prolongs(command)
         }
-        Some(Envelope::OpenSession { .. } | Envelope::CloseSession { .. } | Envelope::Tick) | None => false,
+        Some(
+            Envelope::OpenSession { .. }
+            | Envelope::CloseSession { .. }
+            | Envelope::Tick
+            | Envelope::Amend(_),
+        )
+        | None => false,
     }
 }
 
@@ -298,7 +340,7 @@ fn seed(founding: &Bytes) -> Result<u128, Fault> {
 mod tests {
     use super::super::session::Limits;
     use super::super::testing::Tape;
-    use super::super::{SessionError, SessionId};
+    use super::super::{Owner, SessionError};
     use super::*;
     use crate::raft::{DiskId, Member, NodeId};
     use crate::rng::Rng;
@@ -422,5 +464,28 @@ mod tests {
         }
         assert_eq!(a.machine.state, b.machine.state);
         assert_eq!(a.machine.sessions, b.machine.sessions);
+    }
+
+    #[test]
+    fn only_its_owner_uses_or_closes_a_session() {
+        let mut log = Log::new();
+        log.machine.version = Version::new(Catalog::SINCE, 0);
+        let (ann, bob) = (Owner::named(b"ann"), Owner::named(b"bob"));
+        for (owner, id) in [(ann, 1), (bob, 2), (ann, 1)] {
+            let open =
+                Envelope::OpenSession { max_sessions: 5, limits: LIMITS, nonce: &owner.nonce(b"n", || 0) };
+            assert_eq!(log.run(open).0, Effect::Outcome(Outcome::SessionOpened(id)));
+        }
+        assert_eq!(log.once(ann.claim(1), 1, b"a").0, Effect::Written);
+        for session in [bob.claim(1), Owner::default().claim(1), Owner::default().claim(ann.claim(1))] {
+            assert_eq!(
+                log.once(session, 1, b"b").0,
+                Effect::Outcome(Outcome::Session(SessionError::Expired))
+            );
+            log.run(Envelope::CloseSession { session });
+        }
+        assert_eq!(log.machine.sessions.len(), 2);
+        log.run(Envelope::CloseSession { session: ann.claim(1) });
+        assert_eq!(log.machine.sessions.len(), 1);
     }
 }

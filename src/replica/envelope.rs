@@ -11,6 +11,7 @@
 //! 3 OpenSession    3 | max_sessions u64 | window u64 | reply_bytes u64 | ttl_ms u64 | nonce, 0 to 64 bytes
 //! 4 CloseSession   4 | session u64
 //! 5 Tick           5
+//! 6 Amend          6 | amendment (see `catalog`), from cluster version 4 on
 //! ```
 
 use core::mem;
@@ -19,13 +20,14 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::session::Limits;
 use super::{MAX_NONCE, Request, SessionId};
-use crate::raft::Packed;
+use crate::raft::{Entries, Entry, EntryKind, LogId, Packed};
 
 const WRITE: u8 = 1;
 const ONCE: u8 = 2;
 const OPEN_SESSION: u8 = 3;
 const CLOSE_SESSION: u8 = 4;
 const TICK: u8 = 5;
+const AMEND: u8 = 6;
 
 /// The most bytes that an envelope adds to a command.
 pub(crate) const ENVELOPE_ROOM: usize = 25;
@@ -54,6 +56,7 @@ pub(super) enum Envelope<'a> {
     },
     /// Only the clocks of its entry matter.
     Tick,
+    Amend(&'a [u8]),
 }
 
 impl<'a> Envelope<'a> {
@@ -66,7 +69,9 @@ impl<'a> Envelope<'a> {
             }
             Request::OpenSession { nonce } => Some(Self::OpenSession { max_sessions, limits, nonce }),
             Request::CloseSession { session } => Some(Self::CloseSession { session: *session }),
+            Request::Amend(amendment) => Some(Self::Amend(amendment)),
             Request::Read(_)
+            | Request::Barrier
             | Request::ReadLocal(_)
             | Request::Reconfigure(_)
             | Request::Transfer(_)
@@ -85,6 +90,7 @@ impl<'a> Envelope<'a> {
             }
             Self::OpenSession { nonce, .. } => Request::OpenSession { nonce: bytes(nonce) },
             Self::CloseSession { session } => Request::CloseSession { session },
+            Self::Amend(amendment) => Request::Amend(bytes(amendment)),
             Self::Tick => return None,
         })
     }
@@ -92,7 +98,7 @@ impl<'a> Envelope<'a> {
     /// Bytes that [`encode`](Self::encode) yields.
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Write(command) => 1 + command.len(),
+            Self::Write(bytes) | Self::Amend(bytes) => 1 + bytes.len(),
             Self::Once { command, .. } => ENVELOPE_ROOM + command.len(),
             Self::OpenSession { nonce, .. } => 33 + nonce.len(),
             Self::CloseSession { .. } => 9,
@@ -142,6 +148,10 @@ impl<'a> Envelope<'a> {
                 space.put_u64_le(session);
             }
             Self::Tick => space.put_u8(TICK),
+            Self::Amend(amendment) => {
+                space.put_u8(AMEND);
+                space.put_slice(amendment);
+            }
         }
     }
 
@@ -169,9 +179,16 @@ impl<'a> Envelope<'a> {
                 rest.is_empty().then_some(Self::CloseSession { session })
             }
             TICK => rest.is_empty().then_some(Self::Tick),
+            AMEND => Some(Self::Amend(rest)),
             _ => None,
         }
     }
+}
+
+/// The last of `entries` that amends the catalog.
+pub(crate) fn last_amendment(entries: &Entries) -> Option<LogId> {
+    let amends = |entry: &Entry| entry.kind == EntryKind::Command && entry.data.first() == Some(&AMEND);
+    entries.iter().fold(None, |last, entry| if amends(entry) { Some(entry.id) } else { last })
 }
 
 /// The entry's data for a long command, made in the command's own memory: moving bytes that were just

@@ -22,9 +22,11 @@
 mod action;
 mod apply;
 mod backlog;
+mod catalog;
 mod config;
 mod envelope;
 mod event;
+mod owner;
 mod pending;
 mod policy;
 mod replay;
@@ -45,14 +47,18 @@ pub use action::{Action, Actions, Garbage};
 pub(crate) use apply::EXPIRED_BY_ENTRY;
 #[cfg(feature = "sim")]
 pub(crate) use apply::EXPIRED_BY_TICK;
+pub use catalog::{Amended, Amendment, Catalog};
 pub use config::Config;
-pub(crate) use envelope::ENVELOPE_ROOM;
+pub(crate) use envelope::{ENVELOPE_ROOM, last_amendment};
 pub use event::{Event, Tag};
+pub(crate) use owner::Owner;
 pub use policy::Saves;
 pub use replay::Replay;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId};
-pub use snapshot::{ReplicaRestorer, ReplicaView, Restored};
-pub use state_machine::{Context, FromView, RestoreError, Restorer, StateMachine, StateSize, View, Whole};
+pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
+pub use state_machine::{
+    Context, FromView, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage, View, Whole,
+};
 #[cfg(feature = "sim")]
 pub(crate) use unix_time::UnixTime;
 
@@ -63,7 +69,7 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 
 use crate::raft::{
-    self, ConfigError, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Version,
+    self, ConfigError, LogId, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Version,
 };
 use crate::time::{Micros, Millis, Now};
 use apply::{Machine, prolongs};
@@ -126,6 +132,8 @@ pub struct Replica<S: StateMachine> {
     config: Config,
     raft: Raft,
     machine: Machine<S>,
+    /// The counters of states that snapshots have replaced.
+    retired: Usage,
     /// Entries that are committed and not applied.
     backlog: Backlog,
     /// Entries up to this index were committed before the start.
@@ -218,6 +226,7 @@ impl<S: StateMachine> Replica<S> {
             config,
             raft,
             machine,
+            retired: Usage::default(),
             backlog,
             recovered_commit,
             pending: Pending::default(),
@@ -283,6 +292,33 @@ impl<S: StateMachine> Replica<S> {
     /// founding entry or a snapshot is applied.
     pub fn state(&self) -> &S {
         &self.machine.state
+    }
+
+    /// The cluster's own records at the last applied entry.
+    pub fn catalog(&self) -> &Catalog {
+        &self.machine.catalog
+    }
+
+    /// The digest of the state machine and the catalog. Without a catalog, that of the state machine.
+    pub fn digest(&self) -> u128 {
+        self.machine.digest()
+    }
+
+    /// What the state machine uses. Its counters continue when a snapshot replaces it.
+    pub fn usage(&self) -> Usage {
+        self.machine.state.usage().after(&self.retired)
+    }
+
+    /// The last applied entry.
+    pub fn applied(&self) -> LogId {
+        self.machine.applied
+    }
+
+    /// A view of all that is applied, and its position. `None` before the first entry.
+    pub(crate) fn view(&self) -> Option<(raft::SnapshotPoint, ReplicaView<S>)> {
+        let Machine { applied: last, stamp, .. } = self.machine;
+        let configuration = self.raft.configurations(last.index).next()?.clone();
+        (last.index > 0).then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
     }
 
     /// The context of the last applied entry, for queries of [`state`](Self::state).

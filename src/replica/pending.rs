@@ -46,7 +46,8 @@ struct Write {
 struct Read {
     at: u64,
     waiter: Waiter,
-    query: Bytes,
+    /// `None` for a barrier.
+    query: Option<Bytes>,
 }
 
 /// What an applied entry means to those who waited at its index.
@@ -168,16 +169,16 @@ impl Pending {
     }
 
     /// A read that shares `round`, the last one opened.
-    pub(super) fn read(&mut self, round: ReadId, waiter: Waiter, query: Bytes) {
+    pub(super) fn read(&mut self, round: ReadId, waiter: Waiter, query: impl Into<Option<Bytes>>) {
         self.note(waiter.deadline);
-        self.reads.push_back(Read { at: round, waiter, query });
+        self.reads.push_back(Read { at: round, waiter, query: query.into() });
     }
 
     /// A read of whatever is applied.
     pub(super) fn read_local(&mut self, waiter: Waiter, query: Bytes) {
         self.note(waiter.deadline);
         let at = self.ready.partition_point(|read| read.at == 0);
-        self.ready.insert(at, Read { at: 0, waiter, query });
+        self.ready.insert(at, Read { at: 0, waiter, query: Some(query) });
     }
 
     /// The round is over: its reads may be answered once `index` is applied.
@@ -203,7 +204,7 @@ impl Pending {
     }
 
     /// The next read that may be answered from a state in which `applied` is applied; to be called until `None`.
-    pub(super) fn answerable(&mut self, applied: LogIndex) -> Option<(Waiter, Bytes)> {
+    pub(super) fn answerable(&mut self, applied: LogIndex) -> Option<(Waiter, Option<Bytes>)> {
         if self.ready.front()?.at > applied {
             return None;
         }
@@ -212,7 +213,7 @@ impl Pending {
 
     /// The queries that [`answerable`](Self::answerable) will give, in their order.
     pub(super) fn queries(&self, applied: LogIndex) -> impl Iterator<Item = &[u8]> {
-        self.ready.iter().take_while(move |read| read.at <= applied).map(|read| &read.query[..])
+        self.ready.iter().take_while(move |read| read.at <= applied).filter_map(|read| read.query.as_deref())
     }
 
     /// Puts the answerable reads of `client` behind those of all others: it has had a step's worth of them.
@@ -295,7 +296,7 @@ mod tests {
     }
 
     fn answered(pending: &mut Pending, applied: LogIndex) -> Option<(Tag, Bytes)> {
-        pending.answerable(applied).map(|(waiter, query)| (waiter.tag, query))
+        pending.answerable(applied).map(|(waiter, query)| (waiter.tag, query.unwrap()))
     }
 
     fn expired(pending: &mut Pending, now: Micros) -> Vec<(Tag, Outcome)> {

@@ -63,6 +63,11 @@ impl<S: StateMachine> Replay<S> {
         &self.machine.state
     }
 
+    /// See [`Replica::digest`](super::Replica::digest).
+    pub fn digest(&self) -> u128 {
+        self.machine.digest()
+    }
+
     /// The number of sessions.
     pub fn sessions(&self) -> usize {
         self.machine.sessions.len()
@@ -71,6 +76,12 @@ impl<S: StateMachine> Replay<S> {
     /// A view of everything, as a snapshot contains it.
     pub fn view(&self) -> ReplicaView<S> {
         self.machine.view()
+    }
+}
+
+impl<S: StateMachine> From<Restored<S>> for Replay<S> {
+    fn from(restored: Restored<S>) -> Self {
+        Self { machine: Machine::restored(restored), replies: Vec::new() }
     }
 }
 

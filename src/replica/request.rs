@@ -45,6 +45,12 @@ pub enum Request {
     Transfer(Option<NodeId>),
     /// Raise the cluster to this version, or as far as all members support. Only at the leader.
     Raise(Version),
+    /// Change the cluster's own records: an [`Amendment`](super::Amendment).
+    /// [`Amended::decode`](super::Amended::decode) reads the reply.
+    Amend(Bytes),
+    /// Wait until this very node has applied everything that was acknowledged before the request: a
+    /// linearizable read without a query (dissertation, section 6.4).
+    Barrier,
 }
 
 /// How a request ended. Each request gets exactly one outcome.
@@ -64,6 +70,8 @@ pub enum Outcome {
     Transferred,
     /// Done: the cluster has this version.
     Raised(Version),
+    /// Done: this node has passed the barrier, and applied the log up to this index.
+    Applied(LogIndex),
     /// The rules of sessions refused the command. It did not run this time.
     Session(SessionError),
     /// Not done.
@@ -117,6 +125,8 @@ pub enum Refused {
     Transfer(TransferFailed),
     /// The cluster cannot be raised now.
     Raise(RaiseRefused),
+    /// The request needs a higher cluster version than the applied log has.
+    NotRaised,
 }
 
 impl core::fmt::Display for Refused {
@@ -135,6 +145,7 @@ impl core::fmt::Display for Refused {
             Self::AfterRefusal => "an earlier request of the same pipeline was refused",
             Self::Stopping => "the node is stopping",
             Self::TimedOut => "the read had no answer in time",
+            Self::NotRaised => "the cluster was not upgraded to a version that supports this",
             Self::Transferring => "the leader is handing over",
         })
     }

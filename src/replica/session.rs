@@ -94,6 +94,13 @@ impl Sessions {
         self.live.len()
     }
 
+    /// The session that an [`Owner`](super::Owner) claims. If it is another's: 0, which no session has.
+    pub(super) fn claimed(&self, claim: SessionId) -> SessionId {
+        let (owner, id) = super::Owner::of_claim(claim);
+        let is_owned = self.live.get(&id).is_some_and(|live| super::Owner::of_nonce(&live.nonce) == owner);
+        if is_owned { id } else { 0 }
+    }
+
     /// Ends sessions that are idle for too long at `now`, some at a time. Called for every entry before it is applied.
     pub(super) fn expire(&mut self, now: Millis) {
         for _ in 0..EXPIRED_PER_ENTRY {

@@ -7,6 +7,7 @@
 //! header     version u32 = 1 | term u64 | index u64 | unix_ms u64 | cluster_ms u64 | sessions u64
 //!            version u32 = 2 | the same | cluster version u32 | state machine's level u64, once the log was raised
 //!            version u32 = 3 | the same | offset i64 | since u64 | from u64 (see `unix_time`), from cluster version 3 on
+//!            version u32 = 4 | the same | length u32 | catalog (see `catalog`), from cluster version 4 on
 //! a session  length u32 of the rest | id u64 | floor u64 | used_ms u64 | window u64 | reply_bytes u64 | ttl_ms u64
 //!            | nonce length u8 | nonce | replies u32 | for each: seq u64, length u32, bytes
 //! state      the rest: what the state machine's view writes
@@ -21,8 +22,9 @@ use bytes::{BufMut, Bytes};
 use super::envelope::take_u64;
 use super::session::{Limits, Session, Sessions};
 use super::unix_time::UnixTime;
-use super::{MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine, View};
+use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine, View};
 use crate::raft::{CLUSTER_VERSION, LogId, STEADY, Stamp, Version};
+use crate::time::Millis;
 
 /// The form of a log that was never raised.
 const FIRST: u32 = 1;
@@ -30,6 +32,8 @@ const FIRST: u32 = 1;
 const RAISED: u32 = 2;
 /// The form that also says what Unix time is.
 const TIMED: u32 = 3;
+/// The form that also has the catalog.
+const WITH_CATALOG: u32 = 4;
 
 const HEADER: usize = 44;
 const RAISED_HEADER: usize = HEADER + 12;
@@ -55,13 +59,15 @@ impl<S: StateMachine> ReplicaView<S> {
         applied: LogId,
         Clocks { stamp, unix }: Clocks,
         version: Version,
+        catalog: &Catalog,
         sessions: Vec<(SessionId, Arc<Session>)>,
         state: S::View,
     ) -> Self {
         let form = match version {
             Version::FIRST => FIRST,
             version if version.cluster < STEADY => RAISED,
-            _ => TIMED,
+            version if version.cluster < Catalog::SINCE => TIMED,
+            _ => WITH_CATALOG,
         };
         let mut header = Vec::with_capacity(TIMED_HEADER);
         header.put_u32_le(form);
@@ -78,6 +84,10 @@ impl<S: StateMachine> ReplicaView<S> {
             header.put_i64_le(unix.offset);
             header.put_u64_le(unix.since);
             header.put_u64_le(unix.from);
+        }
+        if form >= WITH_CATALOG {
+            header.put_u32_le(catalog.bytes().len() as u32);
+            header.put_slice(catalog.bytes());
         }
         Self { header: Some(header), version, sessions: sessions.into_iter(), state }
     }
@@ -144,6 +154,7 @@ pub struct ReplicaRestorer<S: StateMachine> {
     stamp: Stamp,
     version: Version,
     unix: UnixTime,
+    catalog: Catalog,
     sessions: Sessions,
     last_session: SessionId,
     state: S::Restorer,
@@ -152,6 +163,8 @@ pub struct ReplicaRestorer<S: StateMachine> {
 #[derive(Debug, Clone, Copy)]
 enum Stage {
     Header,
+    /// So many sessions follow it.
+    Catalog(u64),
     /// So many are still to come.
     Sessions(u64),
     State,
@@ -163,13 +176,44 @@ pub struct Restored<S: StateMachine> {
     /// The user's state.
     pub state: S,
     pub(super) sessions: Sessions,
+    pub(super) catalog: Catalog,
     pub(super) applied: LogId,
     pub(super) stamp: Stamp,
     pub(super) version: Version,
     pub(super) unix: UnixTime,
 }
 
+/// What a snapshot contains, for people.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// The Unix time of its last entry, in milliseconds.
+    pub unix_ms: Millis,
+    /// The version of the cluster.
+    pub version: Version,
+    /// What [`Replica::digest`](super::Replica::digest) was.
+    pub digest: u128,
+    /// The number of keys.
+    pub keys: u64,
+    /// The number of open sessions.
+    pub sessions: usize,
+    /// The cluster's own records.
+    pub catalog: Catalog,
+}
+
 impl<S: StateMachine> Restored<S> {
+    /// What it contains.
+    pub fn summary(&self) -> Summary {
+        Summary {
+            unix_ms: self.unix.at(self.stamp.unix_ms),
+            version: self.version,
+            digest: self.state.digest().wrapping_add(self.catalog.digest()),
+            keys: self.state.size().keys,
+            sessions: self.sessions.len(),
+            catalog: self.catalog.clone(),
+        }
+    }
+
     /// The last applied entry, which must match the snapshot's name.
     pub fn applied(&self) -> LogId {
         self.applied
@@ -191,6 +235,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             stamp: Stamp::default(),
             version: Version::FIRST,
             unix: UnixTime::default(),
+            catalog: Catalog::default(),
             sessions: Sessions::default(),
             last_session: 0,
             state: S::restorer(),
@@ -206,15 +251,33 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         self.partial.len() >= len
     }
 
+    /// The same for a part that begins with its length.
+    fn gather_sized(&mut self, chunk: &mut &[u8]) -> bool {
+        self.gather(4, chunk)
+            && Fields(&self.partial)
+                .u32()
+                .is_ok_and(|len| self.gather((len as usize).saturating_add(4), chunk))
+    }
+
+    pub(crate) fn state_mut(&mut self) -> &mut S::Restorer {
+        &mut self.state
+    }
+
+    /// Log time, and by how much Unix time is ahead of it, once the header was read.
+    pub(crate) fn time(&self) -> (Millis, i64) {
+        (self.stamp.unix_ms, self.unix.offset)
+    }
+
     fn header(&mut self) -> Result<(), RestoreError> {
         let mut fields = Fields(&self.partial);
         let form = fields.u32()?;
-        if !matches!(form, FIRST | RAISED | TIMED) {
+        if !matches!(form, FIRST | RAISED | TIMED | WITH_CATALOG) {
             return Err(RestoreError::Version(form));
         }
         self.applied = LogId::new(fields.u64()?, fields.u64()?);
         self.stamp = Stamp { unix_ms: fields.u64()?, cluster_ms: fields.u64()? };
-        self.stage = stage_after(fields.u64()?);
+        let sessions = fields.u64()?;
+        self.stage = if form >= WITH_CATALOG { Stage::Catalog(sessions) } else { stage_after(sessions) };
         if form >= RAISED {
             let cluster = fields.u32()?;
             self.version = Version::new(u16::try_from(cluster).unwrap_or(u16::MAX), fields.u64()?);
@@ -234,7 +297,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
     fn header_len(&self) -> usize {
         match Fields(&self.partial).u32() {
             Ok(RAISED) => RAISED_HEADER,
-            Ok(TIMED) => TIMED_HEADER,
+            Ok(TIMED | WITH_CATALOG) => TIMED_HEADER,
             _ => HEADER,
         }
     }
@@ -286,14 +349,18 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
                         self.header()?;
                     }
                 }
+                Stage::Catalog(sessions) => {
+                    if self.gather_sized(&mut chunk) {
+                        let catalog = self.partial.get(4..).and_then(Catalog::decode);
+                        self.catalog = catalog.ok_or(RestoreError::Malformed("the catalog"))?;
+                        self.partial.clear();
+                        self.stage = stage_after(sessions);
+                    }
+                }
                 Stage::Sessions(left) => {
-                    // The length field first; then it says how much more.
-                    if self.gather(4, &mut chunk) {
-                        let len = Fields(&self.partial).u32()? as usize;
-                        if self.gather(len.saturating_add(4), &mut chunk) {
-                            self.session()?;
-                            self.stage = stage_after(left - 1);
-                        }
+                    if self.gather_sized(&mut chunk) {
+                        self.session()?;
+                        self.stage = stage_after(left - 1);
                     }
                 }
                 Stage::State => return self.state.push(chunk),
@@ -308,6 +375,7 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
         Ok(Restored {
             state,
             sessions: self.sessions,
+            catalog: self.catalog,
             applied: self.applied,
             stamp: self.stamp,
             version: self.version,
@@ -502,8 +570,14 @@ mod tests {
             let shared = records.iter().map(|(id, s)| (*id, Arc::new(s.clone()))).collect();
             let clocks = Clocks { stamp: Stamp { unix_ms: 5, cluster_ms: 50 }, unix: UnixTime::default() };
             let version = Version::FIRST;
-            let view =
-                ReplicaView::<Tape>::new(LogId::new(1, 9), clocks, version, shared, Tape::empty(1).view());
+            let view = ReplicaView::<Tape>::new(
+                LogId::new(1, 9),
+                clocks,
+                version,
+                &Catalog::default(),
+                shared,
+                Tape::empty(1).view(),
+            );
             let (mut view, mut out) = (view, Vec::new());
             while view.read(100, &mut out) {}
             out

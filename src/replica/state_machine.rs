@@ -39,6 +39,57 @@ pub struct StateSize {
     pub mortal: u64,
 }
 
+/// The cluster's `maxmemory` and `maxmemory-policy`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct MemoryLimit {
+    /// The limit for [`Usage::bytes`], or 0 for none.
+    pub bytes: u64,
+    /// Whether data that expires soonest is removed to make room (`volatile-ttl`).
+    pub evicts: bool,
+}
+
+impl MemoryLimit {
+    /// A limit with these values.
+    pub const fn new(bytes: u64, evicts: bool) -> Self {
+        Self { bytes, evicts }
+    }
+
+    /// The name of the policy in Redis.
+    pub const fn policy(&self) -> &'static str {
+        if self.evicts { "volatile-ttl" } else { "noeviction" }
+    }
+}
+
+/// What a state machine uses and has done, for INFO and metrics. The counters are no part of the state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The size of the data in bytes, the same on all nodes. `None` if the machine does not count it.
+    pub bytes: Option<u64>,
+    /// Keys that reads have found.
+    pub hits: u64,
+    /// Keys that reads have not found.
+    pub misses: u64,
+    /// Keys that were removed after their deadline.
+    pub expired: u64,
+    /// Keys that were removed to make room.
+    pub evicted: u64,
+}
+
+impl Usage {
+    /// Adds the counters of an `earlier` state.
+    pub(super) fn after(self, earlier: &Self) -> Self {
+        Self {
+            bytes: self.bytes,
+            hits: self.hits.saturating_add(earlier.hits),
+            misses: self.misses.saturating_add(earlier.misses),
+            expired: self.expired.saturating_add(earlier.expired),
+            evicted: self.evicted.saturating_add(earlier.evicted),
+        }
+    }
+}
+
 /// A deterministic state machine: the same commands in the same order lead to the same state and
 /// the same replies on every node. It must not read a clock or draw random numbers.
 ///
@@ -216,6 +267,18 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The size of the state, for people. Zero if it has no keys.
     fn size(&self) -> StateSize {
         StateSize::default()
+    }
+
+    /// The size of the data, and counters. Must be cheap. Operators can set `maxmemory` only for a machine
+    /// that reports [`Usage::bytes`].
+    fn usage(&self) -> Usage {
+        Usage::default()
+    }
+
+    /// From the next command on, refuse commands that add data while [`Usage::bytes`] exceeds `limit`.
+    /// Called on every node at the same entry, and after a machine was restored from a snapshot.
+    fn limit_memory(&mut self, limit: MemoryLimit) {
+        let _ = limit;
     }
 }
 

@@ -4,6 +4,8 @@
 use alloc::boxed::Box;
 use core::mem;
 
+use bytes::Bytes;
+
 use super::envelope::{Envelope, wrap_in_place};
 use super::pending::{Applied, Waiter};
 use super::session::Limits;
@@ -142,15 +144,9 @@ impl<S: StateMachine> Replica<S> {
                 }
                 Ok(())
             }
-            Request::Read(query) => {
-                self.check_admission(deadline)?;
-                let round = self.round.unwrap_or_else(|| self.pending.open_round());
-                if self.round.replace(round).is_none() {
-                    self.inbox.push(raft::Event::Read { read: round });
-                }
-                self.pending.read(round, waiter, query);
-                Ok(())
-            }
+            Request::Read(query) => self.read(waiter, Some(query)),
+            Request::Barrier => self.read(waiter, None),
+            Request::Amend(_) if !self.machine.has_catalog() => Err(Refused::NotRaised),
             Request::Reconfigure(change) => {
                 self.check_admission(deadline)?;
                 self.check_room()?;
@@ -173,6 +169,18 @@ impl<S: StateMachine> Replica<S> {
             }
             request => self.propose(waiter, request),
         }
+    }
+
+    /// Joins the batch's round of reads.
+    #[inline]
+    fn read(&mut self, waiter: Waiter, query: Option<Bytes>) -> Result<(), Refused> {
+        self.check_admission(waiter.deadline)?;
+        let round = self.round.unwrap_or_else(|| self.pending.open_round());
+        if self.round.replace(round).is_none() {
+            self.inbox.push(raft::Event::Read { read: round });
+        }
+        self.pending.read(round, waiter, query);
+        Ok(())
     }
 
     fn check_admission(&self, deadline: Micros) -> Result<(), Refused> {
@@ -426,6 +434,10 @@ impl<S: StateMachine> Replica<S> {
         while self.may_answer()
             && let Some((waiter, query)) = self.pending.answerable(applied)
         {
+            let Some(query) = query else {
+                self.replies.ended(waiter.tag, Outcome::Applied(applied));
+                continue;
+            };
             if untold == 0 {
                 untold = AHEAD;
                 // One alone waits for its memory anyway.
@@ -455,6 +467,7 @@ impl<S: StateMachine> Replica<S> {
     fn switch(&mut self, snapshot: &SnapshotMeta, out: &mut Actions<S>) -> Result<(), Fault> {
         let restored = self.aside.remove(&snapshot.id);
         let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
+        self.retired = self.usage();
         let old = core::mem::replace(&mut self.machine, Machine::restored(*restored));
         out.push(Action::Discard(Garbage::State(Box::new(old.into_restored()))));
         self.settle_offset();

@@ -79,6 +79,7 @@
 //! the log contains a record that was written after it. Otherwise, the previous vote is taken for
 //! the newest.
 
+mod backup;
 mod block;
 mod chunk;
 #[cfg(test)]
@@ -116,6 +117,7 @@ mod upkeep;
 mod vote;
 mod writer;
 
+pub use backup::{Backup, BackupError, BackupMeta, BackupReader};
 pub use chunk::{ReadChunk, RemoveFile, WriteChunk};
 pub use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};

@@ -4,8 +4,8 @@
 usage: record.py QUORATE DIRECTORY
 
 It starts clusters on loopback, writes the same commands each time, sets their wall clocks, stops the nodes, and keeps
-what no start makes anew. Then `QUORATE_UPDATE=0.1.2 cargo test -p quorate --lib golden` on the code of that build, with
-its release for 0.1.2, writes down what each entry does.
+what no start makes anew. Then `QUORATE_UPDATE=0.1.3 cargo test -p quorate --lib golden` on the code of that build, with
+its release for 0.1.3, writes down what each entry does.
 """
 
 import os
@@ -91,6 +91,14 @@ def write(connection: Connection, draw: random.Random, turns: int, put: Callable
         connection.send(["WATCH", watched])
         queued = [command(draw) for _ in range(draw.randrange(1, 5))]
         connection.send(["MULTI"], *queued, ["GET", watched], ["EXEC"])
+        if turn % 6 == 0:
+            limit, policy = str(draw.randrange(800, 2500)), draw.choice(["noeviction", "volatile-ttl"])
+            connection.send(["CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy])
+            user = f"user{turn}"
+            connection.send(["ACL", "SETUSER", user, "on", ">golden", "~*", "+@all"], ["AUTH", user, "golden"])
+            own = connection.send(["SESSION", "OPEN", "nonce"])[0][1:-2].decode()
+            connection.send(*(["ONCE", each, "1", "0", *command(draw)] for each in (own, session)))
+            connection.send(["RESET"], ["ACL", "DELUSER", f"user{turn - 12}"])
         if turn == turns // 2:
             connection.send(["FLUSHALL"])
         if turn % 15 == 0:
@@ -133,6 +141,9 @@ def record(quorate: str, name: str, into: Path) -> None:
         for process in running:
             assert process.stdout and process.stdout.readline().startswith("ready ")
         write(Connection(clients[kept - 1]), random.Random(name), 40, put)
+        if name == "snapshot":
+            save = [quorate, "snapshot", "save", into / "backup.qs", f"--connect=127.0.0.1:{clients[0]}"]
+            subprocess.run(save, check=True, stdout=subprocess.DEVNULL)
         if nodes > 1:
             at = f"127.0.0.1:{clients[0]}"
             subprocess.run([quorate, "member", "remove", "3", "--connect", at], check=True, stdout=subprocess.DEVNULL)

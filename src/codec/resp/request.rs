@@ -93,6 +93,11 @@ impl RequestParser {
         Self { limits, arguments_left: 0, bulk: None, bytes: 0, scanned: 0, failed: None }
     }
 
+    /// Changes the limits for what is parsed from now on.
+    pub(crate) fn limit(&mut self, limits: RequestLimits) {
+        self.limits = limits;
+    }
+
     /// Parses the next request into `arguments`. Returns `true` once it is complete; clear
     /// `arguments` before the next call. Returns `false` if more input is needed; `arguments` must
     /// then stay as it is. Empty requests are skipped.

@@ -134,9 +134,15 @@ fn words_are_those_of_redis() {
 #[test]
 fn each_container_has_its_help() {
     let mut h = Harness::new();
-    for (container, lines) in
-        [("CLIENT", 19), ("CLUSTER", 17), ("COMMAND", 15), ("CONFIG", 9), ("SESSION", 7), ("SLOWLOG", 9)]
-    {
+    for (container, lines) in [
+        ("ACL", 27),
+        ("CLIENT", 21),
+        ("CLUSTER", 21),
+        ("COMMAND", 15),
+        ("CONFIG", 11),
+        ("SESSION", 7),
+        ("SLOWLOG", 9),
+    ] {
         let help = h.say(alloc::format!("{container} HELP\r\n"));
         let start = alloc::format!(
             "*{lines}\r\n+{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n"

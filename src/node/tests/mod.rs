@@ -689,6 +689,8 @@ fn a_stop_answers_what_waits_and_then_says_so() {
 #[test]
 fn one_batch_of_requests_is_one_write_to_the_log() {
     let mut world = World::running(3);
+    // The raise of a new cluster is a write of its own.
+    world.run_for(10_000);
     let leader = world.leader();
     let before = world.node(leader).status().counters;
     let names: Vec<_> = (0..50).map(|_| world.write(leader, b"a")).collect();

@@ -23,7 +23,7 @@ use crate::storage::{
 };
 
 /// The releases, each with the cluster version that it brought.
-const RELEASES: [(&str, u16); 3] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3)];
+const RELEASES: [(&str, u16); 4] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4)];
 
 fn golden(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
@@ -87,11 +87,11 @@ fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
         let effect = machine.apply(entry, &mut reply).expect("there is no gap");
         drop(machine.state.take_garbage());
         let said = xxh3_64(format!("{effect:?} {reply:?}").as_bytes());
-        writeln!(text, "{} {:032x} {said:016x}", entry.id.index, machine.state.digest())
-            .expect("there is memory");
+        writeln!(text, "{} {:032x} {said:016x}", entry.id.index, machine.digest()).expect("there is memory");
     }
     assert_eq!(machine.version.cluster, cluster_version);
     assert_eq!(machine.offset().is_some_and(|offset| offset != 0), cluster_version >= 3, "a clock was set");
+    assert_eq!(machine.catalog.memory_limit().bytes > 0, cluster_version >= 4, "a limit was set");
     let (mut view, mut snapshot) = (machine.view(), Vec::new());
     while view.read(1 << 10, &mut snapshot) {}
     writeln!(text, "a snapshot of {} bytes, {:016x}", snapshot.len(), xxh3_64(&snapshot))

@@ -187,7 +187,9 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::CloseSession { .. }
             | Request::Reconfigure(_)
             | Request::Transfer(_)
-            | Request::Raise(_) => {}
+            | Request::Raise(_)
+            | Request::Amend(_)
+            | Request::Barrier => {}
         }
         out.into()
     }

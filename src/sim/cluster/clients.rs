@@ -365,6 +365,8 @@ impl<S: StateMachine> Cluster<S> {
                     self.step_gateway(connection, gateway::Event::Clients(Vec::new()));
                 }
                 gateway::Action::TakeSnapshot => self.deliver(node, life, Event::TakeSnapshot),
+                // The simulated process takes no orders.
+                gateway::Action::Order { .. } | gateway::Action::Audit { .. } => {}
                 gateway::Action::Close => self.end_gateway(connection),
             }
         }

@@ -32,7 +32,7 @@ impl<S: StateMachine> Cluster<S> {
         let Some(recorder) = self.trace.recorder() else { return };
         let running = self.machines.get(&node).and_then(Machine::node);
         let replica = running.and_then(|running| running.replica());
-        let core = replica.map(|replica| (replica.raft(), replica.status(), replica.state().digest()));
+        let core = replica.map(|replica| (replica.raft(), replica.status(), replica.digest()));
         recorder.stepped(self.now, node, core);
     }
 
@@ -139,6 +139,8 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::Once { command, .. } => ("once", command),
         Request::OpenSession { nonce } => ("open-session", nonce),
         Request::CloseSession { .. } => ("close-session", b""),
+        Request::Amend(amendment) => ("amend", amendment),
+        Request::Barrier => ("barrier", b""),
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {
@@ -161,6 +163,7 @@ fn answer_in_words(answer: &Answer) -> (Ending, String) {
         Answer::Outcome(Outcome::SessionClosed) => (Ending::Done, "session closed".into()),
         Answer::Outcome(Outcome::Reconfigured(index)) => (Ending::Done, std::format!("changed at {index}")),
         Answer::Outcome(Outcome::Transferred) => (Ending::Done, "handed over".into()),
+        Answer::Outcome(Outcome::Applied(index)) => (Ending::Done, std::format!("applied up to {index}")),
         Answer::Outcome(Outcome::Raised(version)) => (Ending::Done, std::format!("raised to {version}")),
         Answer::Outcome(Outcome::Undetermined) => (Ending::Unknown, "undetermined".into()),
         Answer::Outcome(outcome) => (Ending::NotDone, std::format!("{outcome:?}")),

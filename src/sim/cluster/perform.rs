@@ -143,7 +143,7 @@ impl<S: StateMachine> Cluster<S> {
                 self.observe_answer(request, &answer);
                 self.answers.insert(request, answer);
             }
-            Action::Note(note) => {
+            Action::Note(note) | Action::Warn(note) => {
                 self.trace.record(self.now, node, "note", &[note.0.as_bytes()], || note.0.clone());
                 self.trace.event(self.now, node, || What::Note { text: note.0.clone() });
                 self.machine(node).note(note.0);

@@ -110,7 +110,7 @@ impl<S: StateMachine> Cluster<S> {
         let Some(replica) = self.machines.get(&node).and_then(|machine| machine.node()?.replica()) else {
             return Ok(());
         };
-        let (raft, digest) = (replica.raft(), replica.state().digest());
+        let (raft, digest) = (replica.raft(), replica.digest());
         if let Some((_, stamp)) = raft.reading(self.machines[&node].clock.read(now)) {
             self.times.read(now, stamp.unix_ms);
         }

@@ -164,7 +164,9 @@ impl<'a, M: Model> Sweep<'a, M> {
                 | Request::ReadLocal(_)
                 | Request::Reconfigure(_)
                 | Request::Transfer(_)
-                | Request::Raise(_),
+                | Request::Raise(_)
+                | Request::Amend(_)
+                | Request::Barrier,
             )
             | None => {}
         }

@@ -1,0 +1,241 @@
+//! Who a connection is, and whether its commands may run.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::refusals::{Reason, Refusal};
+use super::rule::Hash;
+use super::user::Denial;
+use super::{Access, DEFAULT, Subject, User};
+use crate::codec::resp::RequestLimits;
+use crate::gateway::command_stats::Row;
+use crate::gateway::control::Verb;
+use crate::gateway::reply::{self, Reply, of_error};
+use crate::gateway::{Connection, Process, Step, help};
+use crate::kv::{CommandError, Group};
+use crate::replica::{Catalog, Owner};
+use crate::time::Micros;
+
+/// How long a connection may take to log in, and how long one above the limit of clients may.
+const PATIENCE: Micros = 60_000_000;
+const PATIENCE_IN_RESERVE: Micros = 2_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Login {
+    user: Option<Arc<User>>,
+    /// What it logged in with, to judge that again.
+    password: Option<Hash>,
+    /// The generation and the catch-ups of the [`Access`] when `user` was looked up.
+    generation: Option<u64>,
+    catch_ups: u64,
+    is_unrestricted: bool,
+    /// When the connection is closed unless it has logged in.
+    pub(crate) deadline: Option<Micros>,
+    /// Whether the connection is above the limit of clients, and only for administrators.
+    pub(crate) is_in_reserve: bool,
+}
+
+impl Login {
+    /// The limits of a request before the login. Those of Redis.
+    pub(crate) const LIMITS: RequestLimits = RequestLimits { line: 16 << 10, arguments: 10, bytes: 16 << 10 };
+
+    pub(crate) fn user(&self) -> Option<&Arc<User>> {
+        self.user.as_ref()
+    }
+
+    pub(crate) fn name(&self) -> &[u8] {
+        self.user.as_ref().map_or(DEFAULT, |user| &user.name)
+    }
+
+    #[inline]
+    pub(crate) fn is_outdated(&self, access: &Access) -> bool {
+        self.generation != Some(access.generation())
+    }
+
+    /// Whether a command needs neither a judgement nor an audit line.
+    #[inline]
+    pub(crate) fn passes(&self, row: Row) -> bool {
+        self.is_unrestricted && matches!(row, Row::Data(info) if info.group != Group::Server)
+    }
+
+    /// The owner of this connection's sessions.
+    pub(crate) fn owner(&self, process: &Process) -> Owner {
+        let has_one = process.version.cluster >= Catalog::SINCE && self.name() != DEFAULT;
+        if has_one { Owner::named(self.name()) } else { Owner::default() }
+    }
+}
+
+impl Connection {
+    /// Looks the user up again after users have changed. As in Redis, a login outlasts a new password and `off`.
+    #[cold]
+    pub(in crate::gateway) fn renew_login(&mut self, step: &Step<'_>) {
+        let access = &step.context.process.access;
+        let Some(old) = &self.login.user else { return self.log_out(step) };
+        let Some(new) = access.user(&old.name) else {
+            self.set_user(None, step);
+            return self.dismiss();
+        };
+        if self.login.catch_ups == access.catch_ups.get() || new.accepts(self.login.password.as_ref()) {
+            return self.set_user(Some(new), step);
+        }
+        self.set_user(None, step);
+        // A client with a password does not expect to be asked for it again, but it reconnects. A command that
+        // is held back was judged by the old users.
+        if self.login.password.is_some() || self.held.is_some() {
+            self.dismiss();
+        }
+    }
+
+    /// Becomes the default user if that needs no password, and nobody otherwise.
+    pub(in crate::gateway) fn log_out(&mut self, step: &Step<'_>) {
+        let default = step.context.process.access.user(DEFAULT);
+        self.login.password = None;
+        self.set_user(default.filter(|user| user.accepts(None) && !self.login.is_in_reserve), step);
+    }
+
+    fn set_user(&mut self, user: Option<Arc<User>>, step: &Step<'_>) {
+        let (login, access) = (&mut self.login, &step.context.process.access);
+        let patience = if login.is_in_reserve { PATIENCE_IN_RESERVE } else { PATIENCE };
+        let full = RequestLimits { bytes: self.settings.max_command, ..RequestLimits::default() };
+        self.parser.limit(if user.is_some() { full } else { Login::LIMITS });
+        self.output_limit =
+            if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };
+        login.deadline =
+            user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(patience)));
+        login.is_unrestricted = user.as_ref().is_some_and(|user| user.is_unrestricted());
+        (login.user, login.generation, login.catch_ups) =
+            (user, Some(access.generation()), access.catch_ups.get());
+    }
+
+    /// AUTH \[user] password.
+    pub(in crate::gateway) fn auth(&mut self, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
+        let process = step.context.process;
+        let done = match arguments {
+            [_, _]
+                if !process.loading
+                    && process.access.user(DEFAULT).is_some_and(|it| !it.needs_password()) =>
+            {
+                Err(Reply::error(
+                    "ERR AUTH <password> called without any password configured for the default user. Are you sure \
+                     your configuration is correct?",
+                ))
+            }
+            [_, password] => self.log_in(DEFAULT, password, step),
+            [_, name, password] => self.log_in(name, password, step),
+            _ => Err(of_error(&CommandError::Syntax)),
+        };
+        done.err().unwrap_or_else(Reply::ok)
+    }
+
+    pub(in crate::gateway) fn log_in(
+        &mut self,
+        name: &[u8],
+        password: &[u8],
+        step: &mut Step<'_>,
+    ) -> Result<(), Reply> {
+        let (process, password) = (step.context.process, Hash::of(password));
+        let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
+            self.record(Reason::Auth, b"AUTH", name, step);
+            self.audit(name, "AUTH", false, false, step);
+            // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
+            let may_be_right = process.loading && !process.access.is_in_file(name);
+            let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
+            return Err(Reply::error(if may_be_right { reply::LOADING } else { wrong }));
+        };
+        if self.login.is_in_reserve && !user.is_admin(self.commands) {
+            return Err(Reply::error(self.turn_away()));
+        }
+        self.login.password = Some(password);
+        self.set_user(Some(user), step);
+        Ok(())
+    }
+
+    /// Ends a connection in the reserve, and returns what it is told.
+    pub(in crate::gateway) fn turn_away(&mut self) -> &'static str {
+        self.dismiss();
+        "ERR max number of clients reached"
+    }
+
+    /// Whether a command may run, in Redis's order: name, arity, login, rights. If not, it is answered here.
+    #[inline(never)]
+    pub(in crate::gateway) fn admit(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) -> bool {
+        let Some(subject) = Subject::of(row, arguments).filter(|subject| !subject.is_free()) else {
+            return true;
+        };
+        let process = step.context.process;
+        let verdict = match &self.login.user {
+            None if self.login.is_in_reserve => Err(self.turn_away().into()),
+            None => Err("NOAUTH Authentication required.".into()),
+            // Its rights may be outdated. Requests for the node are refused elsewhere.
+            Some(user) if process.loading && subject.is_admin() && !process.access.is_in_file(&user.name) => {
+                Err(reply::LOADING.into())
+            }
+            Some(_) if self.login.is_unrestricted => Ok(()),
+            Some(user) => self.judge(user, subject, arguments).map_err(|denial| self.denied(&denial, step)),
+        };
+        let (audited, words) = self.inner(subject, arguments).unwrap_or((subject, arguments));
+        if self.login.user.is_some() {
+            self.audit_command(audited, words, verdict.is_ok(), step);
+        }
+        let Err(error) = verdict else { return true };
+        let error = subject.arity_error(arguments.len()).unwrap_or(error);
+        let reply = match arguments.get(1) {
+            Some(unknown) if subject.is_container() => {
+                help::other_subcommand(&subject.name.to_ascii_uppercase(), unknown)
+            }
+            _ if audited.verb() == Some(Verb::Exec) => self.abort_transaction(&error),
+            _ => Reply::error(&error),
+        };
+        self.fail_transaction();
+        self.current.rejected = true;
+        self.answer_now(reply);
+        false
+    }
+
+    /// The command within a ONCE.
+    fn inner<'a>(&self, subject: Subject, arguments: &'a [Bytes]) -> Option<(Subject, &'a [Bytes])> {
+        let inner = arguments.get(4..).filter(|_| subject.verb() == Some(Verb::Once))?;
+        Some((Subject::find(self.commands, inner)?, inner))
+    }
+
+    /// Whether `user` may run a command, and the one within it.
+    pub(super) fn judge<'a>(
+        &self,
+        user: &User,
+        subject: Subject,
+        arguments: &'a [Bytes],
+    ) -> Result<(), Denial<'a>> {
+        user.judge(subject, arguments)?;
+        self.inner(subject, arguments).map_or(Ok(()), |(subject, arguments)| user.judge(subject, arguments))
+    }
+
+    /// The error for a queued command that the user may not run any more.
+    pub(in crate::gateway) fn judge_again(&self, arguments: &[Bytes], step: &Step<'_>) -> Option<String> {
+        let subject = Subject::find(self.commands, arguments)?;
+        let denial = self.judge(self.login.user()?, subject, arguments).err()?;
+        Some(self.denied(&denial, step))
+    }
+
+    /// Records a denial, and returns its error.
+    #[cold]
+    fn denied(&self, denial: &Denial<'_>, step: &Step<'_>) -> String {
+        let name = denial.subject.full_name();
+        let (reason, object, what) = match denial.key {
+            Some(key) => (Reason::Key, &key[..], "access one of the keys used as arguments".into()),
+            None => (Reason::Command, name.as_bytes(), format!("run the '{name}' command")),
+        };
+        self.record(reason, object, self.login.name(), step);
+        format!("NOPERM this user has no permissions to {what}")
+    }
+
+    fn record(&self, reason: Reason, object: &[u8], user: &[u8], step: &Step<'_>) {
+        let (refusal, mut client) =
+            (Refusal::new(reason, self.transaction.is_some(), object, user), Vec::new());
+        self.describe_line(step.now, &mut client);
+        step.context.process.access.refusals.borrow_mut().add(step.now.mono, refusal, client);
+    }
+}

@@ -1,0 +1,104 @@
+//! ACL LOG: the last refused logins and commands of this node.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+use crate::codec::resp::write;
+use crate::gateway::reply::{fields, number};
+use crate::time::Micros;
+
+/// The most entries.
+const MAX: usize = 128;
+
+/// The most bytes that are kept of a name or a key.
+const MAX_TEXT: usize = 256;
+
+/// Equal refusals within this time share an entry.
+const SIMILAR: Micros = 60_000_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reason {
+    Auth,
+    Command,
+    Key,
+}
+
+impl Reason {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Auth => "auth",
+            Self::Command => "command",
+            Self::Key => "key",
+        }
+    }
+}
+
+/// What was refused to whom.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal {
+    reason: Reason,
+    in_transaction: bool,
+    object: Vec<u8>,
+    user: Vec<u8>,
+}
+
+impl Refusal {
+    pub(super) fn new(reason: Reason, in_transaction: bool, object: &[u8], user: &[u8]) -> Self {
+        let [object, user] = [object, user].map(|text| text.get(..MAX_TEXT).unwrap_or(text).to_vec());
+        Self { reason, in_transaction, object, user }
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    refusal: Refusal,
+    count: u64,
+    at: Micros,
+    client: Vec<u8>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Refusals {
+    /// The newest first.
+    entries: VecDeque<Entry>,
+    totals: [u64; 3],
+}
+
+impl Refusals {
+    pub(super) fn add(&mut self, now: Micros, refusal: Refusal, client: Vec<u8>) {
+        self.totals[refusal.reason as usize] += 1;
+        let similar = self
+            .entries
+            .iter()
+            .position(|old| old.refusal == refusal && now.saturating_sub(old.at) < SIMILAR);
+        let count = similar.and_then(|at| self.entries.remove(at)).map_or(1, |old| old.count + 1);
+        self.entries.truncate(MAX - 1);
+        self.entries.push_front(Entry { refusal, count, at: now, client });
+    }
+
+    pub(super) fn totals(&self) -> [(&'static str, u64); 3] {
+        [Reason::Auth, Reason::Command, Reason::Key]
+            .map(|reason| (reason.name(), self.totals[reason as usize]))
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.entries.clear();
+    }
+
+    pub(super) fn describe(&self, now: Micros, most: usize, out: &mut Vec<u8>) {
+        write::array(out, self.entries.len().min(most));
+        for Entry { refusal, count, at, client } in self.entries.iter().take(most) {
+            write::map(out, 7);
+            write::bulk(out, b"count");
+            number(out, *count);
+            let context = if refusal.in_transaction { "multi" } else { "toplevel" };
+            fields(out, [("reason", refusal.reason.name()), ("context", context)]);
+            for text in [b"object", &refusal.object[..], b"username", &refusal.user, b"age-seconds"] {
+                write::bulk(out, text);
+            }
+            write::double(out, (now.saturating_sub(*at) / 1000) as f64 / 1000.0);
+            write::bulk(out, b"client-info");
+            write::bulk(out, client.trim_ascii_end());
+        }
+    }
+}

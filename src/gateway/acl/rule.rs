@@ -1,0 +1,285 @@
+//! The grammar of ACL rules. A password is hashed as it is parsed, and no error repeats one.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::fmt;
+
+use sha2::{Digest, Sha256};
+
+use super::{Categories, Subject};
+use crate::gateway::command_stats::Row;
+use crate::gateway::commands::Commands;
+use crate::kv::Rights;
+
+const SYNTAX: &str = "Syntax error";
+const UNKNOWN: &str = "Unknown command or category name in ACL";
+
+/// The commands of Redis that Quorate lacks. Rules may name them, as in `+@all -debug`.
+const ABSENT: &str = include_str!("absent.txt");
+
+/// The SHA-256 of a password.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Hash([u8; 32]);
+
+impl Hash {
+    pub(super) fn of(password: &[u8]) -> Self {
+        Self(Sha256::digest(password).into())
+    }
+
+    fn parse(hex: &[u8]) -> Result<Self, &'static str> {
+        let digit = |digit: &u8| b"0123456789abcdef".iter().position(|known| known == digit);
+        let byte = |pair: &[u8]| Some((digit(pair.first()?)? << 4 | digit(pair.get(1)?)?) as u8);
+        let bytes: Option<Vec<u8>> = hex.chunks(2).map(byte).collect();
+        bytes.and_then(|bytes| bytes.try_into().ok()).map(Self).ok_or(
+            "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters",
+        )
+    }
+
+    /// Compares all bytes, so that the time reveals nothing.
+    pub(super) fn is(&self, other: &Self) -> bool {
+        self.0.iter().zip(other.0).fold(0, |differs, (a, b)| core::hint::black_box(differs | (a ^ b))) == 0
+    }
+
+    pub(super) fn hex(&self) -> String {
+        self.0.iter().map(|byte| alloc::format!("{byte:02x}")).collect()
+    }
+}
+
+impl fmt::Debug for Hash {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Hash(..)")
+    }
+}
+
+/// A rule, and its text without a password.
+#[derive(Debug, Clone)]
+pub(crate) struct Rule {
+    pub(super) change: Change,
+    pub(super) shown: Vec<u8>,
+}
+
+/// What a rule changes about a user.
+#[derive(Debug, Clone)]
+pub(super) enum Change {
+    Nothing,
+    Enable(bool),
+    /// Removes all passwords. Then every password is accepted, or none.
+    ClearPasswords {
+        accepts_any: bool,
+    },
+    AddPassword(Hash),
+    RemovePassword(Hash),
+    Grant(Grant),
+    AddSelector(Vec<Grant>),
+    ClearSelectors,
+    Reset,
+}
+
+/// What a rule changes about a selector.
+#[derive(Debug, Clone)]
+pub(super) enum Grant {
+    /// All keys, or none.
+    AllKeys(bool),
+    Keys(Rights, Vec<u8>),
+    AllChannels(bool),
+    Channels(Vec<u8>),
+    AllCommands(bool),
+    Commands(bool, Target),
+}
+
+/// The commands that a rule names, in lower case.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Target {
+    Category(Categories),
+    Command(Vec<u8>),
+    /// A command with this subcommand, or this first argument.
+    Subcommand(Vec<u8>, Vec<u8>),
+}
+
+/// Why rules cannot be applied.
+#[derive(Debug)]
+pub(crate) struct RuleError {
+    /// The rule, without a password.
+    pub(super) shown: Vec<u8>,
+    /// `None` for a selector that does not end.
+    pub(super) why: Option<&'static str>,
+}
+
+impl RuleError {
+    /// The error of ACL SETUSER.
+    pub(crate) fn text(&self) -> String {
+        let shown = String::from_utf8_lossy(&self.shown);
+        match self.why {
+            Some(why) => alloc::format!("ERR Error in ACL SETUSER modifier '{shown}': {why}"),
+            None => alloc::format!("ERR Unmatched parenthesis in acl selector starting at '{shown}'."),
+        }
+    }
+}
+
+impl Rule {
+    /// The most words of one user's rules. Applying them takes time quadratic in their number.
+    pub(crate) const MAX: usize = 1024;
+
+    /// Parses rules. The words of a selector are one rule. Names are checked against `commands`, which stored
+    /// rules go without: a newer build may have written them.
+    pub(super) fn parse_all<'a>(
+        mut words: impl Iterator<Item = &'a [u8]>,
+        commands: Option<&Commands>,
+    ) -> Result<Vec<Self>, RuleError> {
+        let mut rules = Vec::new();
+        while let Some(first) = words.next() {
+            let mut text = first.to_vec();
+            while text.starts_with(b"(") && !text.ends_with(b")") {
+                text.push(b' ');
+                text.extend(words.next().ok_or_else(|| RuleError { shown: redacted(first), why: None })?);
+            }
+            let shown = redacted(&text);
+            match Change::parse(&text, commands) {
+                Ok(change) => rules.push(Self { change, shown }),
+                Err(why) => return Err(RuleError { shown, why: Some(why) }),
+            }
+        }
+        Ok(rules)
+    }
+
+    /// What `CONFIG SET requirepass` does to the default user.
+    pub(crate) fn require(password: &[u8]) -> Vec<Self> {
+        let add = (!password.is_empty()).then(|| Change::AddPassword(Hash::of(password)));
+        let clear = Change::ClearPasswords { accepts_any: add.is_none() };
+        [clear].into_iter().chain(add).map(|change| Self { change, shown: Vec::new() }).collect()
+    }
+}
+
+/// `rule` up to where a password may begin. A wrong hash may be a password, too.
+fn redacted(rule: &[u8]) -> Vec<u8> {
+    let before = b" ".iter().chain(rule);
+    let start = before.zip(rule).position(|(before, sign)| b" (".contains(before) && b"><#!".contains(sign));
+    start.and_then(|at| rule.get(..=at)).map_or_else(|| rule.to_vec(), |kept| [kept, b"(redacted)"].concat())
+}
+
+/// Whether `text` stays one word in a list of rules.
+pub(super) fn is_word(text: &[u8]) -> bool {
+    !text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
+}
+
+pub(super) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
+}
+
+impl Change {
+    fn parse(text: &[u8], commands: Option<&Commands>) -> Result<Self, &'static str> {
+        Ok(match (&text.to_ascii_lowercase()[..], text) {
+            (b"" | b"sanitize-payload" | b"skip-sanitize-payload", _) => Self::Nothing,
+            (b"on", _) => Self::Enable(true),
+            (b"off", _) => Self::Enable(false),
+            (b"nopass", _) => Self::ClearPasswords { accepts_any: true },
+            (b"resetpass", _) => Self::ClearPasswords { accepts_any: false },
+            (b"clearselectors", _) => Self::ClearSelectors,
+            (b"reset", _) => Self::Reset,
+            (_, [b'>', password @ ..]) => Self::AddPassword(Hash::of(password)),
+            (_, [b'<', password @ ..]) => Self::RemovePassword(Hash::of(password)),
+            (_, [b'#', hex @ ..]) => Self::AddPassword(Hash::parse(hex)?),
+            (_, [b'!', hex @ ..]) => Self::RemovePassword(Hash::parse(hex)?),
+            (_, [b'(', inner @ .., b')']) => {
+                // Such a word would end the selector when its stored rules are read.
+                let grant = |word: &[u8]| {
+                    if word.ends_with(b")") { Err(SYNTAX) } else { Grant::parse(word, commands) }
+                };
+                Self::AddSelector(words(inner).map(grant).collect::<Result<_, _>>()?)
+            }
+            _ => Self::Grant(Grant::parse(text, commands)?),
+        })
+    }
+}
+
+impl Grant {
+    fn parse(text: &[u8], commands: Option<&Commands>) -> Result<Self, &'static str> {
+        Ok(match (&text.to_ascii_lowercase()[..], text) {
+            _ if !is_word(text) => return Err(SYNTAX),
+            (b"allkeys" | b"~*", _) => Self::AllKeys(true),
+            (b"resetkeys", _) => Self::AllKeys(false),
+            (b"allchannels" | b"&*", _) => Self::AllChannels(true),
+            (b"resetchannels", _) => Self::AllChannels(false),
+            (b"allcommands" | b"+@all", _) => Self::AllCommands(true),
+            (b"nocommands" | b"-@all", _) => Self::AllCommands(false),
+            (_, [b'&', pattern @ ..]) => Self::Channels(pattern.into()),
+            (_, [b'~', pattern @ ..]) => Self::Keys(Rights::ALL, pattern.into()),
+            (_, [b'%', rest @ ..]) => {
+                let (letters, pattern) = split(rest, b'~').ok_or(SYNTAX)?;
+                let letters = letters.to_ascii_lowercase();
+                if letters.is_empty() || !letters.iter().all(|letter| b"rw".contains(letter)) {
+                    return Err(SYNTAX);
+                }
+                Self::Keys(
+                    Rights { read: letters.contains(&b'r'), write: letters.contains(&b'w') },
+                    pattern.into(),
+                )
+            }
+            ([sign @ (b'+' | b'-'), name @ ..], _) => {
+                let (allows, target) = (*sign == b'+', Target::parse(name)?);
+                if commands.is_some_and(|commands| !target.exists(allows, commands)) {
+                    return Err(UNKNOWN);
+                }
+                Self::Commands(allows, target)
+            }
+            _ => return Err(SYNTAX),
+        })
+    }
+}
+
+impl Target {
+    fn parse(name: &[u8]) -> Result<Self, &'static str> {
+        match (name.strip_prefix(b"@"), split(name, b'|')) {
+            (Some(category), _) => Categories::find(category).map(Self::Category).ok_or(UNKNOWN),
+            (None, None) => Ok(Self::Command(name.into())),
+            (None, Some((_, []))) => Err(SYNTAX),
+            (None, Some((_, first))) if first.contains(&b'|') => {
+                Err("Allowing first-arg of a subcommand is not supported")
+            }
+            (None, Some((name, first))) => Ok(Self::Subcommand(name.into(), first.into())),
+        }
+    }
+
+    /// A first argument can be allowed, but only a real subcommand can be taken away.
+    fn exists(&self, allows: bool, commands: &Commands) -> bool {
+        let find = |name| Subject::of(Row::find(name, commands), &[]);
+        let is_absent = |name: &[u8]| words(ABSENT.as_bytes()).any(|absent| absent == name);
+        match self {
+            Self::Category(_) => true,
+            Self::Command(name) => find(name).is_some() || is_absent(name),
+            Self::Subcommand(name, first) => match find(name) {
+                Some(command) if command.is_container() => {
+                    command.subcommand(first).is_some() || is_absent(&self.text())
+                }
+                Some(_) => allows,
+                None => is_absent(name),
+            },
+        }
+    }
+
+    /// Whether it names `subject`, whose first argument is `argument`.
+    pub(super) fn covers(&self, subject: &Subject, argument: &[u8]) -> bool {
+        let is = |name: &[u8]| name.eq_ignore_ascii_case(subject.name.as_bytes());
+        match self {
+            Self::Category(category) => subject.categories.contain(*category),
+            Self::Command(name) => is(name),
+            Self::Subcommand(name, first) => is(name) && first.eq_ignore_ascii_case(argument),
+        }
+    }
+
+    pub(super) fn text(&self) -> Vec<u8> {
+        match self {
+            Self::Category(category) => {
+                ["@"].into_iter().chain(category.names()).flat_map(str::bytes).collect()
+            }
+            Self::Command(name) => name.clone(),
+            Self::Subcommand(name, first) => [&name[..], first].join(&b'|'),
+        }
+    }
+}
+
+/// What stands before and after the first `sign`.
+fn split(text: &[u8], sign: u8) -> Option<(&[u8], &[u8])> {
+    let mut parts = text.splitn(2, |byte| *byte == sign);
+    parts.next().zip(parts.next())
+}

@@ -1,0 +1,292 @@
+//! A user: what rules make of it, what it may do, and the rules that describe it.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
+use super::{DEFAULT, Subject};
+use crate::codec::resp::write;
+use crate::gateway::commands::Commands;
+use crate::kv::{self, Rights};
+
+/// The most steps for matching the keys of one command, some milliseconds. After them, keys are refused.
+const MATCHING_STEPS: u64 = 4_000_000;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct User {
+    pub(super) name: Vec<u8>,
+    is_on: bool,
+    accepts_any: bool,
+    passwords: Vec<Hash>,
+    root: Selector,
+    /// Further rights. One selector must allow a command and all of its keys.
+    selectors: Vec<Selector>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Selector {
+    all_commands: bool,
+    /// Exceptions. The last one that covers a command decides.
+    commands: Vec<(bool, Target)>,
+    all_keys: bool,
+    keys: Vec<(Rights, Vec<u8>)>,
+    all_channels: bool,
+    channels: Vec<Vec<u8>>,
+}
+
+/// What a user may not do.
+#[derive(Debug)]
+pub(super) struct Denial<'a> {
+    pub(super) subject: Subject,
+    /// `None` if it is the command itself.
+    pub(super) key: Option<&'a Bytes>,
+}
+
+impl User {
+    /// A user who may do nothing.
+    pub(crate) fn new(name: &[u8]) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+
+    /// The user of a record in the catalog. If this build cannot read its rules, it may do nothing.
+    pub(crate) fn stored(name: &[u8], record: &[u8]) -> Option<Self> {
+        let text: &[u8] = match (name, record) {
+            (DEFAULT, []) => b"on nopass ~* &* +@all",
+            (_, []) => return None,
+            (_, text) => text,
+        };
+        let user = Rule::parse_all(words(text), None).and_then(|rules| Self::new(name).with(&rules));
+        Some(user.unwrap_or_else(|_| Self::new(name)))
+    }
+
+    /// The user after these rules.
+    pub(crate) fn with(mut self, rules: &[Rule]) -> Result<Self, RuleError> {
+        for Rule { change, shown } in rules {
+            self.apply(change).map_err(|why| RuleError { shown: shown.clone(), why: Some(why) })?;
+        }
+        Ok(self)
+    }
+
+    fn apply(&mut self, change: &Change) -> Result<(), &'static str> {
+        match change {
+            Change::Nothing => {}
+            Change::Enable(is_on) => self.is_on = *is_on,
+            Change::ClearPasswords { accepts_any } => {
+                (self.accepts_any, self.passwords) = (*accepts_any, Vec::new())
+            }
+            Change::AddPassword(hash) => {
+                self.accepts_any = false;
+                add(&mut self.passwords, hash);
+            }
+            Change::RemovePassword(hash) if self.passwords.contains(hash) => {
+                self.passwords.retain(|it| it != hash)
+            }
+            Change::RemovePassword(_) => {
+                return Err("The password you are trying to remove from the user does not exist");
+            }
+            Change::Grant(grant) => self.root.apply(grant)?,
+            Change::AddSelector(grants) => {
+                let mut selector = Selector::default();
+                grants.iter().try_for_each(|grant| selector.apply(grant))?;
+                add(&mut self.selectors, &selector);
+            }
+            Change::ClearSelectors => self.selectors.clear(),
+            Change::Reset => *self = Self::new(&self.name),
+        }
+        Ok(())
+    }
+
+    pub(super) fn needs_password(&self) -> bool {
+        !self.accepts_any
+    }
+
+    /// Whether it can log in with this password, or without one.
+    pub(super) fn accepts(&self, password: Option<&Hash>) -> bool {
+        self.is_on
+            && (self.accepts_any || password.is_some_and(|hash| self.passwords.iter().any(|it| it.is(hash))))
+    }
+
+    pub(super) fn is_unrestricted(&self) -> bool {
+        self.root.all_keys && self.root.all_commands && self.root.commands.is_empty()
+    }
+
+    /// Whether it may run any command of `@admin`.
+    pub(super) fn is_admin(&self, commands: &Commands) -> bool {
+        Subject::all(commands).filter(|subject| subject.is_admin()).any(|subject| {
+            let argument = subject.subcommand.map_or("", |row| row.name()).as_bytes();
+            self.all_selectors().any(|selector| selector.runs(&subject, argument))
+        })
+    }
+
+    fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
+        core::iter::once(&self.root).chain(&self.selectors)
+    }
+
+    /// Whether it may run a command. As in Redis, the selector that got furthest gives the reason.
+    pub(super) fn judge<'a>(&self, subject: Subject, arguments: &'a [Bytes]) -> Result<(), Denial<'a>> {
+        if subject.is_free() {
+            return Ok(());
+        }
+        let argument = arguments.get(1).map_or(&[][..], |first| first);
+        let (mut furthest, mut steps) = (None, MATCHING_STEPS);
+        for selector in self.all_selectors().filter(|selector| selector.runs(&subject, argument)) {
+            match subject.first_refused(arguments, |key, needed| selector.reaches(key, needed, &mut steps)) {
+                None => return Ok(()),
+                refused => furthest = furthest.max(refused),
+            }
+        }
+        Err(Denial { subject, key: furthest.map(|(_, key)| key) })
+    }
+
+    fn flags(&self) -> impl Iterator<Item = &'static [u8]> {
+        let state = if self.is_on { "on" } else { "off" };
+        [state].into_iter().chain(self.accepts_any.then_some("nopass")).map(str::as_bytes)
+    }
+
+    /// Rules that make this user of a new one, for ACL LIST and the catalog.
+    pub(crate) fn rules(&self) -> Vec<u8> {
+        let passwords = self.passwords.iter().map(|hash| [b"#", hash.hex().as_bytes()].concat());
+        let selectors = self.selectors.iter().map(|selector| [b"(", &selector.rules()[..], b")"].concat());
+        joined(self.flags().map(Vec::from).chain(passwords).chain([self.root.rules()]).chain(selectors))
+    }
+
+    /// The reply to ACL GETUSER.
+    pub(super) fn describe(&self, out: &mut Vec<u8>) {
+        write::map(out, 6);
+        write::bulk(out, b"flags");
+        write::set(out, self.flags().count());
+        self.flags().for_each(|flag| write::bulk(out, flag));
+        write::bulk(out, b"passwords");
+        write::array(out, self.passwords.len());
+        self.passwords.iter().for_each(|hash| write::bulk(out, hash.hex().as_bytes()));
+        self.root.describe(out);
+        write::bulk(out, b"selectors");
+        write::array(out, self.selectors.len());
+        for selector in &self.selectors {
+            write::map(out, 3);
+            selector.describe(out);
+        }
+    }
+}
+
+impl Selector {
+    fn apply(&mut self, grant: &Grant) -> Result<(), &'static str> {
+        match grant {
+            Grant::AllCommands(all) => (self.all_commands, self.commands) = (*all, Vec::new()),
+            Grant::AllKeys(all) => (self.all_keys, self.keys) = (*all, Vec::new()),
+            Grant::AllChannels(all) => (self.all_channels, self.channels) = (*all, Vec::new()),
+            Grant::Commands(allows, target) => {
+                self.commands.retain(|(_, earlier)| earlier != target);
+                self.commands.push((*allows, target.clone()));
+            }
+            Grant::Keys(..) if self.all_keys => {
+                return Err(
+                    "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have \
+                     any effect. Try 'resetkeys' to start with an empty list of patterns",
+                );
+            }
+            Grant::Keys(rights, pattern) => match self.keys.iter_mut().find(|(_, known)| known == pattern) {
+                Some((had, _)) => {
+                    *had = Rights { read: had.read || rights.read, write: had.write || rights.write }
+                }
+                None => self.keys.push((*rights, pattern.clone())),
+            },
+            Grant::Channels(_) if self.all_channels => {
+                return Err(
+                    "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not \
+                     have any effect. Try 'resetchannels' to start with an empty list of channels",
+                );
+            }
+            Grant::Channels(pattern) => add(&mut self.channels, pattern),
+        }
+        Ok(())
+    }
+
+    fn runs(&self, subject: &Subject, argument: &[u8]) -> bool {
+        let last = self.commands.iter().rfind(|(_, target)| target.covers(subject, argument));
+        last.map_or(self.all_commands, |(allows, _)| *allows)
+    }
+
+    fn reaches(&self, key: &[u8], needed: Rights, steps: &mut u64) -> bool {
+        let grants = |(rights, pattern): &(Rights, Vec<u8>)| {
+            rights.cover(needed) && kv::matches(pattern, key, steps) == Some(true)
+        };
+        self.all_keys || self.keys.iter().any(grants)
+    }
+
+    /// The rules for commands, keys and channels.
+    fn parts(&self) -> [Vec<u8>; 3] {
+        let rule = |start: &str, rest: &[u8]| [start.as_bytes(), rest].concat();
+        let sign = |allows| if allows { "+" } else { "-" };
+        let commands = self.commands.iter().map(|(allows, target)| rule(sign(*allows), &target.text()));
+        let keys = self.keys.iter().map(|(rights, pattern)| match (rights.read, rights.write) {
+            // `~*` would be read back as `allkeys`, which no pattern may follow.
+            (true, true) if pattern == b"*" => rule("%RW~", pattern),
+            (true, true) => rule("~", pattern),
+            (true, false) => rule("%R~", pattern),
+            (false, _) => rule("%W~", pattern),
+        });
+        let channels = self.channels.iter().map(|pattern| rule("&", pattern));
+        [
+            joined([rule(sign(self.all_commands), b"@all")].into_iter().chain(commands)),
+            if self.all_keys { b"~*".into() } else { joined(keys) },
+            if self.all_channels { b"&*".into() } else { joined(channels) },
+        ]
+    }
+
+    fn rules(&self) -> Vec<u8> {
+        let [commands, keys, channels] = self.parts();
+        let reset = if self.all_channels { "" } else { "resetchannels" };
+        joined([keys, reset.into(), channels, commands].into_iter())
+    }
+
+    fn describe(&self, out: &mut Vec<u8>) {
+        for (name, rules) in ["commands", "keys", "channels"].into_iter().zip(self.parts()) {
+            write::bulk(out, name.as_bytes());
+            write::bulk(out, &rules);
+        }
+    }
+}
+
+fn add<T: PartialEq + Clone>(set: &mut Vec<T>, new: &T) {
+    if !set.contains(new) {
+        set.push(new.clone());
+    }
+}
+
+fn joined(words: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
+    words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+
+    #[test]
+    fn every_user_comes_back_from_its_stored_rules() {
+        let pieces: Vec<_> =
+            "on,nopass,>p,~,%R~,%W~,&,*,*,a,(,),+get,-@slow,+@all,|,+config|get, ,\n".split(',').collect();
+        let (mut rng, mut applied) = (Rng::new(1), 0);
+        for _ in 0..300 {
+            let mut user = User::new(b"u");
+            for _ in 0..100 {
+                let len = 1 + rng.below(5);
+                let word: Vec<u8> =
+                    (0..len).flat_map(|_| pieces[rng.below(pieces.len() as u64) as usize].bytes()).collect();
+                let rules = Rule::parse_all([&word[..]].into_iter(), Some(&Commands::KEY_VALUE));
+                let Ok(changed) = rules.and_then(|rules| user.clone().with(&rules)) else { continue };
+                (user, applied) = (changed, applied + 1);
+                assert_eq!(User::stored(b"u", &user.rules()).as_ref(), Some(&user));
+            }
+        }
+        assert!(applied > 5_000, "{applied}");
+    }
+
+    #[test]
+    fn stored_rules_may_name_new_commands_and_allow_nothing_if_unreadable() {
+        assert!(User::stored(b"u", b"on nopass +@all -newer").unwrap().accepts(None));
+        assert_eq!(User::stored(DEFAULT, b"on nopass +@all ?newer"), Some(User::new(DEFAULT)));
+    }
+}

@@ -1,0 +1,138 @@
+//! Changes the cluster's catalog, for ACL SETUSER, ACL DELUSER and CONFIG SET.
+//!
+//! The gateway computes new records from the catalog that it knows, and sends them guarded by the old ones.
+//! Each reply contains the committed catalog. After a conflict, the gateway computes them again from that.
+//! After success, the change is in force on this node before the client has its reply.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::acl::{Rule, User, record_of};
+use super::command::Data;
+use super::reply::{Reply, number};
+use super::then::Then;
+use super::{Connection, Kind, Process, Step};
+use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
+
+/// How often a change is sent while others change the same records.
+const MAX_TRIES: u32 = 16;
+
+/// A change of one record.
+#[derive(Debug)]
+pub(super) enum Edit {
+    User(Vec<u8>, Vec<Rule>),
+    DeleteUser(Vec<u8>),
+    Setting(&'static [u8], String),
+}
+
+/// Pending changes.
+#[derive(Debug)]
+pub(super) struct Editing {
+    command: &'static str,
+    edits: Vec<Edit>,
+    /// The reply if the amendment is made. `None` while this node catches up.
+    reply: Option<Reply>,
+    tries: u32,
+}
+
+pub(super) fn too_many_rules() -> Reply {
+    Reply::error(&format!("ERR a user has at most {} rules; nothing was done", Rule::MAX))
+}
+
+impl Editing {
+    /// The request that makes the changes to `catalog`.
+    fn plan(&mut self, catalog: &Catalog) -> Result<Request, Reply> {
+        let (mut amendment, mut deleted) = (Amendment::default(), None);
+        for edit in &self.edits {
+            match edit {
+                Edit::User(name, rules) => {
+                    let record = record_of(name);
+                    let user = User::stored(name, catalog.get(&record)).unwrap_or_else(|| User::new(name));
+                    let rules = user.with(rules).map_err(|error| Reply::error(&error.text()))?.rules();
+                    if rules.split(|byte| *byte == b' ').count() > Rule::MAX {
+                        return Err(too_many_rules());
+                    }
+                    amendment.set(catalog, &record, &rules);
+                }
+                Edit::DeleteUser(name) => {
+                    let record = record_of(name);
+                    *deleted.get_or_insert(0) += u64::from(!catalog.get(&record).is_empty());
+                    amendment.set(catalog, &record, b"");
+                }
+                Edit::Setting(name, value) => amendment.set(catalog, name, value.as_bytes()),
+            }
+        }
+        self.tries += 1;
+        self.reply = Some(deleted.map_or_else(Reply::ok, |count| Reply::of(|out| number(out, count))));
+        Ok(amendment.into_request())
+    }
+
+    /// Handles an outcome. `Ok` is the next request, `Err` the result.
+    pub(super) fn next(&mut self, outcome: Outcome, process: &Process) -> Result<Request, Outcome> {
+        let (verdict, catalog) = match outcome {
+            Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
+            Outcome::Applied(_) if process.version.cluster >= Catalog::SINCE => {
+                (Amended::Done, process.access.catalog())
+            }
+            // A new cluster raises itself after its first commit. A write without effect waits behind that.
+            Outcome::Applied(_) if self.tries == 0 => {
+                self.tries += 1;
+                return Ok(Request::CloseSession { session: 0 });
+            }
+            Outcome::SessionClosed => return Ok(Request::Barrier),
+            Outcome::Applied(_) => {
+                let (command, since) = (self.command, Catalog::SINCE);
+                let text = format!(
+                    "ERR {command} needs cluster version {since}: upgrade every node, then run 'quorate upgrade'"
+                );
+                return Err(Reply::error(&text).into_outcome());
+            }
+            failed => return Err(failed),
+        };
+        process.access.adopt(&catalog);
+        let next = match (verdict, self.reply.take()) {
+            (Amended::Done, Some(reply)) => Err(reply),
+            (Amended::Refused, _) => {
+                Err(Reply::error("ERR all users together may take 1 MiB: delete some; nothing was done"))
+            }
+            _ if self.tries >= MAX_TRIES => {
+                Err(Reply::error("TRYAGAIN others keep changing the same user or setting; nothing was done"))
+            }
+            (Amended::Done | Amended::Conflict, _) => self.plan(&catalog),
+        };
+        next.map_err(Reply::into_outcome)
+    }
+}
+
+impl Connection {
+    /// Makes the changes of `command`. Returns an error, or `None` after the node was asked.
+    pub(super) fn edit(
+        &mut self,
+        command: &'static str,
+        edits: Vec<Edit>,
+        step: &mut Step<'_>,
+    ) -> Option<Reply> {
+        let process = step.context.process;
+        for edit in &edits {
+            if let Edit::User(name, _) | Edit::DeleteUser(name) = edit
+                && process.access.is_in_file(name)
+            {
+                return Some(Reply::quoting(
+                    "ERR user '",
+                    name,
+                    "' is set in this node's aclfile: change it there, on every node",
+                ));
+            }
+        }
+        let mut editing = Box::new(Editing { command, edits, reply: None, tries: 0 });
+        // Before it refuses, this node makes sure that what it knows is not outdated.
+        let request = match process.version.cluster >= Catalog::SINCE {
+            true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
+            false => Request::Barrier,
+        };
+        self.hold(Data { kind: Kind::Write, request, slot: 0, bytes: 0, then: Then::Edit(editing) }, step);
+        None
+    }
+}

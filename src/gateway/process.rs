@@ -1,0 +1,85 @@
+//! What all connections of a server share.
+
+use super::{Access, CommandStats, SlowLog};
+use crate::node::Node;
+use crate::raft::Version;
+use crate::replica::{StateMachine, Usage};
+use crate::time::Micros;
+
+/// Facts about the process for INFO, CONFIG GET and CLIENT. The driver keeps them up to date.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Process {
+    /// The process id.
+    pub pid: u32,
+    /// When the process started, on the monotonic clock.
+    pub started: Micros,
+    /// The port for clients.
+    pub port: u16,
+    /// The commit of the build, or an empty string if it is unknown.
+    pub commit: &'static str,
+    /// The version of the cluster.
+    pub version: Version,
+    /// The highest cluster version that this build supports.
+    pub can_do: Version,
+    /// Whether the node is still reading its disk, or [awaits its users](Node::awaits_catalog). Data
+    /// commands then fail with `LOADING`.
+    pub loading: bool,
+    /// Whether the node's disk has no space for the log.
+    pub disk_full: bool,
+    /// Connected clients.
+    pub clients: u64,
+    /// Connections accepted since the start.
+    pub connections_received: u64,
+    /// Bytes of memory in use, or 0 if unknown.
+    pub memory: u64,
+    /// Number of `fdatasync` calls for the log since the start.
+    pub log_syncs: u64,
+    /// Total time of these calls, in microseconds.
+    pub log_sync_us: u64,
+    /// Time of the longest of these calls, in microseconds.
+    pub log_sync_max_us: u64,
+    /// Commands that took the state machine long. The driver adds them.
+    pub slow_log: SlowLog,
+    /// Statistics of the commands. Connections update them.
+    pub command_stats: CommandStats,
+    /// The settings of the server, by their names, for CONFIG GET.
+    pub settings: alloc::sync::Arc<[(&'static str, alloc::string::String)]>,
+    /// The users.
+    pub access: Access,
+    /// Whether the driver performs [`Action::Order`](super::Action::Order) and
+    /// [`Action::Audit`](super::Action::Audit). Otherwise the commands that need it fail.
+    pub takes_orders: bool,
+    /// What the state machine uses.
+    pub usage: Usage,
+    /// The most bytes of memory that were in use, or 0 if unknown.
+    pub memory_peak: u64,
+    /// Processor time in the program, in microseconds.
+    pub cpu_user_us: u64,
+    /// Processor time in the kernel, in microseconds.
+    pub cpu_system_us: u64,
+    /// Bytes read from clients.
+    pub bytes_in: u64,
+    /// Bytes written to clients.
+    pub bytes_out: u64,
+    /// Connections that were refused.
+    pub connections_refused: u64,
+}
+
+impl Process {
+    /// Takes over what connections need to know of the node: its versions, its users and whether it is
+    /// loading. Call it after each step of the node, before any connection is stepped.
+    #[inline]
+    pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
+        (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.is_disk_full());
+        if let Some(replica) = node.replica() {
+            self.usage = replica.usage();
+            self.access.adopt(replica.catalog());
+        }
+        let was_loading =
+            core::mem::replace(&mut self.loading, node.is_recovering() || node.awaits_catalog());
+        if was_loading && !self.loading {
+            self.access.caught_up();
+        }
+    }
+}
