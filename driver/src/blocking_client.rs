@@ -40,7 +40,7 @@ impl BlockingConnection {
         Self::connect_with(&Connector::default(), address, until)
     }
 
-    /// Like [`connect`](Self::connect), with the TLS of `connector`.
+    /// Like [`connect`](Self::connect), with the TLS and the login of `connector`.
     pub fn connect_with(connector: &Connector, address: &str, until: Instant) -> io::Result<Self> {
         let stream = connector.connect(address, || left(until))?;
         Ok(Self { stream, input: Input::new(CHUNK), parser: ReplyParser::new(MAX_REPLY) })
@@ -125,7 +125,7 @@ impl Client {
         })
     }
 
-    /// Opens its connections with the TLS of `connector`.
+    /// Opens its connections with the TLS and the login of `connector`.
     pub fn with_connector(self, connector: Connector) -> Self {
         Self { connector, ..self }
     }
@@ -176,13 +176,7 @@ impl Client {
             let mut answers = Vec::new();
             for action in std::mem::take(&mut self.actions) {
                 match action {
-                    Action::Connect { link, endpoint } => answers.push(match self.connect(&endpoint) {
-                        Ok(stream) => {
-                            self.links.insert(link, stream);
-                            Event::Connected { link }
-                        }
-                        Err(error) => self.disconnected(link, Some(error)),
-                    }),
+                    Action::Connect { link, endpoint } => answers.extend(self.connect(link, &endpoint)),
                     Action::Send { link, bytes } => {
                         let sent = self.links.get_mut(&link).map(|stream| stream.write_all(&bytes));
                         if let Some(Err(error)) = sent {
@@ -202,8 +196,19 @@ impl Client {
         }
     }
 
-    fn connect(&self, endpoint: &str) -> io::Result<Stream<TcpStream>> {
-        self.connector.connect(endpoint, || Ok(self.connect_timeout))
+    fn connect(&mut self, link: LinkId, endpoint: &str) -> Vec<Event> {
+        match self.connector.connect(endpoint, || Ok(self.connect_timeout)) {
+            Ok(stream) => {
+                self.links.insert(link, stream);
+                vec![Event::Connected { link }]
+            }
+            // The clerk gets a refused login as its first reply, and knows whether a retry helps.
+            Err(error) if error.kind() == io::ErrorKind::Other => {
+                let bytes = format!("-{error}\r\n").into();
+                vec![Event::Connected { link }, Event::Received { link, bytes }, Event::Disconnected { link }]
+            }
+            Err(error) => vec![self.disconnected(link, Some(error))],
+        }
     }
 
     fn disconnected(&mut self, link: LinkId, error: Option<io::Error>) -> Event {

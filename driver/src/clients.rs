@@ -1,28 +1,29 @@
 //! Client connections: moves bytes between sockets and [`gateway::Connection`]s, and requests and
 //! replies between those and the node.
 
+mod admission;
 mod client;
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io;
 use std::mem;
-use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use mio::event::Event as Readiness;
 use mio::net::TcpListener;
-use mio::{Interest, Registry, Token};
-use quorate::gateway::{self, Commands, Connection, Context};
+use mio::{Registry, Token};
+use quorate::gateway::{self, Commands, Context, Order, Process};
 use quorate::node;
 use quorate::replica::{Outcome, Request, StateMachine};
 use quorate::time::{Micros, Now};
 
+pub(crate) use self::admission::Refused;
 use self::client::{Client, READ_SPACE_MOST};
-use crate::appetite::Appetite;
 use crate::farewells::Farewells;
-use crate::listener::{Accepted, Listener};
+use crate::listener::Listener;
 use crate::slots::Slots;
-use crate::tls::{self, Doorway, Passage, Port, Stream};
+use crate::stderr::LogLevel;
+use crate::tls::{self, Doorway};
 use crate::work_list::WorkList;
 
 /// Once the commands of a turn have so many bytes, further clients wait for the next one: what has to be copied and sent for them
@@ -35,19 +36,6 @@ const MAX_SPARES: usize = 1024;
 
 /// How long a connection that is being closed may take to write what waits. Microseconds.
 const CLOSING: Micros = 2_000_000;
-
-/// What a client above the limit is told.
-const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
-
-/// So many clients above the limit may be in their handshakes, to be told that afterwards.
-const TO_BE_REFUSED: usize = 32;
-
-/// Encryption alone would let anybody in.
-const DENIED: &[u8] = b"-DENIED clients of other machines need a certificate: show one of the server's \
-    --tls-ca-cert-file, or start the server with --insecure\r\n";
-
-/// How often people are told that clients are refused for want of room. Microseconds.
-const TOLD_FULL: Micros = 60_000_000;
 
 /// All connections of clients.
 #[derive(Debug)]
@@ -78,7 +66,16 @@ pub(crate) struct Clients {
     actions: gateway::Actions,
     /// Buffers to read into.
     spares: Vec<BytesMut>,
+    /// What connections have asked of the event loop.
+    orders: Vec<(node::RequestId, Order)>,
+    /// The connections above `max_clients`, oldest first.
+    reserve: BTreeSet<u64>,
+    /// How long a client may be idle.
+    timeout: Option<Micros>,
     received: u64,
+    pub(crate) refused: Refused,
+    bytes_in: u64,
+    bytes_out: u64,
 }
 
 impl Clients {
@@ -110,7 +107,13 @@ impl Clients {
             timers: BTreeSet::new(),
             actions: gateway::Actions::new(),
             spares: Vec::new(),
+            orders: Vec::new(),
+            reserve: BTreeSet::new(),
+            timeout: None,
             received: 0,
+            refused: Refused::default(),
+            bytes_in: 0,
+            bytes_out: 0,
         }
     }
 
@@ -130,14 +133,27 @@ impl Clients {
         }
     }
 
-    /// Connected clients.
-    pub(crate) fn count(&self) -> usize {
-        self.clients.len()
+    /// Adds the figures about clients.
+    pub(crate) fn count(&self, process: &mut Process) {
+        (process.clients, process.connections_received) = (self.clients.len() as u64, self.received);
+        (process.bytes_in, process.bytes_out) = (self.bytes_in, self.bytes_out);
+        process.connections_refused = self.refused.full + self.refused.denied;
     }
 
-    /// Connections taken since the start.
-    pub(crate) fn received(&self) -> u64 {
-        self.received
+    pub(crate) fn failed_handshakes(&self) -> u64 {
+        self.doorway.failures
+    }
+
+    pub(crate) fn has(&self, name: u64) -> bool {
+        self.clients.iter().any(|(other, _)| other == name)
+    }
+
+    pub(crate) fn has_orders(&self) -> bool {
+        !self.orders.is_empty()
+    }
+
+    pub(crate) fn take_orders(&mut self) -> Vec<(node::RequestId, Order)> {
+        mem::take(&mut self.orders)
     }
 
     /// Whether bytes wait to be written.
@@ -155,6 +171,8 @@ impl Clients {
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty()
             || !self.touched.is_empty()
+            || !self.dirty.is_empty()
+            || self.has_orders()
             || self.listener.as_ref().is_some_and(Listener::is_ready)
     }
 
@@ -174,109 +192,6 @@ impl Clients {
             client.writable = true;
         }
         client.queue(name, &mut self.ready, &mut self.dirty);
-    }
-
-    /// Takes new connections. An error is one that people should know about.
-    pub(crate) fn accept(&mut self, now: Now) -> io::Result<()> {
-        let Some(listener) = &mut self.listener else { return Ok(()) };
-        listener.turn(now.mono);
-        loop {
-            let Some(listener) = &mut self.listener else { return Ok(()) };
-            match listener.accept(now.mono) {
-                Accepted::Enough => return Ok(()),
-                Accepted::Failed(error) => return Err(error),
-                Accepted::Stream(socket, from) if self.doorway.port.accept.is_some() => {
-                    let room = self.max_clients.saturating_sub(self.clients.len()) + TO_BE_REFUSED;
-                    self.doorway.accept(socket, from, room)?;
-                }
-                Accepted::Stream(socket, from) => self.add(now, Stream::plain(socket), from)?,
-            }
-        }
-    }
-
-    /// Takes the connections whose handshakes are done. An error is one that people should know about.
-    pub(crate) fn take_from_doorway(&mut self, now: Now) -> io::Result<()> {
-        let mut result = Ok(());
-        while let Some(Passage { stream, address, .. }) = self.doorway.try_next() {
-            if let Some(stream) = stream {
-                result = result.and(self.add(now, stream, address));
-            }
-        }
-        result
-    }
-
-    /// Changes what the port speaks. If it requires TLS, clients of plain text get their pending replies
-    /// and are closed.
-    pub(crate) fn enforce(&mut self, port: Port, is_protected: bool) {
-        let plain = self.clients.iter().filter(|(_, client)| port.requires_tls && !client.stream.is_tls());
-        for name in plain.map(|(name, _)| name).collect::<Vec<_>>() {
-            let Some(client) = self.clients.get_mut(name) else { continue };
-            client.ended = true;
-            if !mem::replace(&mut client.in_touched, true) {
-                self.touched.push(name);
-            }
-        }
-        (self.doorway.port, self.is_protected) = (port, is_protected);
-    }
-
-    fn refuse(&mut self, now: Micros, mut stream: Stream, reply: &[u8]) {
-        // The socket is new and its buffer empty: this does not block, and nothing can be done if it fails.
-        let _ = stream.write(reply);
-        self.farewells.add(now, stream.finish());
-    }
-
-    #[cold]
-    fn add(&mut self, now: Now, mut stream: Stream, from: SocketAddr) -> io::Result<()> {
-        self.received += 1;
-        if self.is_protected && !stream.has_certificate() && !from.ip().to_canonical().is_loopback() {
-            self.refuse(now.mono, stream, DENIED);
-            self.doorway.log(&format!("denied a client at {}: it showed no certificate", from.ip()));
-            return Ok(());
-        }
-        if self.clients.len() >= self.max_clients {
-            self.refuse(now.mono, stream, FULL);
-            return self.tell_that_it_is_full(now.mono);
-        }
-        let (registry, first) = (&self.registry, self.first_token);
-        let (settings, commands) = (&self.settings, self.commands);
-        let ready = &mut self.ready;
-        self.clients.insert_with(|name, place| {
-            let interest = Interest::READABLE | Interest::WRITABLE;
-            registry.register(&mut stream.socket, Token(first + 2 * place), interest).ok()?;
-            // A client that has just connected has mostly sent its first command already.
-            ready.push(name);
-            Some(Client {
-                stream,
-                connection: Connection::serving(name, &from.to_string(), now, settings, commands),
-                readable: true,
-                writable: true,
-                appetite: Appetite::default(),
-                ending: false,
-                ended: false,
-                fresh: false,
-                closing: false,
-                in_ready: true,
-                in_touched: false,
-                in_answered: false,
-                in_dirty: false,
-                timer: None,
-                close_by: None,
-            })
-        });
-        Ok(())
-    }
-
-    /// Once a minute: who is refused tries again and again.
-    fn tell_that_it_is_full(&mut self, now: Micros) -> io::Result<()> {
-        if self.told_full_at.is_some_and(|at| now < at.saturating_add(TOLD_FULL)) {
-            return Ok(());
-        }
-        self.told_full_at = Some(now);
-        Err(io::Error::other(format!(
-            "{} clients are connected, which is the maximum (--max-clients, or the limit of open \
-             files); others are refused",
-            self.clients.len()
-        )))
     }
 
     /// Reads what has come, a bounded number of bytes from each client that wants input. Those that are
@@ -299,7 +214,7 @@ impl Clients {
                 continue;
             }
             client.connection.lend(&mut self.spares);
-            let read = client.read();
+            let read = client.read(&mut self.bytes_in);
             // Only who reads much needs to look at the clock.
             ends = client.appetite.get() >= READ_SPACE_MOST && is_late();
             match read {
@@ -453,6 +368,11 @@ impl Clients {
                     client.connection.step(now, event, context, &mut self.actions);
                 }
             }
+            gateway::Action::Order { id, order } => self.orders.push((id, *order)),
+            gateway::Action::Audit { line, is_routine: true } => {
+                self.doorway.stderr().log(LogLevel::Debug, line)
+            }
+            gateway::Action::Audit { line, is_routine: false } => self.doorway.stderr().audit(line),
             gateway::Action::TakeSnapshot => events.push(node::Event::TakeSnapshot),
             gateway::Action::Close => {
                 if let Some(client) = self.clients.get_mut(name) {
@@ -471,7 +391,7 @@ impl Clients {
         for name in dirty.drain(..) {
             let Some(client) = self.clients.get_mut(name) else { continue };
             client.in_dirty = false;
-            let written = client.write();
+            let written = client.write(&mut self.bytes_out);
             if written.is_err() {
                 self.remove(name, events);
             } else if client.closing && client.connection.output().is_empty() {
@@ -497,11 +417,16 @@ impl Clients {
 
     #[cold]
     fn remove<S: StateMachine>(&mut self, name: u64, events: &mut Vec<node::Event<S>>) -> Option<Client> {
+        self.forget(name).inspect(|_| events.push(node::Event::ConnectionClosed { connection: name }))
+    }
+
+    /// Removes a client without notifying the node.
+    fn forget(&mut self, name: u64) -> Option<Client> {
         let client = self.clients.remove(name)?;
         if let Some(at) = client.timer {
             self.timers.remove(&(at, name));
         }
-        events.push(node::Event::ConnectionClosed { connection: name });
+        self.refused.full += u64::from(self.reserve.remove(&name) && !client.connection.is_logged_in());
         Some(client)
     }
 }

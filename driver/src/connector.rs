@@ -1,6 +1,6 @@
-//! How clients and tools connect to a node: in plain text, or with TLS.
+//! How clients and tools connect to a node: in plain text or with TLS, and as which user.
 
-use std::io::{self, ErrorKind};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +14,31 @@ use crate::tls::{self, Files, Side, Stream, Tls, TlsFiles};
 pub struct Connector {
     pub(crate) tls: Option<Arc<dyn Tls>>,
     pub(crate) server_name: Option<String>,
+    pub(crate) login: Option<Login>,
+}
+
+/// The bytes of an AUTH.
+#[derive(Clone)]
+pub(crate) struct Login(Vec<u8>);
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Login(..)")
+    }
+}
+
+impl Login {
+    /// An error of the kind `Other` has the text of the server.
+    fn send(&self, stream: &mut Stream<TcpStream>) -> io::Result<()> {
+        stream.write_all(&self.0)?;
+        // Nothing follows the reply before the next command.
+        let mut line = String::new();
+        BufReader::new(stream.take(1024)).read_line(&mut line)?;
+        match line.trim_end() {
+            "+OK" => Ok(()),
+            other => Err(other.strip_prefix('-').map_or(ErrorKind::UnexpectedEof.into(), io::Error::other)),
+        }
+    }
 }
 
 impl Connector {
@@ -26,7 +51,14 @@ impl Connector {
     pub fn tls(files: &TlsFiles, server_name: Option<&str>) -> io::Result<Self> {
         let tls = Files::read(files, Side::Clients).and_then(|files| tls::dialler(&files));
         let tls = tls.map_err(|Usage(text)| io::Error::new(ErrorKind::InvalidInput, text))?;
-        Ok(Self { tls: Some(tls), server_name: server_name.map(Into::into) })
+        Ok(Self { tls: Some(tls), server_name: server_name.map(Into::into), login: None })
+    }
+
+    /// Logs in on each new connection. The user of `requirepass` is `default`.
+    pub fn with_login(self, user: &str, password: impl AsRef<[u8]>) -> Self {
+        let mut command = Vec::new();
+        quorate::codec::resp::write::request(&mut command, &[b"AUTH", user.as_bytes(), password.as_ref()]);
+        Self { login: Some(Login(command)), ..self }
     }
 
     /// Connects to the first address of `host:port` that answers. `patience` gives the time for each step.
@@ -59,6 +91,7 @@ impl Connector {
             }
             _ => error,
         })?;
+        self.login.iter().try_for_each(|login| login.send(&mut stream))?;
         Ok(stream)
     }
 }

@@ -41,6 +41,8 @@
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
+//! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
+//! | `http`, `notify` | probes, metrics, and reports to systemd | they answer while the loop waits for a disk |
 //! | `stderr` | writes the log for people | a pipe that nobody reads stalls nothing |
 //!
 //! The threads return results through channels and ring a bell, which takes a system call only if
@@ -50,39 +52,48 @@
 //!
 //! These are limited: bytes read from one socket per turn; connections accepted per turn; the
 //! number of clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each,
-//! and the time for connecting, the first frame and closing ([`PeerLimits`]); and the output that
+//! and the time for connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the output that
 //! waits for one client ([`gateway::Settings`](quorate::gateway::Settings)). A client that does not
 //! read its replies is not read from.
 
+mod orders;
+mod start;
+
+pub use start::{End, Setup, StartError};
+
 use std::cell::LazyCell;
 use std::io;
-use std::sync::mpsc::{Receiver, channel};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
-use quorate::gateway::{CommandStats, Commands, Context, Process, Settings};
-use quorate::node::{self, Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
-use quorate::raft::{ConfigError, NodeId};
+use quorate::gateway::{Commands, Context, Process};
+use quorate::node::{Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
+use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
 use quorate::storage::{DiskBatch, DiskError, DiskOp};
-use quorate::time::{Micros, Now};
+use quorate::time::{Micros, Millis, Now};
 
 use crate::alarm::Alarm;
+use crate::backups::Backups;
 use crate::bell::Bell;
 use crate::clients::Clients;
 use crate::clock::Clock;
-use crate::disk::Disk;
 use crate::handle::{Calls, Facts, Handle};
+use crate::http::{Gauges, Http};
 use crate::job_lane::JobLanes;
-use crate::log_lane::LogLane;
-use crate::peer::{PeerLimits, Peers};
+use crate::log_lane::{LogLane, SyncTimes};
+use crate::mailbox::{Letter, Mailbox};
+use crate::notify::Notifier;
+use crate::peer::Peers;
 use crate::process;
+use crate::settings::Settings;
 use crate::signals::StopSignal;
 use crate::sleeper::Sleeper;
 use crate::stderr::Stderr;
 use crate::timed::Timed;
-use crate::tls::{Doorway, Keeper, Loaded, Policy, Side};
+use crate::tls::Keeper;
 
 const BELL: Token = Token(0);
 const STOP: Token = Token(1);
@@ -114,70 +125,8 @@ const LOG_FIRST_BYTES: usize = 32 << 10;
 /// Clients that send long commands are read from for so long in one turn: heartbeats wait meanwhile. Microseconds.
 const READ_TIME: Micros = 10_000;
 
-/// What a restart takes for an entry besides the time for its bytes, in bytes of short entries: about a microsecond.
-const ENTRY_COST: u64 = 128;
-
 /// How old the figure of the process's memory may be. Microseconds.
 const MEMORY_AGE: Micros = 1_000_000;
-
-/// What a server is made of.
-#[derive(Debug)]
-pub struct Setup {
-    /// The node's settings.
-    pub node: node::Config,
-    /// The settings of client connections.
-    pub gateway: Settings,
-    /// The limits of connections between nodes.
-    pub peers: PeerLimits,
-    /// Most clients at once.
-    pub max_clients: usize,
-    /// The data directory, locked.
-    pub disk: Disk,
-    /// The bound socket on which clients connect.
-    pub client_listener: std::net::TcpListener,
-    /// Where peers connect; bound.
-    pub peer_listener: std::net::TcpListener,
-    /// Where notes go.
-    pub stderr: Stderr,
-    /// Receives requests to stop the process.
-    pub stop: StopSignal,
-}
-
-/// Why a loop has ended.
-#[derive(Debug)]
-pub enum End {
-    /// It was asked to.
-    Stopped,
-    /// The node has halted.
-    Halted(Fault),
-}
-
-/// Why a loop could not start.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum StartError {
-    /// A setting cannot work.
-    Config(ConfigError),
-    /// The system refused something that every process needs.
-    System(io::Error),
-}
-
-impl std::fmt::Display for StartError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Config(error) => error.fmt(f),
-            Self::System(error) => write!(f, "the system refused a poll, a thread or a socket: {error}"),
-        }
-    }
-}
-
-impl std::error::Error for StartError {}
-
-impl From<io::Error> for StartError {
-    fn from(error: io::Error) -> Self {
-        Self::System(error)
-    }
-}
 
 /// A node with its sockets, disk threads and clock.
 #[derive(Debug)]
@@ -197,8 +146,13 @@ pub struct EventLoop<S: StateMachine> {
     jobs: JobLanes<S>,
     peers: Peers,
     clients: Clients,
-    /// What reloads the settings of TLS, and its results.
-    tls: Option<(Arc<Keeper>, Receiver<Policy>)>,
+    /// Reloads the settings of TLS.
+    keeper: Option<Arc<Keeper>>,
+    mailbox: Mailbox,
+    letters: Receiver<Letter>,
+    /// The settings in force.
+    settings: Settings,
+    backups: Backups,
     commands: &'static Commands,
     /// Of other threads of this process.
     calls: Calls,
@@ -214,7 +168,17 @@ pub struct EventLoop<S: StateMachine> {
     now: Now,
     /// What clients see of the process.
     process: Process,
-    memory_read: Option<Micros>,
+    /// When its memory and processor time were read.
+    measured: Option<Micros>,
+    /// Dropped after `calls`, so that no probe waits for a loop that has ended.
+    http: Option<Http>,
+    notifier: Notifier,
+    /// The Unix time of the start.
+    started: Millis,
+    /// The generation of the users that all connections have seen.
+    users_seen: u64,
+    warned_of_default: bool,
+    looked_for_limit: bool,
     /// When to end, finished or not, once a stop was asked for.
     stop_by: Option<Micros>,
     stopped: bool,
@@ -227,118 +191,6 @@ where
     Job<Timed<S>>: Send,
     Garbage<Timed<S>>: Send,
 {
-    /// Starts the threads and the node, which begins to read its disk. Its clients get the commands of the
-    /// key-value store.
-    #[cold]
-    pub fn start(setup: Setup) -> Result<Self, StartError> {
-        Self::serving(setup, &Commands::KEY_VALUE)
-    }
-
-    /// The same with other commands.
-    #[cold]
-    pub(crate) fn serving(setup: Setup, commands: &'static Commands) -> Result<Self, StartError> {
-        let poll = Poll::new()?;
-        let bell = Arc::new(Bell::new(&poll, BELL)?);
-        let clock = Clock::start();
-        let now = clock.now();
-        let mut actions = Actions::new();
-        let (id, patience) = (setup.node.raft.id, setup.node.request_timeout);
-        let log_bytes = setup.node.snapshot_log_bytes;
-        let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
-        // Who sets a size wants that size.
-        if log_bytes == crate::Settings::default().snapshot_log_bytes {
-            node.measure_log_by_restart(ENTRY_COST);
-        }
-        let log = LogLane::start(setup.disk.clone(), Arc::clone(&bell))?;
-        let jobs = JobLanes::start(&setup.disk, &bell)?;
-        let registry = || poll.registry().try_clone();
-        let doorway = |side| Doorway::new(side, Arc::clone(&bell), setup.stderr.clone());
-        let peers = Peers::new(registry()?, setup.peers, FIRST_LINK, Arc::clone(&bell), doorway(Side::Peers));
-        let clients = Clients::new(
-            registry()?,
-            setup.gateway,
-            commands,
-            setup.max_clients,
-            FIRST_CLIENT,
-            doorway(Side::Clients),
-        );
-        let calls = Calls::new(Arc::clone(&bell));
-        let mut stop = setup.stop;
-        stop.register(poll.registry(), STOP)?;
-        let port = setup.client_listener.local_addr()?.port();
-        setup.client_listener.set_nonblocking(true)?;
-        setup.peer_listener.set_nonblocking(true)?;
-        let listeners =
-            (TcpListener::from_std(setup.client_listener), TcpListener::from_std(setup.peer_listener));
-        // Clients are told that the node is loading; peers have to wait.
-        let mut clients = clients;
-        clients.listen(listeners.0, CLIENT_LISTENER)?;
-        let mut process = Process::default();
-        process.command_stats = CommandStats::new(commands);
-        process.loading = true;
-        process.pid = std::process::id();
-        process.started = now.mono;
-        process.port = port;
-        process.commit = env!("QUORATE_COMMIT");
-        let mut this = Self {
-            sleeper: Sleeper::new(&poll, TIMER)?,
-            poll,
-            bell,
-            clock,
-            node,
-            id,
-            events: Vec::new(),
-            actions,
-            log,
-            batches: Vec::new(),
-            jobs,
-            peers,
-            clients,
-            tls: None,
-            commands,
-            calls,
-            patience,
-            peer_listener: Some(listeners.1),
-            stderr: setup.stderr,
-            stop,
-            alarm: Alarm::default(),
-            log_is_full: false,
-            now,
-            process,
-            memory_read: None,
-            stop_by: None,
-            stopped: false,
-            fault: None,
-        };
-        this.perform();
-        Ok(this)
-    }
-
-    /// Follows these settings of TLS, and their later changes. Call it before [`run`](Self::run).
-    pub(crate) fn secure(&mut self, loaded: Loaded) -> io::Result<()> {
-        self.enforce(loaded.policy.clone());
-        let ((sender, policies), bell) = (channel(), Arc::clone(&self.bell));
-        let publish = move |policy| {
-            // A loop that is gone needs no policy.
-            let _ = sender.send(policy);
-            bell.ring();
-        };
-        self.tls = Some((Keeper::start(loaded, self.stderr.clone(), publish)?, policies));
-        Ok(())
-    }
-
-    /// Changes the settings of TLS from other threads.
-    pub(crate) fn keeper(&self) -> Weak<Keeper> {
-        self.tls.as_ref().map_or_else(Weak::new, |(keeper, _)| Arc::downgrade(keeper))
-    }
-
-    #[cold]
-    fn enforce(&mut self, policy: Policy) {
-        self.clients.enforce(policy.clients, policy.is_protected);
-        self.peers.enforce(self.clock.mono(), self.id, policy.peers);
-        self.process.settings = policy.shown.into();
-    }
-
     /// Runs until the process is asked to stop or the node halts. Calls `ready` once, when clients
     /// and other nodes can connect.
     #[inline(never)]
@@ -414,9 +266,10 @@ where
         }
         // For deadlines only: what is stepped gets the clock that is read when all of this is done.
         let now = Now { mono: self.clock.mono(), ..self.now };
-        for result in [self.peers.accept(now.mono, &mut self.events), self.clients.accept(now)] {
+        for result in [self.peers.accept(now.mono, &mut self.events), self.clients.accept(now, &self.process)]
+        {
             if let Err(error) = result {
-                self.stderr.note(format_args!("cannot accept a connection: {error}"));
+                self.stderr.warn(format_args!("cannot accept a connection: {error}"));
             }
         }
         self.peers.read(now.mono, &mut self.events);
@@ -429,13 +282,14 @@ where
         if !self.bell.was_rung() {
             return;
         }
-        if let Some(policy) = self.tls.as_ref().and_then(|(_, policies)| policies.try_iter().last()) {
-            self.enforce(policy);
+        while let Ok(letter) = self.letters.try_recv() {
+            self.now = self.clock.now();
+            self.receive(letter);
         }
         let now = Now { mono: self.clock.mono(), ..self.now };
         self.peers.take_from_threads(now.mono, &mut self.events);
-        if let Err(error) = self.clients.take_from_doorway(now) {
-            self.stderr.note(format_args!("cannot accept a connection: {error}"));
+        if let Err(error) = self.clients.take_from_doorway(now, &self.process) {
+            self.stderr.warn(format_args!("cannot accept a connection: {error}"));
         }
         while let Some(done) = self.log.try_next() {
             self.events.push(Event::DiskDone { batch: done.batch, result: done.result });
@@ -443,8 +297,17 @@ where
         while let Some(job) = self.jobs.try_next() {
             self.events.push(Event::JobDone(job));
         }
-        let (level, node, process) = (self.node.version().machine, &self.node, &self.process);
-        let facts = || Facts { node: node.status(), process: process.clone() };
+        let level = self.node.version().machine;
+        let facts = || {
+            count(now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
+            let gauges = Gauges {
+                started: self.started,
+                last_backup: self.backups.last_finished(),
+                refused: self.clients.refused,
+                failed_handshakes: [self.clients.failed_handshakes(), self.peers.failed_handshakes()],
+            };
+            Facts { node: self.node.status(), process: self.process.clone(), gauges }
+        };
         self.calls.take(now.mono, level, self.patience, facts, &mut self.events);
     }
 
@@ -462,13 +325,25 @@ where
         if self.alarm.rings(now.mono) {
             self.events.push(Event::Wake);
             self.check_lanes();
+            self.backups.expire(now.mono);
+            self.look_for_limit();
         }
         self.step_node();
+        if self.clients.has_orders() {
+            self.perform_orders();
+        }
+        if self.process.access.generation() != self.users_seen {
+            self.review_users();
+        }
     }
 
     fn step_node(&mut self) {
         if !self.events.is_empty() {
+            if let Some(replica) = self.node.replica() {
+                replica.state().set_threshold(self.settings.slowlog_threshold);
+            }
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
+            self.process.follow(&self.node);
             self.note_slow();
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());
             self.perform();
@@ -509,6 +384,7 @@ where
                 Action::WakeAt(at) => self.alarm.set(at),
                 Action::Discard(garbage) => self.jobs.discard(garbage),
                 Action::Note(note) => self.stderr.note(note.0),
+                Action::Warn(note) => self.stderr.warn(note.0),
                 Action::Stopped => self.stopped = true,
                 Action::Halt(fault) => self.fault = Some(fault),
                 // A newer library's action that this driver does not know: going on would break what it promises.
@@ -550,7 +426,6 @@ where
 
     #[cold]
     fn listen(&mut self) -> io::Result<()> {
-        self.process.loading = false;
         if let Some(peer) = self.peer_listener.take() {
             self.peers.listen(peer, PEER_LISTENER)?;
         }
@@ -567,6 +442,7 @@ where
             }
             self.stop_by = Some(self.clock.now().mono.saturating_add(STOP_TIMEOUT));
             self.stderr.note("stopping");
+            self.notifier.send("STOPPING=1");
             self.clients.close_listener();
             self.peers.close_listener();
             self.peer_listener = None;
@@ -589,7 +465,7 @@ where
         self.look_for_room();
         let longest = self.log.times().take_recent_max_us();
         if longest >= SLOW_SYNC {
-            self.stderr.note(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
+            self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
         }
     }
 
@@ -598,26 +474,18 @@ where
         let is_full = self.log.is_full() || self.jobs.wait_for_room();
         if is_full != self.log_is_full {
             self.log_is_full = is_full;
-            let full = "the disk is full: free some space";
-            self.stderr.note(if is_full { full } else { "the disk has free space again" });
+            if is_full {
+                self.stderr.warn("the disk is full: free some space");
+            } else {
+                self.stderr.note("the disk has free space again");
+            }
             self.events.push(Event::DiskRoom(!is_full));
         }
     }
 
-    /// Renews what clients may see of the process.
+    /// Renews the figures that clients may see of the process.
     fn count(&mut self) {
-        let (now, process, times) = (self.now.mono, &mut self.process, self.log.times());
-        (process.version, process.can_do) = (self.node.version(), self.node.can_do());
-        process.disk_full = self.node.is_disk_full();
-        process.clients = self.clients.count() as u64;
-        process.connections_received = self.clients.received();
-        process.log_syncs = times.count();
-        process.log_sync_us = times.total_us();
-        process.log_sync_max_us = times.max_us();
-        if self.memory_read.is_none_or(|at| now.saturating_sub(at) >= MEMORY_AGE) {
-            self.memory_read = Some(now);
-            process.memory = process::resident_bytes().unwrap_or(0);
-        }
+        count(self.now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
     }
 
     /// Calls the node from other threads.
@@ -628,6 +496,22 @@ where
     /// The node's number.
     pub fn id(&self) -> NodeId {
         self.id
+    }
+}
+
+fn count(
+    now: Micros,
+    process: &mut Process,
+    measured: &mut Option<Micros>,
+    clients: &Clients,
+    syncs: &SyncTimes,
+) {
+    clients.count(process);
+    (process.log_syncs, process.log_sync_us, process.log_sync_max_us) =
+        (syncs.count(), syncs.total_us(), syncs.max_us());
+    if measured.is_none_or(|at| now.saturating_sub(at) >= MEMORY_AGE) {
+        *measured = Some(now);
+        process::measure(process);
     }
 }
 

@@ -29,6 +29,23 @@ impl Usage {
 /// Where the nodes of a local cluster are reached by clients, if nobody says otherwise.
 pub(crate) const LOCAL_NODES: [&str; 3] = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
 
+/// A setting that is one of a few words.
+pub(crate) trait Choice: Copy + PartialEq + 'static {
+    const WORDS: &[(&str, Self)];
+
+    fn parse(flag: &str, value: &OsStr) -> Result<Self, Usage> {
+        let found = Self::WORDS.iter().find(|(word, _)| value.eq_ignore_ascii_case(word));
+        found.map(|(_, choice)| *choice).ok_or_else(|| {
+            let words: Vec<_> = Self::WORDS.iter().map(|(word, _)| *word).collect();
+            Usage::flag(flag, format_args!("'{}' must be one of {}", value.display(), words.join(", ")))
+        })
+    }
+
+    fn word(choice: Option<Self>) -> &'static str {
+        Self::WORDS.iter().find(|(_, known)| Some(*known) == choice).map_or("off", |(word, _)| word)
+    }
+}
+
 /// The name of a file.
 pub(crate) fn file(flag: &str, value: OsString) -> Result<PathBuf, Usage> {
     if value.is_empty() { Err(Usage::flag(flag, "names no file")) } else { Ok(value.into()) }
@@ -53,18 +70,7 @@ pub(crate) fn number(flag: &str, value: &OsStr, range: RangeInclusive<u64>) -> R
 
 /// A number of bytes within `range`: digits, with k, m or g (or KiB, MiB, GiB) for powers of 1,024.
 pub(crate) fn bytes(flag: &str, value: &OsStr, range: RangeInclusive<u64>) -> Result<u64, Usage> {
-    let parse = |text: &str| -> Option<u64> {
-        let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-        let shift = match text[digits.len()..].to_ascii_lowercase().as_str() {
-            "" | "b" => 0,
-            "k" | "kb" | "kib" => 10,
-            "m" | "mb" | "mib" => 20,
-            "g" | "gb" | "gib" => 30,
-            _ => return None,
-        };
-        digits.parse::<u64>().ok()?.checked_mul(1 << shift)
-    };
-    let parsed = value.to_str().and_then(parse).filter(|n| range.contains(n));
+    let parsed = value.to_str().and_then(quorate::gateway::parse_size).filter(|n| range.contains(n));
     parsed.ok_or_else(|| {
         let (least, most) = (range.start(), range.end());
         let value = value.to_string_lossy();

@@ -72,6 +72,7 @@ pub struct Facts {
     pub node: Status,
     /// The process.
     pub process: Process,
+    pub(crate) gauges: crate::http::Gauges,
 }
 
 impl Handle {
@@ -140,6 +141,13 @@ impl<T> fmt::Debug for Pending<T> {
 }
 
 impl<T> Pending<T> {
+    /// The value, unless the call fails or takes longer than `patience`.
+    pub(crate) fn wait_at_most(self, patience: std::time::Duration) -> Option<T> {
+        let waited =
+            self.slot.filled.wait_timeout_while(self.slot.state(), patience, |state| state.answer.is_none());
+        (self.convert)(waited.unwrap_or_else(PoisonError::into_inner).0.answer.take()?).ok()
+    }
+
     /// Waits for the result. It comes after the request timeout at the latest.
     ///
     /// # Errors
@@ -301,6 +309,12 @@ impl Inbox {
         let mut orders = self.orders();
         // An order that nobody takes is dropped, and says so.
         let Some(bell) = orders.bell.clone() else { return };
+        // Probes give up while the loop waits for a disk, and their questions must not pile up.
+        if matches!(order, Order::Status(_)) {
+            orders
+                .waiting
+                .retain(|old| !matches!(old, Order::Status(to) if Arc::strong_count(&to.slot) == 1));
+        }
         orders.waiting.push(order);
         drop(orders);
         bell.ring();
@@ -357,7 +371,7 @@ impl Calls {
         now: Micros,
         level: u64,
         patience: Micros,
-        facts: impl Fn() -> Facts,
+        mut facts: impl FnMut() -> Facts,
         events: &mut Vec<Event<S>>,
     ) {
         let orders = std::mem::take(&mut self.inbox.orders().waiting);

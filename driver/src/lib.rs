@@ -51,6 +51,7 @@
 mod address;
 mod alarm;
 mod appetite;
+mod backups;
 mod bell;
 pub mod blocking_client;
 pub mod cli;
@@ -67,14 +68,18 @@ mod farewells;
 mod flags;
 pub mod fleet;
 mod handle;
+mod http;
 #[doc(hidden)]
 pub mod job_lane;
+mod json;
 mod listener;
 mod log_disk;
 #[doc(hidden)]
 pub mod log_lane;
+mod mailbox;
 #[doc(hidden)]
 pub mod node_info;
+mod notify;
 mod page_cache;
 #[doc(hidden)]
 pub mod peer;
@@ -92,6 +97,7 @@ pub mod stderr;
 mod survivor;
 #[cfg(test)]
 mod testing;
+mod text;
 #[doc(hidden)]
 pub mod timed;
 mod tls;
@@ -103,6 +109,7 @@ pub use quorate;
 pub use quorate::app::{Answer, App, Call, Command, Refusal, Timer, packed};
 pub use server::{Running, Server, ServerError};
 pub use settings::Settings;
+pub use stderr::{LogFormat, LogLevel};
 pub use tls::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 
 /// The README's examples, as tests.

@@ -17,7 +17,7 @@ const MAX_PER_TURN: usize = 64;
 const PAUSE: Micros = 100_000;
 
 /// A silent connection is probed by the kernel after this time, so that a vanished host is noticed.
-const KEEPALIVE: Duration = Duration::from_secs(60);
+pub(crate) const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// What came of a try to take a connection.
 pub(crate) enum Accepted {
@@ -38,12 +38,14 @@ pub(crate) struct Listener {
     /// Leave them until then.
     paused_until: Option<Micros>,
     left: usize,
+    /// For new connections. `None` for no probes.
+    pub(crate) keepalive: Option<Duration>,
 }
 
 impl Listener {
     pub(crate) fn new(mut socket: TcpListener, registry: &Registry, token: Token) -> io::Result<Self> {
         registry.register(&mut socket, token, Interest::READABLE)?;
-        Ok(Self { socket, ready: true, paused_until: None, left: MAX_PER_TURN })
+        Ok(Self { socket, ready: true, paused_until: None, left: MAX_PER_TURN, keepalive: Some(KEEPALIVE) })
     }
 
     /// The poll has said that connections wait.
@@ -75,7 +77,7 @@ impl Listener {
             match self.socket.accept() {
                 Ok((stream, from)) => {
                     self.left -= 1;
-                    prepare(&stream);
+                    prepare_with(&stream, self.keepalive);
                     return Accepted::Stream(stream, from);
                 }
                 Err(error) => match error.kind() {
@@ -95,9 +97,13 @@ impl Listener {
 
 /// Sets what every connection has: no delay of small writes, and probes of silent peers.
 pub(crate) fn prepare(stream: &TcpStream) {
+    prepare_with(stream, Some(KEEPALIVE));
+}
+
+fn prepare_with(stream: &TcpStream, keepalive: Option<Duration>) {
     // Both are a help, not a need: a connection without them is still right.
     let _ = stream.set_nodelay(true);
-    let _ = sockopt::set_socket_keepalive(stream, true);
+    let _ = sockopt::set_socket_keepalive(stream, keepalive.is_some());
     #[cfg(not(target_os = "openbsd"))]
-    let _ = sockopt::set_tcp_keepidle(stream, KEEPALIVE);
+    let _ = sockopt::set_tcp_keepidle(stream, keepalive.unwrap_or(KEEPALIVE));
 }

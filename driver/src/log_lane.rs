@@ -17,9 +17,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate::gateway::Totals;
 use quorate::storage::{BatchId, DiskBatch, DiskError, DiskOp, DiskResult};
 
 use crate::bell::Bell;
+use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::log_disk::LogDisk;
 
@@ -54,13 +56,27 @@ pub struct SyncTimes {
     recent_max_us: AtomicU64,
     /// An average in which each sync weighs an eighth.
     average_us: AtomicU64,
+    /// How many took longer than none, one, … or all of [`Totals::BOUNDS`].
+    buckets: [AtomicU64; 13],
+    clock: Clock,
+    /// When the group began that is being written, or 0.
+    began: AtomicU64,
 }
 
 impl Default for SyncTimes {
     fn default() -> Self {
         let zero = || AtomicU64::new(0);
         let average_us = AtomicU64::new(ASSUMED);
-        Self { count: zero(), total_us: zero(), max_us: zero(), recent_max_us: zero(), average_us }
+        Self {
+            count: zero(),
+            total_us: zero(),
+            max_us: zero(),
+            recent_max_us: zero(),
+            average_us,
+            buckets: Default::default(),
+            clock: Clock::start(),
+            began: zero(),
+        }
     }
 }
 
@@ -90,7 +106,24 @@ impl SyncTimes {
         self.average_us.load(Ordering::Relaxed) < QUICK
     }
 
+    /// How many syncs took at most each of [`Totals::BOUNDS`], and how many there were.
+    pub(crate) fn histogram(&self) -> ([u64; 12], u64) {
+        let mut sum = 0;
+        let [within @ .., all] = self.buckets.each_ref().map(|bucket| {
+            sum += bucket.load(Ordering::Relaxed);
+            sum
+        });
+        (within, all)
+    }
+
+    /// How long the group has taken that is being written.
+    pub(crate) fn pending(&self) -> Option<Duration> {
+        let began = self.began.load(Ordering::Relaxed);
+        (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))
+    }
+
     fn add(&self, us: u64) {
+        self.buckets[Totals::BOUNDS.partition_point(|bound| *bound < us)].fetch_add(1, Ordering::Relaxed);
         self.count.fetch_add(1, Ordering::Relaxed);
         self.total_us.fetch_add(us, Ordering::Relaxed);
         self.max_us.fetch_max(us, Ordering::Relaxed);
@@ -196,6 +229,10 @@ impl LogLane {
     pub fn times(&self) -> &SyncTimes {
         &self.times
     }
+
+    pub(crate) fn shared_times(&self) -> Arc<SyncTimes> {
+        Arc::clone(&self.times)
+    }
 }
 
 impl Drop for LogLane {
@@ -269,7 +306,9 @@ impl<D: Perform> Writer<D> {
     fn attempt(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
         let mut durable = 0;
         if self.failed.is_none() {
+            self.times.began.store(self.times.clock.mono().max(1), Ordering::Relaxed);
             let result = self.write_and_sync(group, &mut durable);
+            self.times.began.store(0, Ordering::Relaxed);
             let is_full = result.as_ref().is_err_and(DiskError::is_full);
             self.full.store(is_full, Ordering::Relaxed);
             if !is_full {

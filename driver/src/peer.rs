@@ -198,6 +198,10 @@ impl Peers {
         }
     }
 
+    pub(crate) fn failed_handshakes(&self) -> u64 {
+        self.doorway.failures
+    }
+
     /// Hands a dialled connection to the doorway, for its handshake.
     #[cold]
     fn secure<S: StateMachine>(&mut self, name: LinkId, events: &mut Vec<Event<S>>) {
@@ -228,7 +232,7 @@ impl Peers {
         self.retire_at = next.map(|_| now + RETIRE);
         match next {
             Some(name) => self.end(name, End::Gone, events),
-            None => self.doorway.log("all connections to other nodes use TLS"),
+            None => self.doorway.stderr().note("all connections to other nodes use TLS"),
         }
     }
 

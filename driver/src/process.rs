@@ -2,16 +2,30 @@
 
 use std::fs;
 
+use quorate::gateway::Process;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that are not clients': listeners, links, files, the poll.
 const RESERVED_DESCRIPTORS: u64 = 512;
 
-/// Bytes of physical memory in use, where the system tells.
-pub(crate) fn resident_bytes() -> Option<u64> {
-    let pages = fs::read_to_string("/proc/self/statm").ok()?;
-    let resident: u64 = pages.split(' ').nth(1)?.parse().ok()?;
-    resident.checked_mul(rustix::param::page_size() as u64)
+/// Reads memory and processor time, where the system tells them.
+pub(crate) fn measure(process: &mut Process) {
+    let [status, stat] =
+        ["/proc/self/status", "/proc/self/stat"].map(|file| fs::read_to_string(file).unwrap_or_default());
+    let number = |text: &str, nth| text.split_whitespace().nth(nth)?.parse::<u64>().ok();
+    let bytes = |name| Some(number(status.split_once(name)?.1, 0)? * 1024);
+    // The fields after the program's name, which may contain anything.
+    let micros = |nth| {
+        Some(number(stat.rsplit_once(')')?.1, nth)? * 1_000_000 / rustix::param::clock_ticks_per_second())
+    };
+    process.memory = bytes("VmRSS:").unwrap_or(process.memory);
+    process.memory_peak = bytes("VmHWM:").unwrap_or(0).max(process.memory_peak);
+    process.cpu_user_us = micros(11).unwrap_or(process.cpu_user_us);
+    process.cpu_system_us = micros(12).unwrap_or(process.cpu_system_us);
+}
+
+pub(crate) fn open_files() -> Option<usize> {
+    fs::read_dir("/proc/self/fd").ok().map(Iterator::count)
 }
 
 /// Raises the limit of open files as far as the process may, and says how many clients it then has room for, at most

@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate::gateway::Service;
+use quorate::gateway::{Commands, Service};
 use quorate::node::{Addresses, Fault, Note};
 use quorate::raft::{DiskId, NodeId};
 
@@ -20,6 +20,8 @@ use crate::disk::Disk;
 use crate::event_loop::{self, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
+use crate::mailbox::Letter;
+use crate::notify::Notifier;
 use crate::peer::PeerLimits;
 use crate::process;
 use crate::settings::Settings;
@@ -159,18 +161,17 @@ impl<S: Service> Server<S> {
         let site = self.site()?;
         let stop = StopSignal::new().map_err(ServerError::System)?;
         let stopper = stop.stopper().map_err(ServerError::System)?;
-        let prefix = format!("node {}:", self.id);
         let (stderr, writer) = match self.log {
             Some(log) => Stderr::to(log),
-            None => Stderr::start(&prefix),
+            None => Stderr::of_node(self.id),
         }
         .map_err(ServerError::System)?;
         let (news, told) = channel();
         let settings = self.settings;
         let run = move || {
-            let ended = Prepared::new(site, &settings).and_then(|prepared| {
+            let ended = Prepared::new(site, &settings, S::commands()).and_then(|prepared| {
                 let disk = prepared.disk.clone();
-                let mut server = prepared.open::<S>(&settings, stop, stderr.clone())?;
+                let mut server = prepared.open::<S>(&settings, stop, stderr.clone(), Notifier::default())?;
                 let doors = (server.handle(), server.keeper());
                 let end = server.run(|| drop(news.send(Ok(doors))));
                 drop(server);
@@ -245,18 +246,42 @@ pub(crate) struct Prepared {
     pub(crate) disk: Disk,
     client_listener: TcpListener,
     peer_listener: TcpListener,
+    http_listener: Option<TcpListener>,
+    checked: Checked,
+}
+
+/// What settings name outside of the data directory.
+pub(crate) struct Checked {
     tls: Loaded,
+    users: Letter,
+    http: Option<SocketAddr>,
+}
+
+impl Checked {
+    /// Reads files and resolves names. Changes nothing.
+    pub(crate) fn new(site: &Site, settings: &Settings, commands: &Commands) -> Result<Self, Usage> {
+        settings.check()?;
+        Ok(Self {
+            tls: Loaded::new(site.clone(), settings.clone())?,
+            users: Letter::users(settings.aclfile.as_deref(), commands)?,
+            http: settings
+                .listen_http
+                .as_ref()
+                .map(|text| address::listen("listen-http", text))
+                .transpose()?,
+        })
+    }
 }
 
 impl Prepared {
     /// Listening comes first: an address that cannot be used leaves nothing behind on the disk.
-    pub(crate) fn new(site: Site, settings: &Settings) -> Result<Self, ServerError> {
-        settings.check()?;
-        let tls = Loaded::new(site.clone(), settings.clone())?;
+    pub(crate) fn new(site: Site, settings: &Settings, commands: &Commands) -> Result<Self, ServerError> {
+        let checked = Checked::new(&site, settings, commands)?;
         let client_listener = bind("listen-client", site.listen_client)?;
         let peer_listener = bind("listen-peer", site.listen_peer)?;
+        let http_listener = checked.http.map(|address| bind("listen-http", address)).transpose()?;
         let disk = Disk::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
-        Ok(Self { site, disk, client_listener, peer_listener, tls })
+        Ok(Self { site, disk, client_listener, peer_listener, http_listener, checked })
     }
 
     /// Makes the node, which begins to read its disk.
@@ -265,22 +290,15 @@ impl Prepared {
         settings: &Settings,
         stop: StopSignal,
         stderr: Stderr,
+        notifier: Notifier,
     ) -> Result<EventLoop<Timed<S::Machine>>, ServerError> {
         let random = || process::random_u128().map_err(ServerError::System);
         let node = settings.node(&self.site, random()? as u64, DiskId(random()?));
-        let max_clients = process::room_for_clients(settings.max_clients);
-        if max_clients < settings.max_clients {
-            stderr.note(format_args!(
-                "only {max_clients} clients can connect, not {}: the hard limit of open files is too \
-                 low (ulimit -Hn, or LimitNOFILE= of a systemd unit)",
-                settings.max_clients
-            ));
-        }
         let setup = Setup {
             peers: PeerLimits::new(node.max_frame_bytes()),
             gateway: settings.gateway(),
             node,
-            max_clients,
+            max_clients: settings.max_clients,
             disk: self.disk,
             client_listener: self.client_listener,
             peer_listener: self.peer_listener,
@@ -288,7 +306,8 @@ impl Prepared {
             stop,
         };
         let mut server = EventLoop::serving(setup, S::commands())?;
-        server.secure(self.tls).map_err(ServerError::System)?;
+        server.equip(settings.clone(), self.checked.tls, self.checked.users).map_err(ServerError::System)?;
+        server.report(self.site.directory, self.http_listener, notifier).map_err(ServerError::System)?;
         Ok(server)
     }
 }

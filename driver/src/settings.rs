@@ -4,7 +4,11 @@
 //! variable `QUORATE_MAX_CLIENTS`, `CONFIG GET max-clients`, and `--help`. A flag counts more than a
 //! variable, a variable more than the file, and the file more than the default.
 
-use std::ffi::{OsStr, OsString};
+mod rows;
+
+pub(crate) use rows::{Changes, ROWS, Row, find};
+
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -14,9 +18,11 @@ use quorate::gateway;
 use quorate::node;
 use quorate::raft::{self, DiskId};
 
+use self::rows::Shown;
 use crate::address::Site;
-use crate::flags::{self, Usage};
-use crate::tls::{Choice, Side, TlsSettings};
+use crate::flags::Usage;
+use crate::stderr::{LogFormat, LogLevel};
+use crate::tls::{Side, TlsSettings};
 
 /// The settings of a [`Server`](crate::Server): one field for each flag of `serve`.
 #[derive(Debug, Clone)]
@@ -27,7 +33,7 @@ pub struct Settings {
     pub listen_client: Option<String>,
     /// Where to accept other nodes. By default the peer address in the list of members.
     pub listen_peer: Option<String>,
-    /// Allow addresses that other machines can reach without TLS, and their clients without certificates.
+    /// Allow addresses that other machines can reach without TLS, and their clients without a password.
     pub insecure: bool,
     /// Forward clients' commands to the leader. Otherwise a follower replies `MOVED`.
     pub forward: bool,
@@ -52,6 +58,22 @@ pub struct Settings {
     pub max_clients: usize,
     /// Certificates, and who needs one.
     pub tls: TlsSettings,
+    /// A file with the users of this node, in the form of Redis.
+    pub aclfile: Option<PathBuf>,
+    /// Where to answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
+    pub listen_http: Option<String>,
+    /// Close a client that was idle for so long.
+    pub timeout: Option<Duration>,
+    /// The kernel probes a client's connection after so much silence, in whole seconds.
+    pub tcp_keepalive: Option<Duration>,
+    /// A command that takes so long enters SLOWLOG.
+    pub slowlog_threshold: Option<Duration>,
+    /// The most entries of SLOWLOG, up to 10,000.
+    pub slowlog_max_len: usize,
+    /// How much is logged.
+    pub log_level: LogLevel,
+    /// The form of the log on standard error.
+    pub log_format: LogFormat,
 }
 
 impl Default for Settings {
@@ -71,6 +93,14 @@ impl Default for Settings {
             segment_bytes: crate::disk::SEGMENT_BYTES,
             max_clients: 10_000,
             tls: TlsSettings::default(),
+            aclfile: None,
+            listen_http: None,
+            timeout: None,
+            tcp_keepalive: Some(crate::listener::KEEPALIVE),
+            slowlog_threshold: Some(Duration::from_micros(gateway::SlowLog::THRESHOLD)),
+            slowlog_max_len: gateway::SlowLog::MAX,
+            log_level: LogLevel::Info,
+            log_format: LogFormat::Text,
         }
     }
 }
@@ -83,327 +113,32 @@ pub(crate) struct Chosen {
     pub(crate) cluster: Option<String>,
     pub(crate) join: Option<String>,
     pub(crate) settings: Settings,
+    pub(crate) id_is_of_host: bool,
+    /// For each setting that was given: the text that counts, and where it stands.
+    pub(crate) given: BTreeMap<&'static str, (String, String)>,
 }
 
 impl Chosen {
-    /// The settings that differ in `new`, and that only a restart changes.
-    pub(crate) fn needing_restart(&self, new: &Self) -> Vec<&'static str> {
-        let (was, is) = (&self.settings, Settings { tls: self.settings.tls.clone(), ..new.settings.clone() });
-        let unshown = [
-            ("id", self.id != new.id),
-            ("data-dir", self.data_dir != new.data_dir),
-            ("cluster", self.cluster != new.cluster),
-            ("join", self.join != new.join),
-            ("listen-client", was.listen_client != is.listen_client),
-            ("listen-peer", was.listen_peer != is.listen_peer),
-            ("insecure", was.insecure != is.insecure),
-        ];
-        let shown = was.shown().into_iter().zip(is.shown()).map(|(was, is)| (was.0, was != is));
-        unshown.into_iter().chain(shown).filter_map(|(name, differs)| differs.then_some(name)).collect()
-    }
-}
-
-/// One setting.
-#[derive(Debug)]
-pub(crate) struct Row {
-    pub(crate) name: &'static str,
-    /// What stands for the value in the help. Empty for a switch.
-    pub(crate) value: &'static str,
-    help: &'static str,
-    set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
-    /// The value, where it is more than what this node was started with.
-    show: Option<fn(&Settings) -> Shown>,
-}
-
-/// A value for people.
-enum Shown {
-    Number(u64),
-    Bytes(u64),
-    Text(&'static str),
-}
-
-impl Shown {
-    /// As in Redis's replies: numbers are digits.
-    fn plain(&self) -> String {
-        match self {
-            Self::Number(number) | Self::Bytes(number) => number.to_string(),
-            Self::Text(text) => (*text).into(),
+    /// The value of a setting as text, if it has one.
+    pub(crate) fn value(&self, row: &Row) -> Option<String> {
+        match (row.name, row.show) {
+            (_, Some(show)) => Some(show(&self.settings).short()),
+            ("id", _) => self.id.map(|id| id.to_string()),
+            ("insecure", _) => Some(if self.settings.insecure { "yes" } else { "no" }.into()),
+            (name, _) => self.given.get(name).map(|(value, _)| value.clone()),
         }
     }
 
-    /// As one would write it.
-    fn short(&self) -> String {
-        match self {
-            Self::Bytes(bytes) if *bytes > 0 && bytes % (1 << 20) == 0 => format!("{}MiB", bytes >> 20),
-            other => other.plain(),
-        }
+    /// The settings of one kind whose values are not those in `old`.
+    pub(crate) fn differences(&self, old: &Self, changes: Changes) -> Vec<(&'static str, String)> {
+        let rows = ROWS.iter().filter(|row| row.changes == changes && self.value(row) != old.value(row));
+        rows.map(|row| (row.name, self.value(row).unwrap_or_default())).collect()
     }
 }
 
-fn millis(of: Duration) -> Shown {
-    Shown::Number(u64::try_from(of.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// A row that is shown nowhere but in the help.
-const fn about(
-    name: &'static str,
-    value: &'static str,
-    set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
-    help: &'static str,
-) -> Row {
-    Row { name, value, help, set, show: None }
-}
-
-const fn setting(
-    name: &'static str,
-    value: &'static str,
-    set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
-    show: fn(&Settings) -> Shown,
-    help: &'static str,
-) -> Row {
-    Row { name, value, help, set, show: Some(show) }
-}
-
-/// All settings, in the order of the help.
-pub(crate) const ROWS: &[Row] = &[
-    about(
-        "id",
-        "N",
-        |to, flag, value| set(&mut to.id, flags::number(flag, &value, 1..=u64::MAX).map(Some)),
-        "id of this node, from 1; one of --cluster",
-    ),
-    about(
-        "data-dir",
-        "DIR",
-        |to, flag, value| {
-            let directory =
-                if value.is_empty() { Err(Usage::flag(flag, "names no directory")) } else { Ok(value) };
-            set(&mut to.data_dir, directory.map(|directory| Some(directory.into())))
-        },
-        "directory for the log and snapshots; one process at a time can use it",
-    ),
-    about(
-        "cluster",
-        "LIST",
-        |to, flag, value| set(&mut to.cluster, flags::text(flag, value).map(Some)),
-        "the founding nodes: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach \
-         it. Once the cluster exists, the membership stored in it takes precedence. If a node starts with \
-         another address of its own than last time, the cluster adopts the new one. If all founding nodes have \
-         lost their data, they form a new cluster. A node that is started with --join never does",
-    ),
-    about(
-        "join",
-        "LIST",
-        |to, flag, value| set(&mut to.join, flags::text(flag, value).map(Some)),
-        "instead of --cluster, for a node that is added to a running cluster: some of its members. The node \
-         waits until 'quorate member add' adds it",
-    ),
-    about(
-        "listen-client",
-        "HOST:PORT",
-        |to, flag, value| set(&mut to.settings.listen_client, flags::text(flag, value).map(Some)),
-        "address on which to accept clients (CLIENT of this node in --cluster)",
-    ),
-    about(
-        "listen-peer",
-        "HOST:PORT",
-        |to, flag, value| set(&mut to.settings.listen_peer, flags::text(flag, value).map(Some)),
-        "address on which to accept other nodes (PEER of this node in --cluster)",
-    ),
-    about(
-        "insecure",
-        "",
-        |to, flag, value| {
-            let is_on = match &*value.to_string_lossy().to_ascii_lowercase() {
-                // The flag has no value.
-                "" | "yes" | "true" | "1" => true,
-                "no" | "false" | "0" => false,
-                other => return Err(Usage::flag(flag, format_args!("'{other}' must be yes or no"))),
-            };
-            set(&mut to.settings.insecure, Ok(is_on))
-        },
-        "allow addresses that other machines can reach without TLS, and their clients without certificates",
-    ),
-    setting(
-        "redirect",
-        "moved|forward",
-        |to, flag, value| {
-            let forward = match flags::text(flag, value)?.as_str() {
-                "moved" => false,
-                "forward" => true,
-                other => return Err(Usage::flag(flag, format_args!("'{other}' must be moved or forward"))),
-            };
-            set(&mut to.settings.forward, Ok(forward))
-        },
-        |of| Shown::Text(if of.forward { "forward" } else { "moved" }),
-        "how a follower handles commands: reply MOVED, or forward them to the leader",
-    ),
-    setting(
-        "election-timeout-ms",
-        "N",
-        |to, flag, value| set(&mut to.settings.election_timeout, time(flag, &value, 10, 600_000)),
-        |of| millis(of.election_timeout),
-        "a follower campaigns after one to two such times without a message from the leader",
-    ),
-    setting(
-        "heartbeat-ms",
-        "N",
-        |to, flag, value| set(&mut to.settings.heartbeat, time(flag, &value, 1, 300_000)),
-        |of| millis(of.heartbeat),
-        "interval of an idle leader's messages; less than half of --election-timeout-ms",
-    ),
-    setting(
-        "lease-ms",
-        "N",
-        |to, flag, value| set(&mut to.settings.lease, time(flag, &value, 1, 600_000).map(Some)),
-        |of| of.lease.map_or(Shown::Text("off"), millis),
-        "enable lease reads: after a majority has promised to elect no other leader for this time, the leader \
-         answers reads without asking it again. Must be less than --election-timeout-ms; a node promises no \
-         more than its own value allows. Lease reads rely on clocks: no node's clock may run faster than the \
-         leader's by more than the ratio of the two values, and the leader may not be paused for more than \
-         their difference between reading its clock and replying",
-    ),
-    setting(
-        "request-timeout-ms",
-        "N",
-        |to, flag, value| set(&mut to.settings.request_timeout, time(flag, &value, 1, 3_600_000)),
-        |of| millis(of.request_timeout),
-        "a command that is not finished by then gets an error, which says whether it may still take effect",
-    ),
-    setting(
-        "snapshot-log-bytes",
-        "N",
-        |to, flag, value| {
-            let bytes = if value == "none" { None } else { Some(flags::bytes(flag, &value, 512..=1 << 44)?) };
-            set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
-        },
-        |of| of.snapshot_log_bytes.map_or(Shown::Text("none"), Shown::Bytes),
-        "save a snapshot when the log has grown by this size; 'none' for never. With the default, long values count \
-         less, because a restart reads them faster: then the log may grow to 512 MiB",
-    ),
-    setting(
-        "snapshot-growth-percent",
-        "N",
-        |to, flag, value| {
-            let percent = flags::number(flag, &value, 0..=10_000)?;
-            set(&mut to.settings.snapshot_growth_percent, Ok(u32::try_from(percent).unwrap_or(u32::MAX)))
-        },
-        |of| Shown::Number(of.snapshot_growth_percent.into()),
-        "and by at least this share of the last snapshot's size. This keeps the cost of snapshots proportional \
-         to the amount of writes, and a restart applies hardly more log than that",
-    ),
-    setting(
-        "trailing-log-bytes",
-        "N",
-        |to, flag, value| set(&mut to.settings.trailing_log_bytes, flags::bytes(flag, &value, 0..=1 << 30)),
-        |of| Shown::Bytes(of.trailing_log_bytes),
-        "size of the log kept before a snapshot, for followers that are a little behind",
-    ),
-    setting(
-        "segment-bytes",
-        "N",
-        |to, flag, value| set(&mut to.settings.segment_bytes, flags::bytes(flag, &value, 1 << 16..=1 << 32)),
-        |of| Shown::Bytes(of.segment_bytes),
-        "size of a log file",
-    ),
-    setting(
-        "max-clients",
-        "N",
-        |to, flag, value| {
-            let most = flags::number(flag, &value, 1..=60_000)?;
-            set(&mut to.settings.max_clients, Ok(usize::try_from(most).unwrap_or(usize::MAX)))
-        },
-        |of| Shown::Number(of.max_clients as u64),
-        "maximum number of client connections",
-    ),
-    about(
-        "tls-cert-file",
-        "FILE",
-        |to, flag, value| set(&mut to.settings.tls.clients.certificate, flags::file(flag, value).map(Some)),
-        "certificate for clients, followed by intermediate ones, in PEM form",
-    ),
-    about(
-        "tls-key-file",
-        "FILE",
-        |to, flag, value| set(&mut to.settings.tls.clients.key, flags::file(flag, value).map(Some)),
-        "its private key",
-    ),
-    about(
-        "tls-ca-cert-file",
-        "FILE",
-        |to, flag, value| set(&mut to.settings.tls.clients.ca, flags::file(flag, value).map(Some)),
-        "the CAs of clients' certificates",
-    ),
-    setting(
-        "tls-auth-clients",
-        "WORD",
-        |to, flag, value| set(&mut to.settings.tls.auth_clients, Choice::parse(flag, &value).map(Some)),
-        |of| Shown::Text(Choice::word(Some(of.tls.auth_clients()))),
-        "whether clients need a certificate: yes, optional or no. A CA file makes yes the default",
-    ),
-    setting(
-        "tls-mode",
-        "WORD",
-        |to, flag, value| set(&mut to.settings.tls.mode, Choice::parse(flag, &value).map(Some)),
-        |of| Shown::Text(Choice::word(of.tls.mode())),
-        "accept: clients may also speak plain text; require: TLS only, the default with a certificate",
-    ),
-    about(
-        "peer-tls-cert-file",
-        "FILE",
-        |to, flag, value| set(&mut to.settings.tls.peers.certificate, flags::file(flag, value).map(Some)),
-        "certificate for other nodes, valid for the host of PEER, with the usages serverAuth and clientAuth",
-    ),
-    about(
-        "peer-tls-key-file",
-        "FILE",
-        |to, flag, value| set(&mut to.settings.tls.peers.key, flags::file(flag, value).map(Some)),
-        "its private key",
-    ),
-    about(
-        "peer-tls-ca-file",
-        "FILE",
-        |to, flag, value| set(&mut to.settings.tls.peers.ca, flags::file(flag, value).map(Some)),
-        "the cluster's own CAs: whoever has one of their certificates can act as a member",
-    ),
-    setting(
-        "peer-tls-mode",
-        "WORD",
-        |to, flag, value| set(&mut to.settings.tls.peer_mode, Choice::parse(flag, &value).map(Some)),
-        |of| Shown::Text(Choice::word(of.tls.peer_mode())),
-        "accept: take TLS and plain text, dial in plain text; dial: take both, dial with TLS; require: \
-         TLS only, the default with a certificate",
-    ),
-    about(
-        "peer-tls-names",
-        "LIST",
-        |to, flag, value| {
-            let names = flags::text(flag, value)?.split(',').map(|name| name.trim().to_owned()).collect();
-            set(&mut to.settings.tls.peer_names, Ok(names))
-        },
-        "accept only nodes with a certificate for one of these names, such as *.q.svc,db1.example.net",
-    ),
-];
-
-fn set<T>(to: &mut T, value: Result<T, Usage>) -> Result<(), Usage> {
-    value.map(|value| *to = value)
-}
-
-fn time(flag: &str, value: &OsStr, least: u64, most: u64) -> Result<Duration, Usage> {
-    flags::number(flag, value, least..=most).map(Duration::from_millis)
-}
-
-/// The setting of this name.
-pub(crate) fn find(name: &str) -> Option<&'static Row> {
-    ROWS.iter().find(|row| row.name == name)
-}
-
-impl Row {
-    /// Gives the setting a value, as text.
-    pub(crate) fn set(&self, to: &mut Chosen, value: OsString) -> Result<(), Usage> {
-        (self.set)(to, self.name, value)
-    }
-}
+/// The warning of a node and of `status`.
+pub(crate) const NO_MAXMEMORY: &str =
+    "nothing limits the data, so all nodes can run out of memory together: quorate config maxmemory=SIZE";
 
 /// Where the texts of the help begin, and where they end.
 const COLUMN: usize = 28;
@@ -412,10 +147,9 @@ const WIDTH: usize = 102;
 /// The part of the help that lists all settings with their defaults.
 pub(crate) fn help() -> String {
     let mut out = String::new();
-    let defaults = Settings::default();
-    for Row { name, value, help, show, .. } in ROWS {
+    for row @ Row { name, value, help, .. } in ROWS {
         let mut line = format!("  --{name} {value}").trim_end().to_owned();
-        let default = show.map_or_else(String::new, |show| format!(" ({})", show(&defaults).short()));
+        let default = row.default().map_or_else(String::new, |default| format!(" ({default})"));
         let text = format!("{help}{default}");
         for (n, word) in text.split(' ').enumerate() {
             let is_first = n == 0;
@@ -440,6 +174,19 @@ impl Settings {
     pub(crate) fn shown(&self) -> Vec<(&'static str, String)> {
         let value = |row: &'static Row| Some((row.name, row.show?(self).plain()));
         ROWS.iter().filter_map(value).collect()
+    }
+
+    /// These settings after CONFIG SET. An error has the name of a setting, and what is wrong.
+    pub(crate) fn changed(&self, values: &[(&'static str, String)]) -> Result<Self, (&'static str, String)> {
+        let mut chosen = Chosen { settings: self.clone(), ..Chosen::default() };
+        for &(name, ref value) in values {
+            let row = find(name)
+                .filter(|row| row.changes == Changes::Set)
+                .ok_or((name, "can't set immutable config".into()))?;
+            row.set(&mut chosen, value.into())
+                .map_err(|Usage(why)| (name, why.replacen(&format!("--{name}: "), "", 1)))?;
+        }
+        Ok(chosen.settings)
     }
 
     /// Checks the values, and that they fit together. A program may set what no flag accepts.
@@ -563,5 +310,23 @@ mod tests {
         assert_eq!(allowed(&settings, "0.0.0.0:1"), [false, false]);
         settings.insecure = true;
         assert_eq!(allowed(&settings, "0.0.0.0:1"), [true, true]);
+    }
+
+    #[test]
+    fn an_id_is_the_number_at_the_end_of_the_hosts_name() {
+        let ids = [("q-0", 1), ("q2-12.q3.svc", 0), ("q-0", 0), ("q-1a", 1)]
+            .map(|(host, more)| rows::id_of_host(host, more).ok());
+        assert_eq!(ids, [Some(1), Some(12), None, None]);
+    }
+
+    #[test]
+    fn the_manual_has_the_table_of_settings() {
+        let line = |row: &Row| {
+            let (default, changes) =
+                (row.default().unwrap_or("–".into()), format!("{:?}", row.changes).to_lowercase());
+            format!("| `{}` | {default} | {changes} | {} |\n", row.name, row.help.split(". ").next().unwrap())
+        };
+        let table: String = ROWS.iter().map(line).collect();
+        assert!(include_str!("../../src/docs/settings.md").contains(&table), "it should have:\n{table}");
     }
 }

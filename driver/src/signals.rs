@@ -14,7 +14,7 @@ use signal_hook::flag;
 use signal_hook::low_level::pipe;
 
 /// Calls `reload` after each SIGHUP, on a thread of its own.
-pub(crate) fn on_hangup(reload: impl Fn() + Send + 'static) -> io::Result<()> {
+pub(crate) fn on_hangup(mut reload: impl FnMut() + Send + 'static) -> io::Result<()> {
     let (mut reader, writer) = StdUnixStream::pair()?;
     pipe::register(SIGHUP, writer)?;
     let wait = move || {

@@ -2,7 +2,6 @@
 
 use std::env;
 use std::ffi::OsString;
-use std::fs;
 use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
@@ -44,8 +43,11 @@ fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
     // These two exclude each other, so a source that has one of them replaces both.
     if source.iter().any(|(row, ..)| matches!(row.name, "cluster" | "join")) {
         (to.cluster, to.join) = (None, None);
+        to.given.retain(|name, _| !matches!(*name, "cluster" | "join"));
     }
     for (row, value, place) in source {
+        let origin = place.strip_suffix(&format!(": {}", row.name)).unwrap_or(&place);
+        to.given.insert(row.name, (value.to_string_lossy().into(), origin.into()));
         row.set(to, value).map_err(|Usage(text)| {
             let flag = format!("--{}", row.name);
             Usage(text.strip_prefix(&flag).map_or(text.clone(), |rest| format!("{place}{rest}")))
@@ -58,7 +60,8 @@ fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
 fn of_environment(value: impl Fn(&str) -> Option<OsString>) -> Vec<Given> {
     let given = |row: &'static Row| {
         let name = format!("QUORATE_{}", row.name.to_ascii_uppercase().replace('-', "_"));
-        Some((row, value(&name)?, name))
+        // An empty switch would read as its flag, and turn `insecure` on.
+        Some((row, value(&name).filter(|value| !value.is_empty())?, name))
     };
     ROWS.iter().filter_map(given).collect()
 }
@@ -66,7 +69,7 @@ fn of_environment(value: impl Fn(&str) -> Option<OsString>) -> Vec<Given> {
 /// Reads a file in TOML: lines such as `max-clients = 100`.
 fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
     let shown = path.display();
-    let text = fs::read_to_string(path).map_err(|error| Usage(format!("{shown}: {error}")))?;
+    let text = crate::text::read(path).map_err(Usage)?;
     let at = |offset: usize| {
         let before = text.as_bytes().get(..offset).unwrap_or_default();
         format!("{shown}, line {}", 1 + before.iter().filter(|&&byte| byte == b'\n').count())
@@ -74,16 +77,26 @@ fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
     let table = DeTable::parse(&text).map_err(|error| {
         Usage(format!("{}: {}", at(error.span().map_or(0, |span| span.start)), error.message()))
     })?;
-    let mut all = Vec::new();
+    let mut all = Vec::<Given>::new();
     for (key, value) in table.into_inner() {
         let place = at(key.span().start);
-        let name = key.into_inner();
+        let name = key.into_inner().to_ascii_lowercase().replace('_', "-");
         let row = find(&name).ok_or_else(|| {
+            if matches!(&*name, "maxmemory" | "maxmemory-policy" | "requirepass") {
+                return Usage(format!("{place}: {name} belongs to the whole cluster: use CONFIG SET"));
+            }
             Usage(format!("{place}: there is no setting '{name}'; 'quorate serve --help' lists all"))
         })?;
+        if let Some((_, _, other)) = all.iter().find(|(known, ..)| known.name == name) {
+            return Err(Usage(format!("{other} is also set in {place}")));
+        }
         let value = match value.into_inner() {
+            DeValue::String(text) if text.is_empty() => {
+                return Err(Usage(format!("{place}: {name} is empty")));
+            }
             DeValue::String(text) => text.into_owned(),
-            DeValue::Integer(number) => number.as_str().into(),
+            DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
+                .map_or_else(|_| number.to_string(), |it| it.to_string()),
             DeValue::Boolean(is_true) => is_true.to_string(),
             _ => return Err(Usage(format!("{place}: {name} takes a text or a whole number"))),
         };
@@ -95,6 +108,7 @@ fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
 
     fn file(text: &str) -> Result<Chosen, String> {
         let directory = tempfile::tempdir().unwrap();
@@ -122,6 +136,9 @@ mod tests {
             ("id = 1\nid = 2\n", "/q.toml, line 2: duplicate key"),
             ("id = [1]", "/q.toml, line 1: id takes a text or a whole number"),
             ("insecure = 7", "/q.toml, line 1: insecure: '7' must be yes or no"),
+            ("id = 1\nID = 2", "/q.toml, line 2: id is also set in /q.toml, line 1"),
+            ("maxmemory = 1", "/q.toml, line 1: maxmemory belongs to the whole cluster"),
+            ("insecure = ''", "/q.toml, line 1: insecure is empty"),
             ("id", "/q.toml, line 1: "),
         ] {
             let said = file(text).unwrap_err();
@@ -146,5 +163,42 @@ mod tests {
         assert_eq!((chosen.cluster, chosen.join.as_deref()), (None, Some("1=b:1/b:2")));
         let Usage(said) = take(&mut Chosen::default(), of_environment(|_| Some("x".into()))).unwrap_err();
         assert!(said.starts_with("QUORATE_ID: 'x' is not"), "{said}");
+    }
+
+    #[test]
+    fn every_setting_is_the_same_from_a_flag_a_variable_and_a_file() {
+        for row in ROWS {
+            let takes = |value: &&str| {
+                row.set(&mut Chosen::default(), value.into()).is_ok()
+                    && row.default().as_deref() != Some(value)
+            };
+            let value =
+                ["17", "70000", "yes", "moved", "debug", "json", "accept"].into_iter().find(takes).unwrap();
+            let capitals = row.name.to_uppercase().replace('-', "_");
+            let mut all = [
+                file(&format!("\u{feff}{capitals} = '{value}'\r\n")).unwrap(),
+                Chosen::default(),
+                Chosen::default(),
+            ];
+            take(
+                &mut all[1],
+                of_environment(|name| (name == format!("QUORATE_{capitals}")).then(|| value.into())),
+            )
+            .unwrap();
+            take(&mut all[2], vec![(row, value.into(), String::new())]).unwrap();
+            let [file, variable, flag] =
+                all.map(|chosen| format!("{:?}", Chosen { given: Default::default(), ..chosen }));
+            assert!(
+                file == flag && variable == flag && flag != format!("{:?}", Chosen::default()),
+                "{}",
+                row.name
+            );
+        }
+    }
+
+    #[test]
+    fn numbers_keep_their_base_and_an_empty_variable_is_none() {
+        assert_eq!(["id = 0x10", "id = 1_6"].map(|text| file(text).unwrap().id), [Some(16); 2]);
+        assert!(of_environment(|_| Some("".into())).is_empty());
     }
 }

@@ -6,7 +6,7 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -15,6 +15,8 @@ use quorate::node::Note;
 use quorate::time::Millis;
 
 use crate::clock::unix_ms;
+use crate::flags::Choice;
+use crate::json::quoted;
 use crate::server::Log;
 
 /// Most lines that wait to be written.
@@ -23,18 +25,86 @@ const MAX_WAITING: usize = 1024;
 /// How long [`Stderr::finish`] waits for the last lines.
 const FINISH: Duration = Duration::from_millis(500);
 
+/// How much is logged. Audit lines are always logged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum LogLevel {
+    /// What an operator asked for has failed, or the node ends.
+    Error,
+    /// Also what is wrong while the node goes on.
+    Warn,
+    /// Also starts, elections and reloads.
+    #[default]
+    Info,
+    /// Also new connections, and administrative commands that change nothing.
+    Debug,
+}
+
+impl Choice for LogLevel {
+    const WORDS: &[(&str, Self)] =
+        &[("error", Self::Error), ("warn", Self::Warn), ("info", Self::Info), ("debug", Self::Debug)];
+}
+
+/// The form of the lines on standard error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum LogFormat {
+    /// Time, node and message.
+    #[default]
+    Text,
+    /// An object with `time`, `level`, `node` and `message`.
+    Json,
+}
+
+impl Choice for LogFormat {
+    const WORDS: &[(&str, Self)] = &[("text", Self::Text), ("json", Self::Json)];
+}
+
 /// Accepts lines. Clones write to the same place.
 #[derive(Debug, Clone)]
 pub struct Stderr {
-    lines: SyncSender<Line>,
-    dropped: Arc<AtomicU64>,
+    /// `None` ends the thread.
+    lines: SyncSender<Option<Line>>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    dropped: AtomicU64,
+    level: AtomicU8,
+    is_json: AtomicBool,
 }
 
 #[derive(Debug)]
 struct Line {
     /// When it was written.
     unix_ms: Millis,
+    level: LogLevel,
+    is_json: bool,
     text: String,
+}
+
+impl Shared {
+    fn line(&self, level: LogLevel, text: impl Display) -> Line {
+        Line {
+            unix_ms: unix_ms(),
+            level,
+            is_json: self.is_json.load(Ordering::Relaxed),
+            text: text.to_string(),
+        }
+    }
+}
+
+impl Line {
+    /// The text on one line, after its level.
+    fn plain(&self) -> String {
+        let level = match self.level {
+            LogLevel::Error => "error: ",
+            LogLevel::Warn => "warning: ",
+            LogLevel::Info | LogLevel::Debug => "",
+        };
+        format!("{level}{}", self.text.replace(char::is_control, "?"))
+    }
 }
 
 /// Where lines go.
@@ -47,58 +117,106 @@ pub struct Writer(JoinHandle<()>);
 impl Stderr {
     /// Starts the thread. Each line begins with the time and `prefix`.
     pub fn start(prefix: &str) -> io::Result<(Self, Writer)> {
-        let prefix = prefix.to_owned();
-        Self::spawn(Box::new(move |Line { unix_ms, text }| {
-            // Nobody can be told that nobody can be told.
-            let _ = writeln!(io::stderr().lock(), "{} {prefix} {text}", timestamp(unix_ms));
+        Self::printing(prefix.into(), 0)
+    }
+
+    /// The same for a node.
+    pub(crate) fn of_node(id: u64) -> io::Result<(Self, Writer)> {
+        Self::printing(format!("node {id}:"), id)
+    }
+
+    fn printing(prefix: String, node: u64) -> io::Result<(Self, Writer)> {
+        Self::spawn(Box::new(move |line| {
+            let (time, level) = (timestamp(line.unix_ms), Choice::word(Some(line.level)));
+            let text = match line.is_json {
+                true => format!(
+                    r#"{{"time":"{time}","level":"{level}","node":{node},"message":{}}}"#,
+                    quoted(&line.text)
+                ),
+                false => format!("{time} {prefix} {}", line.plain()),
+            };
+            // One write, so that lines of several nodes do not mix. A failure cannot be reported.
+            let _ = io::stderr().write_all((text + "\n").as_bytes());
         }))
     }
 
     /// Starts the thread, which gives each line to `log` instead.
     pub(crate) fn to(mut log: Log) -> io::Result<(Self, Writer)> {
-        Self::spawn(Box::new(move |Line { text, .. }| log(&Note(text))))
+        Self::spawn(Box::new(move |line| log(&Note(line.plain()))))
     }
 
     fn spawn(sink: Sink) -> io::Result<(Self, Writer)> {
         let (lines, waiting) = sync_channel(MAX_WAITING);
-        let dropped = Arc::new(AtomicU64::new(0));
-        let counter = Arc::clone(&dropped);
-        let run = move || write(&waiting, &counter, sink);
-        let thread = thread::Builder::new().name("stderr".into()).spawn(run)?;
-        Ok((Self { lines, dropped }, Writer(thread)))
+        let shared = Arc::new(Shared {
+            dropped: 0.into(),
+            level: (LogLevel::Info as u8).into(),
+            is_json: false.into(),
+        });
+        let own = Arc::clone(&shared);
+        let thread =
+            thread::Builder::new().name("stderr".into()).spawn(move || write(&waiting, &own, sink))?;
+        Ok((Self { lines, shared }, Writer(thread)))
+    }
+
+    pub(crate) fn configure(&self, level: LogLevel, format: LogFormat) {
+        self.shared.level.store(level as u8, Ordering::Relaxed);
+        self.shared.is_json.store(format == LogFormat::Json, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_json(&self) -> bool {
+        self.shared.is_json.load(Ordering::Relaxed)
     }
 
     /// Writes a line, or drops and counts it if too many wait.
     pub fn note(&self, text: impl Display) {
-        let line = Line { unix_ms: unix_ms(), text: text.to_string() };
-        if self.lines.try_send(line).is_err() {
-            self.dropped.fetch_add(1, Ordering::Relaxed);
+        self.log(LogLevel::Info, text);
+    }
+
+    pub(crate) fn error(&self, text: impl Display) {
+        self.log(LogLevel::Error, text);
+    }
+
+    pub(crate) fn warn(&self, text: impl Display) {
+        self.log(LogLevel::Warn, text);
+    }
+
+    pub(crate) fn log(&self, level: LogLevel, text: impl Display) {
+        if level as u8 <= self.shared.level.load(Ordering::Relaxed) {
+            self.send(level, text);
         }
     }
 
-    /// Writes the waiting lines, for a limited time. All clones must be dropped before.
+    /// Writes a line at every level, so that CONFIG SET cannot hide what follows it.
+    pub(crate) fn audit(&self, text: impl Display) {
+        self.send(LogLevel::Info, text);
+    }
+
+    fn send(&self, level: LogLevel, text: impl Display) {
+        if self.lines.try_send(Some(self.shared.line(level, text))).is_err() {
+            self.shared.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Writes the waiting lines, for a limited time, and ends the thread.
     pub fn finish(self, writer: Writer) {
-        drop(self);
         let give_up = Instant::now() + FINISH;
         while !writer.0.is_finished() && Instant::now() < give_up {
+            let _ = self.lines.try_send(None);
             thread::sleep(Duration::from_millis(1));
         }
     }
 }
 
-fn write(waiting: &Receiver<Line>, dropped: &AtomicU64, mut sink: Sink) {
+fn write(waiting: &Receiver<Option<Line>>, shared: &Shared, mut sink: Sink) {
     loop {
-        let line = match waiting.recv_timeout(Duration::from_secs(1)) {
-            Ok(line) => Some(line),
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(RecvTimeoutError::Disconnected) => return,
-        };
-        if let Some(line) = line {
-            sink(line);
+        match waiting.recv_timeout(Duration::from_secs(1)) {
+            Ok(Some(line)) => sink(line),
+            Err(RecvTimeoutError::Timeout) => {}
+            Ok(None) | Err(RecvTimeoutError::Disconnected) => return,
         }
-        let lost = dropped.swap(0, Ordering::Relaxed);
+        let lost = shared.dropped.swap(0, Ordering::Relaxed);
         if lost > 0 {
-            sink(Line { unix_ms: unix_ms(), text: format!("({lost} lines were dropped here)") });
+            sink(shared.line(LogLevel::Warn, format_args!("({lost} lines were dropped here)")));
         }
     }
 }

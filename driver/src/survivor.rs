@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate::node::Addresses;
-use quorate::raft::{Config, Configuration, DiskId, LogId, LogIndex, Raft, Term, Version};
+use quorate::raft::{Config, Configuration, DiskId, LogId, LogIndex, NodeId, Raft, Term, Version};
 use quorate::replica::{Replay, ReplicaRestorer, StateMachine};
 use quorate::storage::{
     ClusterId, DiskError, DiskOp, FileName, Identity, LoadError, LoadSnapshot, OpenError, Opened,
@@ -152,9 +152,22 @@ impl<S: StateMachine> Survivor<S> {
     }
 
     /// Makes a new cluster of it, whose one node has `addresses`; its id.
-    ///
-    /// The directory gets its name when it is whole and was read again.
     pub(crate) fn refound(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
+        Founder { node: self.identity.node, term: self.term, replay: &self.replay }.found(site, addresses)
+    }
+}
+
+/// The one node of a new cluster, with the state of a disk or a backup.
+pub(crate) struct Founder<'a, S: StateMachine> {
+    pub(crate) node: NodeId,
+    /// The highest term that is known.
+    pub(crate) term: Term,
+    pub(crate) replay: &'a Replay<S>,
+}
+
+impl<S: StateMachine> Founder<'_, S> {
+    /// Returns the id of the cluster. The directory gets its name when it is whole and was read again.
+    pub(crate) fn found(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
         let disk = site.clear()?;
         let made = self.make(&disk, site, addresses);
         if made.is_err() {
@@ -174,12 +187,12 @@ impl<S: StateMachine> Survivor<S> {
         let path = &site.unfinished;
         let random = || process::random_u128().map_err(|error| SurvivorError::disk(path, error));
         let (cluster, fresh_disk) = (random()?, DiskId(random()?));
-        let node = self.identity.node;
+        let node = self.node;
         // No record is written to the log but the first, and a node keeps no spare of another length than its own.
         let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
         let remains = Remains {
             term: self.term,
-            last: self.last(),
+            last: self.replay.applied(),
             stamp: self.replay.stamp(),
             view: self.replay.view(),
             peer_address: addresses.peer.clone(),
@@ -194,9 +207,8 @@ impl<S: StateMachine> Survivor<S> {
             run_job(disk, &mut raise);
             raise.take().map_err(|error| SurvivorError::disk(path, error))?;
         }
-        let made = Self::read_from(disk, path)?;
-        let digests = [&made, self].map(|survivor| survivor.replay.state().digest());
-        if made.last() != self.last() || digests[0] != digests[1] {
+        let made = Survivor::<S>::read_from(disk, path)?;
+        if made.last() != self.replay.applied() || made.replay.digest() != self.replay.digest() {
             return Err(SurvivorError::disk(path, "the written data could not be read back"));
         }
         Ok(cluster)
@@ -293,7 +305,7 @@ impl Site {
 mod tests {
     use super::*;
     use quorate::kv::KvStore;
-    use quorate::raft::{Entries, Entry, EntryKind, Member, NodeId, Recovered, Stamp};
+    use quorate::raft::{Entries, Entry, EntryKind, Member, Recovered, Stamp};
     use quorate::storage::Formation;
     use std::collections::BTreeMap;
     use tempfile::TempDir;

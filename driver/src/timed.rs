@@ -4,12 +4,14 @@
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::mem;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate::gateway::{SlowCommand, SlowLog};
-use quorate::replica::{Context, RestoreError, Restorer, StateMachine, StateSize};
+use quorate::replica::{Context, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage};
 use quorate::time::Millis;
+
+use crate::clock::micros;
 
 /// A state machine that measures the time of each command.
 #[derive(Debug)]
@@ -17,13 +19,25 @@ pub struct Timed<S> {
     state: S,
     /// How much work the command or query is that runs next, as far as the state machine could tell.
     expected: Cell<u64>,
+    /// From how many microseconds on a command is slow.
+    threshold: Cell<u64>,
     /// What was slow since somebody asked: at most as many as the slow log keeps.
     slow: RefCell<Vec<SlowCommand>>,
 }
 
 impl<S> Timed<S> {
     fn new(state: S) -> Self {
-        Self { state, expected: Cell::new(u64::MAX), slow: RefCell::default() }
+        Self {
+            state,
+            expected: Cell::new(u64::MAX),
+            threshold: Cell::new(SlowLog::THRESHOLD),
+            slow: RefCell::default(),
+        }
+    }
+
+    /// `None` if no command is slow.
+    pub(crate) fn set_threshold(&self, threshold: Option<Duration>) {
+        self.threshold.set(threshold.map_or(u64::MAX, micros));
     }
 
     /// The slow commands since the last call of this function.
@@ -32,28 +46,20 @@ impl<S> Timed<S> {
     }
 }
 
-/// Less work than this is not timed, in about nanoseconds: what takes a hundred times as long as it should has lost the
-/// processor. To look at a clock twice for each command would cost more than most commands do.
-const TIMED: u64 = SlowLog::THRESHOLD * 1_000 / 100;
+impl<S: StateMachine> Timed<S> {
+    /// The clock at the start of a command that is worth timing. One that takes a hundred times its expected work
+    /// has lost the processor, and to read a clock twice would cost more than most commands do.
+    fn start(&self) -> Option<Instant> {
+        (self.expected.replace(u64::MAX) >= self.threshold.get().saturating_mul(1_000 / 100))
+            .then(Instant::now)
+    }
 
-/// The clock at the start of a command that is worth timing; `expected` is how much work it is, if somebody has asked.
-fn started(expected: &Cell<u64>) -> Option<Instant> {
-    (expected.replace(u64::MAX) >= TIMED).then(Instant::now)
-}
-
-/// Notes a command that has run since `start` if that is long.
-fn note(
-    slow: &RefCell<Vec<SlowCommand>>,
-    packed: &[u8],
-    words: fn(&[u8]) -> Vec<Bytes>,
-    start: Option<Instant>,
-) {
-    let Some(start) = start else { return };
-    let spent = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
-    if spent >= SlowLog::THRESHOLD {
-        let mut slow = slow.borrow_mut();
-        if slow.len() < SlowLog::MAX {
-            slow.push(SlowCommand::of(&words(packed), spent));
+    /// Notes a command that has run since `start`, if that is long.
+    fn note(&self, packed: &[u8], start: Option<Instant>) {
+        let Some(spent) = start.map(|start| micros(start.elapsed())) else { return };
+        let mut slow = self.slow.borrow_mut();
+        if spent >= self.threshold.get() && slow.len() < SlowLog::MAX {
+            slow.push(SlowCommand::of(&S::words(packed), spent));
         }
     }
 }
@@ -90,15 +96,15 @@ impl<S: StateMachine> StateMachine for Timed<S> {
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        let start = started(&self.expected);
+        let start = self.start();
         self.state.apply(context, command, out);
-        note(&self.slow, command, S::words, start);
+        self.note(command, start);
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
-        let start = started(&self.expected);
+        let start = self.start();
         self.state.query(context, query, out);
-        note(&self.slow, query, S::words, start);
+        self.note(query, start);
     }
 
     fn next_deadline(&self) -> Option<Millis> {
@@ -133,6 +139,14 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.size()
     }
 
+    fn usage(&self) -> Usage {
+        self.state.usage()
+    }
+
+    fn limit_memory(&mut self, limit: MemoryLimit) {
+        self.state.limit_memory(limit);
+    }
+
     fn work(&self, command: &[u8]) -> u64 {
         let work = self.state.work(command);
         self.expected.set(work);
@@ -162,7 +176,6 @@ mod tests {
     use quorate::kv::{Call, parse};
     use quorate::replica::Whole;
     use std::thread;
-    use std::time::Duration;
 
     /// Takes its time for everything, and counts the pieces that it was told to do.
     #[derive(Debug)]
@@ -271,7 +284,7 @@ mod tests {
         };
         timed.work(b"little");
         assert_eq!(run(&mut timed), 0);
-        timed.work(&[0; TIMED as usize]);
+        timed.work(&[0; 100_000 as usize]);
         assert_eq!(run(&mut timed), 1);
         assert_eq!(run(&mut timed), 1, "what was asked was about another one");
     }

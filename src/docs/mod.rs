@@ -35,6 +35,18 @@ pub mod storage_rows {}
 #[doc = include_str!("security.md")]
 pub mod security {}
 
+#[doc = include_str!("users.md")]
+pub mod users {}
+
+#[doc = include_str!("operations.md")]
+pub mod operations {}
+
+#[doc = include_str!("settings.md")]
+pub mod settings {}
+
+#[doc = include_str!("backup.md")]
+pub mod backup {}
+
 #[doc = include_str!("upgrading.md")]
 pub mod upgrading {}
 

@@ -8,8 +8,10 @@ use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
 
 use super::interrupt::Interrupt;
+use super::reach::Credentials;
 use super::temporary::TemporaryDirectory;
 use super::{Failure, NOT_DONE, say};
+use crate::blocking_client::{BlockingConnection, Connector};
 use crate::flags::{self, Usage};
 use crate::fleet::{Fleet, FleetError, Logs, free_base, local_places};
 use crate::node_info::NodeInfo;
@@ -90,7 +92,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
 
 fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     let failed = |text: String| Failure::Failed { code: NOT_DONE, text };
-    let base = base_port(options)?;
+    let (base, connector) = (base_port(options)?, Credentials::default().connector()?);
     let executable = std::env::current_exe().map_err(|e| failed(format!("cannot find this program: {e}")))?;
     // Before the first node: from here on a signal ends the nodes, too.
     let interrupt = Interrupt::watch().map_err(|e| failed(format!("cannot watch for signals: {e}")))?;
@@ -103,7 +105,7 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     let mut fleet = Fleet::new(&executable, places, vec!["--segment-bytes=16MiB".into()], Logs::Inherit);
     let until = Instant::now() + START;
     fleet.start_all(until).map_err(|e| failed(e.to_string()))?;
-    match wait_for_leader(&mut fleet, &interrupt, until).map_err(|e| failed(e.to_string()))? {
+    match wait_for_leader(&mut fleet, &connector, &interrupt, until).map_err(|e| failed(e.to_string()))? {
         Some(leader) => explain::<S>(&fleet, leader, temporary.is_some()),
         None if interrupt.wait(Duration::ZERO) => {}
         None => return Err(failed(no_leader(options))),
@@ -145,6 +147,7 @@ fn base_port(options: &Options) -> Result<u16, Usage> {
 /// too long, or a signal came.
 fn wait_for_leader(
     fleet: &mut Fleet,
+    connector: &Connector,
     interrupt: &Interrupt,
     until: Instant,
 ) -> Result<Option<u64>, FleetError> {
@@ -153,7 +156,10 @@ fn wait_for_leader(
         if let Some((id, status)) = places.iter().find_map(|p| Some((p.id, fleet.ended(p.id)?))) {
             return Err(FleetError::Ended(id, Some(status)));
         }
-        let ask = |client: &String| NodeInfo::fetch(client, Instant::now() + ANSWER).ok();
+        let ask = |client: &String| {
+            let until = Instant::now() + ANSWER;
+            NodeInfo::ask(&mut BlockingConnection::connect_with(connector, client, until).ok()?, until).ok()
+        };
         let infos: Vec<_> = places.iter().map_while(|place| ask(&place.client)).collect();
         if infos.len() == places.len()
             && let Some(leader) = agreed_leader(&infos)
@@ -175,7 +181,7 @@ fn no_leader(options: &Options) -> String {
     let cure = match &options.data_dir {
         Some(directory) => format!(
             "if the cluster in {} was created with other values of --nodes or --base-port, use the \
-             same ones",
+             same ones; if it has a password, set QUORATE_PASSWORD",
             directory.display()
         ),
         None => "the lines above say what each node waits for".into(),

@@ -153,7 +153,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     if force {
         command.push("FORCE".into());
     }
-    Ok(Some(Options { command, connector: reach.tls.connector()?, reach }))
+    Ok(Some(Options { command, connector: reach.credentials.connector()?, reach }))
 }
 
 /// What a node is to be told.
@@ -237,7 +237,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
                     last = rest.to_owned();
                     match code {
                         // Nothing was done, and soon it may be.
-                        "TRYAGAIN" | "CLUSTERDOWN" | "BEHIND" | "UNREACHABLE" | "MOVED" => {}
+                        "TRYAGAIN" | "CLUSTERDOWN" | "BEHIND" | "UNREACHABLE" | "MOVED" | "LOADING" => {}
                         "UNDETERMINED" => return Err(Failure::Failed { code: NOT_KNOWN, text: last }),
                         _ => return Err(Failure::Failed { code: NOT_DONE, text: last }),
                     }
@@ -247,6 +247,9 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
                 Err(error) => return Err(Failure::Failed { code: NOT_KNOWN, text: lost(&error) }),
             },
             Found::NoLeader => last = "no leader is known; are more than half of the members up?".into(),
+            Found::Refusal(text) if super::nodes::is_final(&text) => {
+                return Err(Failure::Failed { code: NOT_DONE, text });
+            }
             Found::Refusal(text) => last = text,
             Found::Nobody => {}
         }

@@ -5,15 +5,19 @@
 //! unknown whether a request was done; 5 an internal error; 6 this build is too old for the cluster.
 
 mod call;
+mod config;
 mod dev;
 mod health;
 mod interrupt;
-mod json;
+mod line;
 mod member;
+mod nodes;
 mod reach;
 mod recover;
+mod reload;
 mod relocation;
 mod serve;
+mod snapshot;
 mod status;
 #[cfg(feature = "cli")]
 mod store;
@@ -56,6 +60,8 @@ usage: quorate COMMAND [FLAGS]
   member    add, promote or remove a node
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it
+  config    show or set the limit of memory
+  snapshot  save, check or restore a backup
   recover   create a new cluster from one disk after the majority is lost for ever
   help      show this text
   version   show the version
@@ -75,6 +81,20 @@ pub(crate) enum Failure {
         /// One line for people; empty if there is nothing to add.
         text: String,
     },
+}
+
+impl Failure {
+    fn not_done(text: impl Display) -> Self {
+        Self::Failed { code: NOT_DONE, text: text.to_string() }
+    }
+
+    /// The exit code and the text.
+    fn into_parts(self) -> (u8, String) {
+        match self {
+            Self::Usage(Usage(text)) => (2, text),
+            Self::Failed { code, text } => (code, text),
+        }
+    }
 }
 
 impl From<Usage> for Failure {
@@ -154,6 +174,8 @@ fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
         "member" => member::run(member::Verb::Member, parser),
         "transfer" => member::run(member::Verb::Transfer, parser),
         "upgrade" => member::run(member::Verb::Upgrade, parser),
+        "config" => config::run(parser),
+        "snapshot" => snapshot::run::<S>(parser, snapshot::restore_and_summarize::<S::Machine>),
         "recover" => recover::run::<S>(parser),
         "version" | "--version" | "-V" => {
             say(named(&format!("quorate {}", build())));
@@ -177,11 +199,8 @@ fn exit_code(done: Result<(), Failure>) -> u8 {
         |text: &str| complain(named(&format!("quorate: {text}")).replacen("quorate:", &own_name(), 1));
     match done {
         Ok(()) => 0,
-        Err(Failure::Usage(Usage(text))) => {
-            complain(&text);
-            2
-        }
-        Err(Failure::Failed { code, text }) => {
+        Err(failure) => {
+            let (code, text) = failure.into_parts();
             if !text.is_empty() {
                 complain(&text);
             }

@@ -88,7 +88,7 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
-fn failure(flag: &str, error: SurvivorError) -> Failure {
+pub(super) fn failure(flag: &str, error: SurvivorError) -> Failure {
     match error {
         SurvivorError::Directory(text) => Usage::flag(flag, text).into(),
         SurvivorError::Disk(text) => Failure::Failed { code: NOT_DONE, text },
@@ -130,7 +130,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     Ok(Some(options))
 }
 
-fn reachable(flag: &str, value: OsString) -> Result<String, Usage> {
+pub(super) fn reachable(flag: &str, value: OsString) -> Result<String, Usage> {
     let text = flags::text(flag, value)?;
     address::reachable(flag, &text)?;
     Ok(text)
@@ -224,7 +224,7 @@ fn agreed(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool>
 }
 
 /// How to start the node, and how to add those that were members before.
-fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
+pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
     let own = format!("{node}={}/{}", at.peer, at.client);
     let mut text = format!(
         "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {} \

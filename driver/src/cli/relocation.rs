@@ -13,6 +13,7 @@ use std::time::Duration;
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
 
+use super::reach::Credentials;
 use super::{Failure, member};
 use crate::connector::Connector;
 use crate::handle::Handle;
@@ -75,10 +76,11 @@ impl Relocation {
                     .is_ok_and(|facts| facts.node.raft.is_some_and(|raft| raft.leader.is_some()))
                 {
                     let tls = keeper.upgrade().and_then(|keeper| keeper.dialler());
-                    match member::relocate(id, &self.here, &nodes, Connector { tls, server_name: None }) {
+                    let login = Credentials::default().connector().unwrap_or_default();
+                    match member::relocate(id, &self.here, &nodes, Connector { tls, ..login }) {
                         Ok(()) => break,
                         Err(Failure::Failed { text, .. }) if text != complaint => {
-                            stderr.note(format_args!(
+                            stderr.warn(format_args!(
                                 "could not change this node's address in the cluster to {}: {text}; \
                                  'quorate member move' can do it",
                                 self.text()

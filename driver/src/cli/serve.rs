@@ -8,17 +8,18 @@ use quorate::gateway::Service;
 use quorate::node::Fault;
 use quorate::raft::NodeId;
 
+use super::reload::Reloader;
 use super::relocation::Relocation;
 use super::{Failure, NOT_DONE};
 use crate::address::{self, Site};
 use crate::event_loop::End;
 use crate::flags::Usage;
-use crate::server::{Prepared, ServerError, locate};
+use crate::notify::Notifier;
+use crate::server::{Checked, Prepared, ServerError, locate};
 use crate::settings::{self, Chosen};
 use crate::signals::{self, StopSignal};
 use crate::sources::{Given, Sources};
 use crate::stderr::Stderr;
-use crate::tls::Keeper;
 
 const COMMAND: &str = "serve";
 
@@ -34,10 +35,11 @@ goes to standard error.
 
 const MORE_HELP: &str = "  \
   --config FILE             read settings from lines such as 'max-clients = 100' (TOML)
+  --check                   print each setting and where it came from, and do not start
 
 Each setting can also be given as a variable, such as QUORATE_MAX_CLIENTS. Flags count more than
-variables, and variables more than the file. SIGHUP reloads the settings of TLS. Certificates and keys
-are also reloaded when their files change.
+variables, and variables more than the file. SIGHUP reloads the settings from --max-clients on.
+Certificates and keys are also reloaded when their files change.
 
 Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is invalid; 3 the disk
 failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is too old for the cluster.
@@ -52,10 +54,12 @@ pub(crate) struct Options {
     /// Whether the node is a founder, and so in the list itself.
     founds: bool,
     exit_with_parent: bool,
+    only_checks: bool,
 }
 
 pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     match parse(parser)? {
+        Some(options) if options.only_checks => check::<S>(&options),
         Some(options) => serve::<S>(options),
         None => {
             super::print(format!("{HELP}{}{MORE_HELP}", settings::help()));
@@ -68,11 +72,16 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     let (mut given, mut config, mut exit_with_parent) = (Vec::<Given>::new(), None, false);
+    let mut only_checks = false;
     while let Some(argument) = parser.next().map_err(refused)? {
         let row = match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
             Arg::Long("exit-with-parent") => {
                 exit_with_parent = true;
+                continue;
+            }
+            Arg::Long("check") => {
+                only_checks = true;
                 continue;
             }
             Arg::Long("config") => {
@@ -88,13 +97,13 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         let value = if row.value.is_empty() { OsString::new() } else { parser.value().map_err(refused)? };
         given.push((row, value, format!("--{}", row.name)));
     }
-    finish(Sources { config, given }, exit_with_parent).map(Some)
+    finish(Sources { config, given }, exit_with_parent, only_checks).map(Some)
 }
 
 /// Checks that the settings fit together.
-fn finish(sources: Sources, exit_with_parent: bool) -> Result<Options, Usage> {
+fn finish(sources: Sources, exit_with_parent: bool, only_checks: bool) -> Result<Options, Usage> {
     let chosen = sources.gather()?;
-    let Chosen { id, data_dir, cluster, join, settings } = chosen.clone();
+    let Chosen { id, data_dir, cluster, join, settings, id_is_of_host, .. } = chosen.clone();
     let missing = |flag| move || Usage::missing(COMMAND, flag);
     let id = NodeId(id.ok_or_else(missing("id"))?);
     let data_dir = data_dir.ok_or_else(missing("data-dir"))?;
@@ -114,19 +123,21 @@ fn finish(sources: Sources, exit_with_parent: bool) -> Result<Options, Usage> {
         }
         (cluster, None) => {
             let members = address::cluster("cluster", cluster.as_ref().ok_or_else(missing("cluster"))?)?;
-            let own = members.get(&id).cloned().ok_or_else(|| {
-                let ids: Vec<_> = members.keys().map(|id| id.0.to_string()).collect();
-                let ids = ids.join(", ");
-                let what = format_args!("{} is not in --cluster, which has {ids}; add it there", id.0);
-                Usage::flag("id", what)
-            })?;
-            (members, Some(own))
+            let own = members.get(&id).cloned();
+            if own.is_none() && !id_is_of_host {
+                let ids = members.keys().map(|id| id.0.to_string()).collect::<Vec<_>>().join(", ");
+                return Err(Usage::flag(
+                    "id",
+                    format_args!("{id} is not in --cluster, which has {ids}; add it there"),
+                ));
+            }
+            (members, own)
         }
     };
     let founds = own.is_some();
     let site = locate(id, data_dir, members, own, &settings)?;
     settings.check()?;
-    Ok(Options { site, chosen, sources, founds, exit_with_parent })
+    Ok(Options { site, chosen, sources, founds, exit_with_parent, only_checks })
 }
 
 /// Runs the node until it ends.
@@ -136,51 +147,65 @@ fn serve<S: Service>(options: Options) -> Result<(), Failure> {
     if options.exit_with_parent {
         stop.watch_stdin().map_err(system)?;
     }
-    let prepared = Prepared::new(options.site.clone(), &options.chosen.settings)?;
-    let (stderr, writer) = Stderr::start(&format!("node {}:", options.site.id)).map_err(system)?;
-    stderr.note(format_args!("quorate {}", super::build()));
-    let ended = drive::<S>(prepared, options, stop, &stderr);
+    let (stderr, writer) = Stderr::of_node(options.site.id.0).map_err(system)?;
+    stderr.configure(options.chosen.settings.log_level, options.chosen.settings.log_format);
+    let ended = drive::<S>(options, stop, &stderr).map_err(|failure| {
+        let (code, mut text) = failure.into_parts();
+        if stderr.is_json() {
+            stderr.error(std::mem::take(&mut text));
+        }
+        Failure::Failed { code, text }
+    });
     stderr.finish(writer);
     ended
 }
 
-/// Reads all settings again, and puts those of TLS into force. The node was started with `first`.
-fn reload(sources: &Sources, first: &Chosen, keeper: &Keeper) {
-    let reloaded = sources.gather().and_then(|new| {
-        let fixed = first.needing_restart(&new);
-        if !fixed.is_empty() {
-            keeper.note(format_args!("warning: only a restart changes {}", fixed.join(", ")));
-        }
-        keeper.change(|tls| *tls = new.settings.tls)
-    });
-    if let Err(Usage(why)) = reloaded {
-        keeper.note(format_args!("not reloaded, the old settings stay: {why}"));
+/// Prints each setting with its origin, after reading all files that they name.
+fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failure> {
+    Checked::new(site, &chosen.settings, S::commands())?;
+    for row in settings::ROWS {
+        let value = match row.name {
+            "listen-client" => site.listen_client.to_string(),
+            "listen-peer" => site.listen_peer.to_string(),
+            _ => chosen.value(row).unwrap_or("none".into()),
+        };
+        let origin = chosen.given.get(row.name).map_or("default", |(_, origin)| origin);
+        super::say(format!("{:24} {value:16} ({origin})", row.name).replace(char::is_control, "?"));
     }
+    Ok(())
 }
 
-fn drive<S: Service>(
-    prepared: Prepared,
-    options: Options,
-    stop: StopSignal,
-    stderr: &Stderr,
-) -> Result<(), Failure> {
+fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Result<(), Failure> {
     let Options { ref site, chosen, sources, founds, .. } = options;
+    let prepared = Prepared::new(site.clone(), &chosen.settings, S::commands())?;
+    stderr.note(format_args!("quorate {}", super::build()));
+    let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
     let here = site.members.get(&site.id).filter(|_| founds);
     let moved = here.and_then(|here| Relocation::find(&site.directory, here));
-    let mut server = prepared.open::<S>(&chosen.settings, stop, stderr.clone())?;
+    let mut server = prepared.open::<S>(&chosen.settings, stop, stderr.clone(), notifier.clone())?;
     let keeper = server.keeper();
     if let Some(moved) = moved {
         let others = site.members.values().map(|at| at.client.clone());
         let nodes = [site.listen_client.to_string()].into_iter().chain(others).collect();
         moved.tell(site.id, server.handle(), nodes, keeper.clone(), stderr.clone());
     }
-    let on_hangup = move || {
-        if let Some(keeper) = keeper.upgrade() {
-            reload(&sources, &chosen, &keeper);
-        }
+    let mut reloader = Reloader {
+        sources,
+        first: chosen.clone(),
+        last: chosen,
+        commands: S::commands(),
+        keeper,
+        mailbox: server.mailbox(),
+        notifier: notifier.clone(),
+        stderr: stderr.clone(),
     };
-    signals::on_hangup(on_hangup).map_err(ServerError::System)?;
-    match server.run(|| announce(site)).map_err(ServerError::from)? {
+    signals::on_hangup(move || reloader.run()).map_err(ServerError::System)?;
+    // Not when a leader is known: the first of three nodes would never be up.
+    let ready = || {
+        announce(site);
+        notifier.send("READY=1");
+    };
+    match server.run(ready).map_err(ServerError::from)? {
         End::Stopped => {
             stderr.note("stopped");
             Ok(())

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
 
-use super::json::quoted;
 use super::reach::{Reach, print_help};
 use super::{Failure, NOT_DONE, say};
 use crate::connector::Connector;
 use crate::flags::{LOCAL_NODES, Usage};
+use crate::json::quoted;
 use crate::node_info::{Crawl, NodeInfo};
 
 const COMMAND: &str = "status";
@@ -70,7 +70,7 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         print_help(HELP);
         return Ok(());
     };
-    let answers = ask_all(&options.reach.tls.connector()?, &options.reach);
+    let answers = ask_all(&options.reach.credentials.connector()?, &options.reach);
     for line in if options.json { json(&answers) } else { table(&answers) } {
         say(line);
     }
@@ -78,6 +78,9 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         say(hint);
     }
     let infos: Vec<&NodeInfo> = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
+    if !options.json && infos.iter().any(|info| info.leads() && info.number("data_limit") == Some(0)) {
+        super::complain(super::named(&format!("warning: {}", crate::settings::NO_MAXMEMORY)));
+    }
     match leaderless(&infos) {
         Some(text) => Err(Failure::Failed { code: NOT_DONE, text }),
         None => {

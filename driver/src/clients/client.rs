@@ -73,7 +73,7 @@ impl Client {
     }
 
     /// Reads this turn's share; `readable` stays if there may be more.
-    pub(super) fn read(&mut self) -> io::Result<()> {
+    pub(super) fn read(&mut self, total: &mut u64) -> io::Result<()> {
         let mut left = READ_PER_TURN;
         while self.readable && left > 0 && !self.ended {
             let space = self.connection.space(self.appetite.get().clamp(READ_SPACE, READ_SPACE_MOST));
@@ -81,6 +81,7 @@ impl Client {
             match self.stream.read(space) {
                 Ok(0) => self.ended = true,
                 Ok(n) => {
+                    *total += n as u64;
                     self.appetite.had(n);
                     self.connection.advance(n);
                     self.fresh = true;
@@ -95,7 +96,7 @@ impl Client {
         Ok(())
     }
 
-    pub(super) fn write(&mut self) -> io::Result<()> {
+    pub(super) fn write(&mut self, total: &mut u64) -> io::Result<()> {
         while self.writable {
             let output = self.connection.output();
             let length = output.len();
@@ -105,6 +106,7 @@ impl Client {
             match self.stream.write(output) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => {
+                    *total += n as u64;
                     self.connection.written(n);
                     self.writable = n == length;
                 }

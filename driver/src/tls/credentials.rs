@@ -73,6 +73,7 @@ fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
     let requires_tls = settings.requires(Side::Clients);
     Ok(Port {
         certificate: Some(standing(file, &own, error)),
+        for_probes: Some(server(own.clone(), WebPkiClientVerifier::no_client_auth(), ALL_VERSIONS)?),
         accept: Some(server(own, verifier, ALL_VERSIONS)?),
         dial: (requires_tls && files.ca.is_some()).then(|| dialler(files)).transpose()?,
         requires_tls,
@@ -93,6 +94,7 @@ fn peer_port(settings: &TlsSettings, files: &Files, host: Option<&str>) -> Resul
     let dials = settings.peer_mode() != Some(PeerTlsMode::Accept);
     Ok(Port {
         certificate: Some(standing(file, &own, as_others_see_it().err())),
+        for_probes: None,
         accept: Some(server(own.clone(), Arc::new(members), PEER_VERSIONS)?),
         dial: dials.then(|| client(Some(own), roots, PEER_VERSIONS)).transpose()?,
         requires_tls: settings.requires(Side::Peers),

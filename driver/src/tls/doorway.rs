@@ -70,6 +70,8 @@ pub(crate) struct Passage {
     pub(crate) address: SocketAddr,
     /// The peer, if this node opened the connection.
     pub(crate) dialled: Option<NodeId>,
+    /// Whether it said something, and did not pass.
+    has_failed: bool,
 }
 
 /// The event loop's side. The thread starts with the first connection, and ends with this value.
@@ -84,6 +86,8 @@ pub(crate) struct Doorway {
     thread: Option<Channels>,
     /// Connections that have entered and not left.
     inside: usize,
+    /// Handshakes that failed.
+    pub(crate) failures: u64,
 }
 
 #[derive(Debug)]
@@ -104,6 +108,7 @@ impl Doorway {
             clock: Clock::start(),
             thread: None,
             inside: 0,
+            failures: 0,
         }
     }
 
@@ -127,6 +132,7 @@ impl Doorway {
     pub(crate) fn try_next(&mut self) -> Option<Passage> {
         let mut passage = self.thread.as_ref()?.passages.try_recv().ok()?;
         self.inside -= 1;
+        self.failures += u64::from(passage.has_failed);
         // It may have entered before a reload.
         passage.stream.take_if(|stream| self.port.requires_tls && !stream.is_tls());
         Some(passage)
@@ -135,6 +141,10 @@ impl Doorway {
     /// Logs why a connection failed outside the doorway, unless that was logged a short time ago.
     pub(crate) fn log(&mut self, line: &str) {
         self.refusals.log(self.clock.mono(), line);
+    }
+
+    pub(crate) fn stderr(&self) -> &Stderr {
+        &self.refusals.stderr
     }
 
     fn enter(&mut self, visitor: Visitor, room: usize) -> io::Result<()> {
@@ -335,12 +345,13 @@ impl Porter {
     }
 
     fn leave(&mut self, token: Token, passes: bool) {
-        let Some((Visitor { mut stream, address, dialled, .. }, _)) = self.visitors.remove(&token) else {
+        let Some((Visitor { mut stream, address, dialled, stage }, _)) = self.visitors.remove(&token) else {
             return;
         };
         let passes = self.poll.registry().deregister(&mut stream.socket).is_ok() && passes;
+        let has_failed = !passes && !matches!(stage, Stage::Silent(_));
         // A loop that is gone needs no connections.
-        let _ = self.passed.send(Passage { stream: passes.then_some(stream), address, dialled });
+        let _ = self.passed.send(Passage { stream: passes.then_some(stream), address, dialled, has_failed });
         self.bell.ring();
     }
 }

@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
-use super::{AuthClients, Choice, Files, Policy, Side, Standing, Tls, TlsSettings, credentials};
+use super::{AuthClients, Files, Policy, Side, Standing, Tls, TlsSettings, credentials};
 use crate::address::{self, Site};
 use crate::clock::unix_ms;
-use crate::flags::Usage;
+use crate::flags::{Choice, Usage};
 use crate::settings::Settings;
 use crate::stderr::{Stderr, timestamp};
 
@@ -41,7 +41,7 @@ impl Loaded {
         let host = site.members.get(&site.id).map(|own| address::host(&own.peer));
         let [clients, peers] = credentials::ports(&settings.tls, &files, host)?;
         let is_protected = !settings.insecure && !site.listen_client.ip().is_loopback();
-        let policy = Policy { clients, peers, is_protected, shown: settings.shown() };
+        let policy = Policy { clients, peers, is_protected, settings: settings.tls.clone() };
         Ok(Self { site, settings, files, policy })
     }
 
@@ -59,16 +59,13 @@ impl Loaded {
         modes + &self.certificates().filter_map(date).collect::<String>()
     }
 
-    /// What is open to other machines, or closed to them although it may not be meant to be.
+    /// What is open to other machines.
     fn exposure(&self) -> Option<String> {
         let Self { site, settings, policy, .. } = self;
         let auth = settings.tls.auth_clients();
-        if policy.is_protected && auth == AuthClients::No {
-            return Some("clients of other machines are denied: give --tls-ca-cert-file for their certificates, or --insecure".into());
-        }
         let clients = policy.is_protected || (policy.clients.requires_tls && auth == AuthClients::Yes);
         let open: Vec<_> = [
-            (site.listen_client, clients, "run any command"),
+            (site.listen_client, clients, "connect as a client"),
             (site.listen_peer, policy.peers.requires_tls, "act as a member"),
         ]
         .into_iter()
@@ -88,6 +85,7 @@ struct State {
     stderr: Stderr,
     /// Why the last looks at the files failed, and how many in a row did.
     failure: Option<(Usage, u32)>,
+    failures: u64,
     /// When to look at the dates again, in milliseconds of Unix time.
     next_warning: u64,
 }
@@ -108,7 +106,8 @@ impl Keeper {
         if loaded.certificates().next().is_some() {
             stderr.note(format_args!("TLS: {}", loaded.summary()));
         }
-        let mut state = State { loaded, publish: Box::new(publish), stderr, failure: None, next_warning: 0 };
+        let mut state =
+            State { loaded, publish: Box::new(publish), stderr, failure: None, failures: 0, next_warning: 0 };
         state.warn();
         let keeper = Arc::new(Self(Mutex::new(state)));
         let weak = Arc::downgrade(&keeper);
@@ -124,7 +123,8 @@ impl Keeper {
 
     /// Changes the settings, and reads their files.
     pub(crate) fn change(&self, change: impl FnOnce(&mut TlsSettings)) -> Result<(), Usage> {
-        self.state().change(change)
+        let mut state = self.state();
+        state.change(change).inspect_err(|_| state.failures += 1)
     }
 
     /// How this node connects to the client ports of others.
@@ -132,9 +132,19 @@ impl Keeper {
         self.state().loaded.policy.clients.dial.clone()
     }
 
-    /// Writes a line to the node's log.
-    pub(crate) fn note(&self, text: impl fmt::Display) {
-        self.state().stderr.note(text);
+    pub(crate) fn for_probes(&self) -> Option<Arc<dyn Tls>> {
+        self.state().loaded.policy.clients.for_probes.clone()
+    }
+
+    /// When the certificates for clients and for peers expire, in milliseconds of Unix time.
+    pub(crate) fn expiry(&self) -> [Option<u64>; 2] {
+        let policy = &self.state().loaded.policy;
+        [&policy.clients, &policy.peers].map(|port| port.certificate.as_ref()?.not_after)
+    }
+
+    /// How many reloads have failed.
+    pub(crate) fn failures(&self) -> u64 {
+        self.state().failures
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -172,7 +182,8 @@ impl State {
                 before.filter(|(old, _)| *old == error).map_or(1, |(_, count)| count.saturating_add(1));
             // Not the first time: a certificate and its key are replaced one after the other.
             if count == 2 {
-                self.stderr.note(format_args!("not reloaded, the old certificates stay: {}", error.0));
+                self.failures += 1;
+                self.stderr.error(format_args!("not reloaded, the old certificates stay: {}", error.0));
             }
             self.failure = Some((error, count));
         }
@@ -192,7 +203,7 @@ impl State {
             (None, _) => None,
         };
         for warning in self.loaded.certificates().filter_map(of_certificate).chain(self.loaded.exposure()) {
-            self.stderr.note(format_args!("warning: {warning}"));
+            self.stderr.warn(warning);
         }
     }
 }

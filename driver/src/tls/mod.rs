@@ -28,7 +28,6 @@ pub(crate) use credentials::dialler;
 pub(crate) use doorway::{Doorway, Passage, Side};
 pub(crate) use files::Files;
 pub(crate) use keeper::{Keeper, Loaded};
-pub(crate) use settings::Choice;
 pub use settings::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 pub(crate) use stream::Stream;
 
@@ -81,6 +80,8 @@ pub(crate) struct Port {
     pub(crate) accept: Option<Arc<dyn Tls>>,
     /// For connections that it opens to the same port of other nodes.
     pub(crate) dial: Option<Arc<dyn Tls>>,
+    /// For HTTP, where no certificate is asked for.
+    for_probes: Option<Arc<dyn Tls>>,
     /// Whether plain text is refused.
     pub(crate) requires_tls: bool,
     /// This node's certificate there.
@@ -103,10 +104,9 @@ struct Standing {
 pub(crate) struct Policy {
     pub(crate) clients: Port,
     pub(crate) peers: Port,
-    /// Whether clients of other machines must show a certificate.
+    /// Whether clients of other machines need a certificate while the default user needs no password.
     pub(crate) is_protected: bool,
-    /// All settings, for CONFIG GET.
-    pub(crate) shown: Vec<(&'static str, String)>,
+    pub(crate) settings: TlsSettings,
 }
 
 #[cfg(not(feature = "tls"))]

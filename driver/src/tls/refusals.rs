@@ -32,7 +32,7 @@ impl Refusals {
         if self.logged.len() < MOST && self.logged.insert(line.into()) {
             let rest =
                 if self.logged.len() == MOST { " (no more refusals are logged in this minute)" } else { "" };
-            self.stderr.note(line.replace(char::is_control, "?") + rest);
+            self.stderr.warn(format_args!("{line}{rest}"));
         }
     }
 }
@@ -50,6 +50,9 @@ mod tests {
         refusals.log(PERIOD, "line\n0");
         drop(refusals);
         let lines: Vec<_> = lines.iter().collect();
-        assert_eq!((lines.len(), &*lines[1], &*lines[MOST]), (MOST + 1, "line?1", "line?0"));
+        assert_eq!(
+            (lines.len(), &*lines[1], &*lines[MOST]),
+            (MOST + 1, "warning: line?1", "warning: line?0")
+        );
     }
 }

@@ -1,10 +1,9 @@
 //! The settings of TLS, and which of them fit together.
 
-use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use super::Side;
-use crate::flags::Usage;
+use crate::flags::{Choice, Usage};
 
 /// The TLS of a server. By default there is none. All of it can change while the server runs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -69,23 +68,6 @@ pub enum PeerTlsMode {
     Dial,
     /// TLS only.
     Require,
-}
-
-/// A setting that is one of a few words.
-pub(crate) trait Choice: Copy + PartialEq + 'static {
-    const WORDS: &[(&str, Self)];
-
-    fn parse(flag: &str, value: &OsStr) -> Result<Self, Usage> {
-        let found = Self::WORDS.iter().find(|(word, _)| value.eq_ignore_ascii_case(word));
-        found.map(|(_, choice)| *choice).ok_or_else(|| {
-            let words: Vec<_> = Self::WORDS.iter().map(|(word, _)| *word).collect();
-            Usage::flag(flag, format_args!("'{}' must be one of {}", value.display(), words.join(", ")))
-        })
-    }
-
-    fn word(choice: Option<Self>) -> &'static str {
-        Self::WORDS.iter().find(|(_, known)| Some(*known) == choice).map_or("off", |(word, _)| word)
-    }
 }
 
 impl Choice for AuthClients {

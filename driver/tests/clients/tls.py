@@ -58,7 +58,7 @@ def page(directory: str) -> None:
     with group(["sh", "-ec", script + "wait"], directory) as log:
         wait(60, "new certificates on all nodes", lambda: log.read_text().count("reloaded:") >= 3)
         said = log.read_text()
-        assert "hello\n" in said and "warning" not in said
+        assert "hello\n" in said and "warning: --" not in said
 
 
 def network(directory: str) -> None:
@@ -87,7 +87,7 @@ def network(directory: str) -> None:
         move("10.0.1.5")
         with group([*serve, "--insecure"], directory) as log:
             wait(20, "a client without a certificate", lambda: "running" in status(outside, "10.0.0.1:7101"))
-            assert "whoever reaches 0.0.0.0:7101 can run any command\n" in log.read_text()
+            assert "whoever reaches 0.0.0.0:7101 can connect as a client\n" in log.read_text()
         stack.enter_context(group(serve, directory))
         wait(20, "a client on loopback", lambda: "running" in status(inside, "127.0.0.1:7101"))
         assert "DENIED" in status(outside, "10.0.0.1:7101")

@@ -5,6 +5,7 @@
 //! each command and each option was done, and fails where that is too seldom; `QUORATE_SEED` gives it other commands.
 //! Without a redis-server in `PATH` the comparison is left out, and says so.
 
+mod acl;
 mod arguments;
 mod commands;
 mod cuts;

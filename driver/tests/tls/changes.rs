@@ -147,7 +147,7 @@ fn wrong_files_and_settings_leave_the_old_ones_in_force() {
     nodes.until_all_log("not reloaded, the old certificates stay: --tls-key-file", || {
         fs::copy(path(&nodes.app.key), path(&nodes.server.key)).unwrap();
     });
-    nodes.reload(&nodes.settings("max-clients = 7"), "only a restart changes max-clients\n");
+    nodes.reload(&nodes.settings("request-timeout-ms = 7"), "only a restart changes request-timeout-ms\n");
     nodes.info(1, &nodes.app).unwrap();
     assert!(!nodes.cluster.log(1).contains("reloaded:"));
 }

@@ -2,7 +2,11 @@
 
 mod bench;
 mod demo;
+mod dump;
+mod export;
+mod import;
 mod key;
+mod manual;
 mod sim;
 
 use std::ffi::OsString;
@@ -29,13 +33,18 @@ usage: quorate COMMAND [FLAGS]
   member    add, promote or remove a node
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it
+  config    show or set the limit of memory
+  snapshot  save, check or restore a backup
+  import    write the strings of Redis's RDB or AOF, or of JSON, to the cluster
+  export    convert a backup to RDB or JSON
   recover   create a new cluster from one disk after the majority is lost for ever
   sim       test whole clusters with faults, in simulated time
   bench     measure throughput and latency of any server that speaks RESP
   help      show this text
   version   show the version
 
-'quorate COMMAND --help' explains each command.
+'quorate COMMAND --help' explains each command. 'quorate help --man' prints a manual page, and
+'quorate completions bash|zsh|fish' completions for a shell.
 ";
 
 /// Runs the command line `arguments` of `quorate`, without the program's name. Returns the exit code.
@@ -46,7 +55,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         return 2;
     };
     let name = command.to_string_lossy().into_owned();
-    let parser = Parser::from_args(arguments);
+    let mut parser = Parser::from_args(arguments);
     let done = match name.as_str() {
         "demo" => demo::run(parser),
         "get" => key::run(key::Verb::Get, parser),
@@ -55,6 +64,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         "del" => key::run(key::Verb::Del, parser),
         "sim" => sim::run(parser),
         "bench" => bench::run(parser),
+        "import" => import::run(parser),
+        "export" => export::run(parser),
+        "snapshot" => super::snapshot::run::<KvStore>(parser, |file| dump::scan(file, &mut |_| {})),
+        "completions" => manual::completions(parser),
+        "help" if matches!(parser.next(), Ok(Some(lexopt::Arg::Long("man")))) => {
+            print(manual::page());
+            Ok(())
+        }
         "help" | "--help" | "-h" => {
             print(HELP);
             Ok(())

@@ -114,7 +114,7 @@ impl<'a> Generator<'a> {
     fn connect(options: &'a Options) -> Result<Self, Failure> {
         let broken = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
         options.addresses.iter().try_for_each(|address| check_name(address))?;
-        let connector = options.tls.connector()?;
+        let connector = options.credentials.connector()?;
         let poll = Poll::new().map_err(broken)?;
         let alarm = Alarm::new(poll.registry(), ALARM).map_err(broken)?;
         let mut connections = Vec::with_capacity(options.connections);

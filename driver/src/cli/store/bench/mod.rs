@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use lexopt::{Arg, Parser};
 
 use crate::address;
-use crate::cli::reach::{TlsFlags, print_help};
+use crate::cli::reach::{Credentials, print_help};
 use crate::cli::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::process;
@@ -101,7 +101,7 @@ enum Until {
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Options {
     addresses: Vec<String>,
-    tls: TlsFlags,
+    credentials: Credentials,
     connections: usize,
     pipeline: usize,
     reads: u64,
@@ -172,7 +172,7 @@ fn draw(report: &Report<'_>, file: &Path) -> Result<(), Failure> {
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let mut options = Options {
         addresses: vec![LOCAL_NODES[0].to_owned()],
-        tls: TlsFlags::default(),
+        credentials: Credentials::default(),
         connections: 64,
         pipeline: 1,
         reads: 50,
@@ -214,7 +214,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             "requests" => requests = Some(flags::number(name, &value()?, 1..=u64::MAX)?),
             "json" => options.json = true,
             "plot" => options.plot = Some(picture(value()?)?),
-            _ if TlsFlags::takes(name) => options.tls.take(COMMAND, name, &mut parser)?,
+            _ if Credentials::takes(name) => options.credentials.take(COMMAND, name, &mut parser)?,
             _ => return Err(refused(Arg::Long(name).unexpected())),
         }
     }

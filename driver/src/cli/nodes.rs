@@ -1,0 +1,100 @@
+//! Runs a long task at one node after the other until one completes it: for backups and imports.
+
+use std::cell::Cell;
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use quorate::codec::resp::Value;
+
+use super::Failure;
+use super::reach::Reach;
+use crate::blocking_client::{BlockingConnection, Connector};
+use crate::node_info::{Crawl, NodeInfo};
+
+/// How long a node has to say who it is.
+const GREETING: Duration = Duration::from_secs(1);
+
+/// How long it has for a reply: more than its own request timeout.
+const REPLY: Duration = Duration::from_secs(10);
+
+/// The time between two rounds.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Whether a text contains an error of a server that no retry cures.
+pub(super) fn is_final(text: &str) -> bool {
+    ["NOAUTH ", "NOPERM ", "WRONGPASS ", "DENIED ", "OOM ", "MISCONF "].iter().any(|code| text.contains(code))
+}
+
+/// Makes an error of an error reply.
+pub(super) fn accepted(reply: Value) -> io::Result<Value> {
+    match reply {
+        Value::Error(text) => Err(io::Error::other(String::from_utf8_lossy(&text))),
+        other => Ok(other),
+    }
+}
+
+pub(super) struct Nodes<'a> {
+    reach: &'a Reach,
+    connector: Connector,
+    /// Client addresses: the given ones, and all that nodes have named.
+    known: Cell<Vec<String>>,
+    /// When to give up, unless there is progress.
+    end: Cell<Instant>,
+}
+
+impl<'a> Nodes<'a> {
+    pub(super) fn new(reach: &'a Reach) -> Result<Self, Failure> {
+        Ok(Self {
+            reach,
+            connector: reach.credentials.connector()?,
+            known: reach.connect.clone().into(),
+            end: Cell::new(Instant::now() + reach.timeout),
+        })
+    }
+
+    pub(super) fn progressed(&self) {
+        self.end.set(Instant::now() + self.reach.timeout);
+    }
+
+    /// When to give up a reply that is asked for now.
+    pub(super) fn until(&self) -> Instant {
+        Instant::now() + REPLY.min(self.reach.timeout)
+    }
+
+    pub(super) fn connect(&self, address: &str) -> io::Result<BlockingConnection> {
+        BlockingConnection::connect_with(&self.connector, address, Instant::now() + GREETING)
+    }
+
+    /// Tries nodes whose `leads` is as wished first, and among them those that have applied most. After an
+    /// outer error of `task` the next node follows; its inner result is the end.
+    pub(super) fn until_done<T>(
+        &self,
+        leads: bool,
+        mut task: impl FnMut(&str, Option<&NodeInfo>) -> io::Result<Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        loop {
+            let mut nodes: Vec<_> =
+                Crawl::new(&self.connector, &self.known.take(), || Instant::now() + GREETING).collect();
+            let rank = |info: &NodeInfo| {
+                (info.leader().is_some(), info.leads() == leads, info.number("applied_index"))
+            };
+            nodes.sort_by_key(|(_, info)| Reverse(info.as_ref().ok().map(rank)));
+            self.known.set(nodes.iter().map(|(address, _)| address.clone()).collect());
+            let mut errors = Vec::new();
+            for (address, info) in &nodes {
+                match task(address, info.as_ref().ok()) {
+                    Ok(done) => return done,
+                    Err(error) if is_final(&error.to_string()) => {
+                        return Err(Failure::not_done(format!("{address}: {error}")));
+                    }
+                    Err(error) => errors.push(format!("{address}: {error}")),
+                }
+            }
+            if Instant::now() + PAUSE >= self.end.get() {
+                return Err(Failure::not_done(format!("no node could do it ({})", errors.join("; "))));
+            }
+            thread::sleep(PAUSE);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! `quorate snapshot`: saves, checks and restores backups.
+
+mod output;
+mod save;
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+use std::time::Duration;
+
+use lexopt::Parser;
+use quorate::gateway::{Access, Service};
+use quorate::node::Addresses;
+use quorate::raft::NodeId;
+use quorate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine, Summary};
+use quorate::storage::{BackupError, BackupMeta, BackupReader};
+
+pub(super) use output::Output;
+
+use super::line::Line;
+use super::nodes::Nodes;
+use super::reach::{Reach, print_help};
+use super::{Failure, complain, named, recover, say};
+use crate::backups::PIECE;
+use crate::flags::{self, LOCAL_NODES, Usage};
+use crate::json::quoted;
+use crate::stderr::timestamp;
+use crate::survivor::{Founder, Site};
+
+const HELP: &str = "\
+usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]
+       quorate snapshot status FILE [--json]
+       quorate snapshot restore FILE --into DIR --id N --peer HOST:PORT --client HOST:PORT
+
+'save' reads a backup from a follower while the cluster serves. It contains every write that was
+acknowledged before the command began, and gets its name only after it was verified. 'status' verifies
+one and says what it contains. 'restore' makes the first node of a new cluster from it, and prints how
+to add the others. FILE may be - for standard output or input.
+
+  --connect LIST      client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
+  --timeout-ms N      when to give up without progress (15000)
+  --stale             take what a node has, even without a majority; the last writes may be missing
+  --json              print one JSON object
+  --into DIR          data directory of the new node, which must not exist or be empty
+  --id N              its id
+  --peer HOST:PORT    its address for other nodes
+  --client HOST:PORT  its address for clients
+  --yes               accepted as by 'recover'; nothing is asked, because nothing is overwritten
+
+Exit codes: 0 done; 2 a flag, a file or a directory cannot be used, also a damaged file; 3 not done:
+no node answered, the copy was not right, or a disk failed.
+";
+
+/// What a verified backup contains.
+pub(super) struct Contents {
+    pub(super) meta: BackupMeta,
+    pub(super) summary: Summary,
+}
+
+/// Reads a whole backup, and verifies its checksum and its state.
+pub(super) type Inspect = fn(&mut dyn Read) -> io::Result<Contents>;
+
+pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<(), Failure> {
+    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
+    let done = match parser.value().unwrap_or_default().to_str() {
+        Some("save") => Line::parse("snapshot save", parser, &["stale"], Some(&mut reach))?
+            .map(|line| save(&line, &reach, inspect)),
+        Some("status") => {
+            Line::parse("snapshot status", parser, &["json"], None)?.map(|line| status(&line, inspect))
+        }
+        Some("restore") => {
+            Line::parse("snapshot restore", parser, &["into=", "id=", "peer=", "client=", "yes"], None)?
+                .map(|line| restore::<S::Machine>(&line))
+        }
+        Some("--help" | "-h") => None,
+        _ => {
+            return Err(Usage(
+                "snapshot takes save, status or restore; see 'quorate snapshot --help'".into(),
+            )
+            .into());
+        }
+    };
+    done.unwrap_or_else(|| {
+        print_help(HELP);
+        Ok(())
+    })
+}
+
+fn save(line: &Line, reach: &Reach, inspect: Inspect) -> Result<(), Failure> {
+    let ([file], nodes) = (line.exactly(["FILE"])?, Nodes::new(reach)?);
+    let mut output = Output::create(file.as_ref(), true)?;
+    let (address, contents) = save::save(&nodes, line.flag("stale").is_some(), inspect, &mut output)?;
+    let report = if output.is_file() { say } else { complain };
+    output.commit()?;
+    report(format!("saved {} from {address}\n{}", file.display(), contents.table()));
+    Ok(())
+}
+
+fn status(line: &Line, inspect: Inspect) -> Result<(), Failure> {
+    let [file] = line.exactly(["FILE"])?;
+    let contents = with_file(file, inspect)?;
+    say(if line.flag("json").is_some() { contents.json() } else { contents.table() });
+    Ok(())
+}
+
+fn restore<S: StateMachine>(line: &Line) -> Result<(), Failure> {
+    let ([file], into) = (line.exactly(["FILE"])?, line.required("into")?);
+    let node = NodeId(flags::number("id", &line.required("id")?, 1..=u64::MAX)?);
+    let address = |flag| recover::reachable(flag, line.required(flag)?);
+    let addresses = Addresses { peer: address("peer")?, client: address("client")? };
+    if addresses.peer == addresses.client {
+        return Err(Usage::flag("peer", "is also the address for clients; use two different ones").into());
+    }
+    let site = Site::choose(into.as_ref(), file.as_ref()).map_err(|error| recover::failure("into", error))?;
+    let (contents, restored) = with_file(file, load::<S>)?;
+    let founder = Founder { node, term: contents.meta.point.last.term, replay: &restored.into() };
+    let cluster = founder.found(&site, &addresses).map_err(|error| recover::failure("into", error))?;
+    say(format_args!(
+        "{}\n\ndone: cluster {cluster:032x} of node {node}, in {}\n",
+        contents.table(),
+        into.display()
+    ));
+    say(named(&recover::next_steps(node, Path::new(&into), &addresses, &contents.meta.point.configuration)));
+    Ok(())
+}
+
+/// Reads a file, or standard input for `-`. An error names it.
+pub(super) fn with_file<T>(
+    name: &OsStr,
+    read: impl FnOnce(&mut dyn Read) -> io::Result<T>,
+) -> Result<T, Usage> {
+    let done = if name == "-" {
+        read(&mut io::stdin().lock())
+    } else {
+        File::open(name).and_then(|mut file| read(&mut file))
+    };
+    done.map_err(|error| Usage(format!("{}: {error}", name.display())))
+}
+
+/// Verifies the checksum of a backup, and hands its state to `push`.
+pub(super) fn verify(
+    file: &mut dyn Read,
+    push: impl FnMut(&[u8]) -> Result<(), RestoreError>,
+) -> io::Result<BackupMeta> {
+    let (mut reader, mut piece) = (BackupReader::new(push), vec![0; PIECE]);
+    loop {
+        match file.read(&mut piece)? {
+            0 => return reader.finish().map_err(io::Error::other),
+            n => reader.push(&piece[..n]).map_err(io::Error::other)?,
+        }
+    }
+}
+
+pub(super) fn refused_state(error: RestoreError) -> io::Error {
+    io::Error::other(BackupError::State(error))
+}
+
+fn load<S: StateMachine>(file: &mut dyn Read) -> io::Result<(Contents, Restored<S>)> {
+    let mut restorer = ReplicaRestorer::<S>::new();
+    let meta = verify(file, |bytes| restorer.push(bytes))?;
+    let restored = restorer.finish().map_err(refused_state)?;
+    Ok((Contents { meta, summary: restored.summary() }, restored))
+}
+
+/// An [`Inspect`] for any state machine. It takes as much memory as a node.
+pub(super) fn restore_and_summarize<S: StateMachine>(file: &mut dyn Read) -> io::Result<Contents> {
+    load::<S>(file).map(|(contents, _)| contents)
+}
+
+impl Contents {
+    fn texts(&self) -> [(&'static str, String); 5] {
+        let Self { meta, summary } = self;
+        let members = meta
+            .point
+            .configuration
+            .members
+            .iter()
+            .map(|(id, it)| format!("{id}={}/{}", it.peer_address, it.client_address));
+        [
+            ("time", timestamp(summary.unix_ms)),
+            ("cluster", format!("{:032x}", meta.cluster)),
+            ("members", members.collect::<Vec<_>>().join(",")),
+            ("checksum", format!("{:016x}", meta.checksum)),
+            ("digest", format!("{:032x}", summary.digest)),
+        ]
+    }
+
+    fn numbers(&self) -> [(&'static str, u64); 7] {
+        let Self { meta, summary } = self;
+        [
+            ("version", summary.version.cluster.into()),
+            ("term", meta.point.last.term),
+            ("index", meta.point.last.index),
+            ("bytes", meta.len),
+            ("keys", summary.keys),
+            ("users", Access::users_of(&summary.catalog).count() as u64),
+            ("sessions", summary.sessions as u64),
+        ]
+    }
+
+    fn table(&self) -> String {
+        let all =
+            self.texts().into_iter().chain(self.numbers().map(|(name, number)| (name, number.to_string())));
+        all.map(|(name, value)| format!("  {name:<10}{}", value.escape_debug()))
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+
+    fn json(&self) -> String {
+        let texts = self.texts().map(|(name, text)| format!("\"{name}\":{}", quoted(&text)));
+        let numbers = self.numbers().map(|(name, number)| format!("\"{name}\":{number}"));
+        format!("{{{},{}}}", texts.join(","), numbers.join(","))
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads a backup from a node, and verifies it while it is written.
+
+use std::io::{self, Read};
+
+use bytes::{Buf, Bytes};
+use quorate::codec::resp::Value;
+
+use super::{Contents, Inspect, Output};
+use crate::backups::PIECE;
+use crate::blocking_client::BlockingConnection;
+use crate::cli::Failure;
+use crate::cli::nodes::{Nodes, accepted};
+
+/// Asks followers first, because a backup costs its node some speed. Returns the address that served it.
+pub(super) fn save(
+    nodes: &Nodes<'_>,
+    is_stale: bool,
+    inspect: Inspect,
+    output: &mut Output,
+) -> Result<(String, Contents), Failure> {
+    let mut furthest = 0;
+    nodes.until_done(false, |address, _| {
+        let mut connection = nodes.connect(address)?;
+        let open: &[&str] = if is_stale { &["SNAPSHOT", "OPEN", "STALE"] } else { &["SNAPSHOT", "OPEN"] };
+        let opened = accepted(connection.ask(open, nodes.until())?)?;
+        let (Some(Value::Integer(id)), Some(Value::Bulk(digest))) =
+            (field(&opened, "id"), field(&opened, "digest"))
+        else {
+            return Err(io::Error::other("its reply to SNAPSHOT OPEN is not that of Quorate"));
+        };
+        let mut download = Download {
+            nodes,
+            address,
+            connection,
+            id: id.to_string(),
+            offset: 0,
+            piece: Bytes::new(),
+            output,
+        };
+        let read = inspect(&mut download).and_then(|contents| {
+            match *digest == format!("{:032x}", contents.summary.digest) {
+                true => Ok(contents),
+                false => Err(io::Error::other("the copy has another digest than the node")),
+            }
+        });
+        // Otherwise the node releases it by itself.
+        let _ = download.connection.ask(&["SNAPSHOT", "CLOSE", &download.id], nodes.until());
+        // A copy that fails again and again at about the same place is no progress.
+        if download.offset > 2 * furthest {
+            furthest = download.offset;
+            nodes.progressed();
+        }
+        match (output.check(), read) {
+            (Err(failure), _) => Ok(Err(failure)),
+            (Ok(()), Ok(contents)) => Ok(Ok((address.into(), contents))),
+            (Ok(()), Err(error)) if output.rewind() => Err(error),
+            (Ok(()), Err(error)) => {
+                Ok(Err(Failure::not_done(format!("{address}: {error}; the output is incomplete"))))
+            }
+        }
+    })
+}
+
+/// A field of a map in RESP2.
+fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    let Value::Array(parts) = map else { return None };
+    parts
+        .as_chunks()
+        .0
+        .iter()
+        .find(|[key, _]| key.text().is_some_and(|key| key == name))
+        .map(|[_, value]| value)
+}
+
+/// An open backup. What is read from it also goes to the output.
+struct Download<'a> {
+    nodes: &'a Nodes<'a>,
+    address: &'a str,
+    connection: BlockingConnection,
+    id: String,
+    offset: usize,
+    piece: Bytes,
+    output: &'a mut Output,
+}
+
+impl Download<'_> {
+    fn next_piece(&mut self) -> io::Result<Bytes> {
+        let command = ["SNAPSHOT", "READ", &self.id, &self.offset.to_string(), &PIECE.to_string()];
+        let reply = self.connection.ask(&command, self.nodes.until()).or_else(|_| {
+            self.connection = self.nodes.connect(self.address)?;
+            self.connection.ask(&command, self.nodes.until())
+        });
+        accepted(reply?)?.text().cloned().ok_or(io::ErrorKind::InvalidData.into())
+    }
+}
+
+impl Read for Download<'_> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        if self.piece.is_empty() && self.output.check().is_ok() {
+            self.piece = self.next_piece()?;
+            self.offset += self.piece.len();
+            self.output.write(&self.piece);
+        }
+        (&mut self.piece).reader().read(to)
+    }
+}

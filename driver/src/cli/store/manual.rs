@@ -1,0 +1,61 @@
+//! The manual page and completions for shells, made of the list of commands and the table of settings.
+
+use lexopt::Parser;
+
+use super::HELP;
+use crate::cli::{Failure, say};
+use crate::flags::Usage;
+use crate::settings::ROWS;
+
+/// Names and descriptions.
+fn commands() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let lines = HELP.lines().filter_map(|line| line.strip_prefix("  ")?.split_once(' '));
+    lines.map(|(name, rest)| (name, rest.trim().split("  ").next().unwrap_or_default()))
+}
+
+/// In roff.
+pub(super) fn page() -> String {
+    let item = |head: &str, text: &str| format!(".TP\n.B {head}\n\\&{text}\n").replace('-', "\\-");
+    let commands: String = commands().map(|(name, text)| item(name, text)).collect();
+    let settings = ROWS.iter().map(|row| {
+        let default = row.default().map_or_else(String::new, |default| format!(" ({default})"));
+        item(&format!("--{} {}", row.name, row.value), &format!("{}{default}", row.help))
+    });
+    format!(
+        ".TH QUORATE 1 \"\" \"Quorate {}\"\n.SH NAME\nquorate \\- a replicated key-value store that speaks RESP\n\
+         .SH SYNOPSIS\n.B quorate\nCOMMAND [FLAGS]\n.SH COMMANDS\nEach explains itself with \\-\\-help.\n{commands}\
+         .SH SETTINGS OF SERVE\nA flag counts more than a variable such as QUORATE_MAX_CLIENTS, and that more \
+         than the TOML file of \\-\\-config.\n{}",
+        env!("CARGO_PKG_VERSION"),
+        settings.collect::<String>()
+    )
+}
+
+/// The flags of a command come from its `--help`, so they are those of the installed build.
+pub(super) fn completions(mut parser: Parser) -> Result<(), Failure> {
+    let names = commands().map(|(name, _)| name).collect::<Vec<_>>().join(" ");
+    let flags = "--help 2>/dev/null | grep -oE -- '--[a-z][a-z-]+' | sort -u";
+    say(match parser.value().unwrap_or_default().to_str() {
+        Some("bash") => format!(
+            r#"_quorate() {{
+  local words=
+  if [ "$COMP_CWORD" = 1 ]; then words="{names}"
+  elif [[ $2 == -* ]]; then words=$("$1" "${{COMP_WORDS[1]}}" {flags}); fi
+  COMPREPLY=($(compgen -W "$words" -- "$2"))
+}}
+complete -o default -F _quorate quorate"#
+        ),
+        Some("zsh") => format!(
+            "#compdef quorate
+if (( CURRENT == 2 )); then compadd {names}
+elif [[ $PREFIX == -* ]]; then compadd -- $($words[1] $words[2] {flags})
+else _files; fi"
+        ),
+        Some("fish") => format!(
+            r#"complete -c quorate -n __fish_use_subcommand -f -a "{names}"
+complete -c quorate -n "not __fish_use_subcommand" -a "(quorate (commandline -opc)[2] {flags})""#
+        ),
+        _ => return Err(Usage("completions takes bash, zsh or fish".into()).into()),
+    });
+    Ok(())
+}

@@ -1,0 +1,182 @@
+//! What the loop does for operators: orders of client connections, and changes of settings and users.
+
+use std::cell::LazyCell;
+use std::{io, thread};
+
+use quorate::codec::resp::write;
+use quorate::gateway::{Context, Order};
+use quorate::node::RequestId;
+use quorate::replica::{Outcome, StateMachine};
+
+use super::EventLoop;
+use crate::flags::Usage;
+use crate::mailbox::{Answer, Letter};
+use crate::process;
+use crate::settings::Settings;
+use crate::timed::Timed;
+
+const OK: &[u8] = b"+OK\r\n";
+
+fn refused(error: io::Error) -> String {
+    format!("ERR the server's system refused a thread or random numbers: {error}")
+}
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    /// Performs the orders that wait. Those that their replies release wait for the next turn.
+    #[cold]
+    pub(super) fn perform_orders(&mut self) {
+        for (id, order) in self.clients.take_orders() {
+            if let Some(answer) = self.perform_order(id, order).transpose() {
+                self.answer(id, answer);
+            }
+        }
+    }
+
+    /// `None` if a thread posts the reply.
+    fn perform_order(&mut self, request: RequestId, order: Order) -> Result<Option<Vec<u8>>, String> {
+        Ok(Some(match order {
+            Order::Kill(victims) => {
+                let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+                victims.reply(self.clients.kill(self.now, &victims, &context, &mut self.events))
+            }
+            Order::RandomDigits(count) => {
+                let blocks = (0..count.div_ceil(32)).map(|_| Ok(format!("{:032x}", process::random_u128()?)));
+                let (mut digits, mut reply) =
+                    (blocks.collect::<io::Result<String>>().map_err(refused)?, Vec::new());
+                digits.truncate(count);
+                write::bulk(&mut reply, digits.as_bytes());
+                reply
+            }
+            Order::Configure(values) => {
+                let failed = |(name, why)| {
+                    format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}")
+                };
+                self.configure(self.settings.changed(&values).map_err(failed)?);
+                OK.into()
+            }
+            Order::LoadUsers => return self.load_users(request).map(|()| None),
+            Order::OpenBackup => self.open_backup(request.connection)?,
+            Order::ReadBackup { id, offset, count } => {
+                return self.backups.read(self.now.mono, request, id, offset, count).map(|()| None);
+            }
+            Order::CloseBackup(id) => {
+                self.backups.close(id);
+                OK.into()
+            }
+            _ => return Err("ERR the driver of this server does not support the command".into()),
+        }))
+    }
+
+    fn load_users(&self, request: RequestId) -> Result<(), String> {
+        let none =
+            "ERR This Redis instance is not configured to use an ACL file. Start the node with --aclfile";
+        let (path, mailbox, commands) =
+            (self.settings.aclfile.clone().ok_or(none)?, self.mailbox.clone(), self.commands);
+        let load = move || {
+            let loaded = Letter::users(Some(&path), commands).map(|users| mailbox.post(users));
+            let answer =
+                loaded.map(|()| OK.into()).map_err(|Usage(why)| format!("ERR {why}; the old users stay"));
+            mailbox.post(Letter::Reply(request, answer));
+        };
+        thread::Builder::new().name("users".into()).spawn(load).map(drop).map_err(refused)
+    }
+
+    fn open_backup(&mut self, connection: u64) -> Answer {
+        if self.backups.reader().is_some_and(|reader| reader != connection && self.clients.has(reader)) {
+            return Err("TRYAGAIN a backup is being read already".into());
+        }
+        let (backup, replica) =
+            self.node.backup().zip(self.node.replica()).ok_or("TRYAGAIN this node has no data yet")?;
+        let id =
+            self.backups.open(self.now.mono, connection, backup, self.mailbox.clone()).map_err(refused)?;
+        let mut reply = Vec::new();
+        write::map(&mut reply, 4);
+        for (name, number) in
+            [("id", id), ("index", replica.applied().index), ("term", replica.applied().term)]
+        {
+            write::bulk(&mut reply, name.as_bytes());
+            write::integer(&mut reply, number.cast_signed());
+        }
+        write::bulk(&mut reply, b"digest");
+        write::bulk(&mut reply, format!("{:032x}", replica.digest()).as_bytes());
+        Ok(reply)
+    }
+
+    fn answer(&mut self, request: RequestId, answer: Answer) {
+        let reply = answer.unwrap_or_else(|text| {
+            let mut error = Vec::new();
+            write::error(&mut error, &text);
+            error
+        });
+        let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+        self.clients.reply(self.now, request, Outcome::Reply(reply.into()), &context, &mut self.events);
+        self.clients.after_replies(self.now, &context, &mut self.events);
+    }
+
+    #[cold]
+    pub(super) fn receive(&mut self, letter: Letter) {
+        match letter {
+            Letter::Tls(policy) => {
+                self.clients.enforce(policy.clients, policy.is_protected);
+                self.peers.enforce(self.clock.mono(), self.id, policy.peers);
+                self.settings.tls = policy.settings;
+            }
+            Letter::Users(path, users) => {
+                self.process.access.set_file(users);
+                self.settings.aclfile = path;
+            }
+            Letter::Settings(values) => match self.settings.changed(&values) {
+                Ok(settings) => self.configure(settings),
+                Err((name, why)) => {
+                    self.stderr.error(format_args!("not reloaded, the old settings stay: {name}: {why}"))
+                }
+            },
+            Letter::Reply(request, answer) => return self.answer(request, answer),
+        }
+        self.process.settings = self.settings.shown().into();
+    }
+
+    /// Puts the settings into force that can change while the node runs.
+    #[cold]
+    pub(super) fn configure(&mut self, settings: Settings) {
+        self.stderr.configure(settings.log_level, settings.log_format);
+        let max_clients = process::room_for_clients(settings.max_clients);
+        if max_clients < settings.max_clients {
+            self.stderr.warn(format_args!(
+                "only {max_clients} clients can connect, not {}: the hard limit of open files is too \
+                 low (ulimit -Hn, or LimitNOFILE= of a systemd unit)",
+                settings.max_clients
+            ));
+        }
+        self.clients.configure(max_clients, settings.timeout, settings.tcp_keepalive);
+        self.process.slow_log.set_max_len(settings.slowlog_max_len);
+        self.process.settings = settings.shown().into();
+        self.settings = settings;
+    }
+
+    /// Lets all connections see that users have changed.
+    #[cold]
+    pub(super) fn review_users(&mut self) {
+        let access = &self.process.access;
+        self.users_seen = access.generation();
+        let is_ajar = access.has_users() && access.is_open() && !self.process.loading;
+        if is_ajar && !self.warned_of_default {
+            self.stderr.warn("there are users, but 'default' needs no password: give it one, or turn it off");
+        }
+        self.warned_of_default = is_ajar;
+        let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+        self.clients.review(self.now, &context, &mut self.events);
+    }
+
+    /// Warns once, when the cluster's settings are known, if nothing limits its data.
+    pub(super) fn look_for_limit(&mut self) {
+        let is_known =
+            || !self.process.loading && self.node.replica().is_some_and(|it| it.status().leader.is_some());
+        if !self.looked_for_limit && is_known() {
+            self.looked_for_limit = true;
+            if self.process.usage.bytes.is_some() && self.process.access.catalog().memory_limit().bytes == 0 {
+                self.stderr.warn(crate::settings::NO_MAXMEMORY);
+            }
+        }
+    }
+}

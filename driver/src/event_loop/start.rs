@@ -1,0 +1,234 @@
+//! Builds an event loop from its parts.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+use mio::Poll;
+use mio::net::TcpListener;
+use quorate::gateway::{CommandStats, Commands, Process, Settings};
+use quorate::node::{self, Actions, Fault, Garbage, Job, Node};
+use quorate::raft::ConfigError;
+use quorate::replica::StateMachine;
+
+use super::{BELL, CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER};
+use crate::alarm::Alarm;
+use crate::backups::Backups;
+use crate::bell::Bell;
+use crate::clients::Clients;
+use crate::clock::Clock;
+use crate::disk::Disk;
+use crate::handle::Calls;
+use crate::http::{Http, Probe};
+use crate::job_lane::JobLanes;
+use crate::log_lane::LogLane;
+use crate::mailbox::{Letter, Mailbox};
+use crate::notify::Notifier;
+use crate::peer::{PeerLimits, Peers};
+use crate::signals::StopSignal;
+use crate::sleeper::Sleeper;
+use crate::stderr::Stderr;
+use crate::timed::Timed;
+use crate::tls::{Doorway, Keeper, Loaded, Side};
+
+/// What a restart takes for an entry besides the time for its bytes, in bytes of short entries: about a microsecond.
+const ENTRY_COST: u64 = 128;
+
+/// What a server is made of.
+#[derive(Debug)]
+pub struct Setup {
+    /// The node's settings.
+    pub node: node::Config,
+    /// The settings of client connections.
+    pub gateway: Settings,
+    /// The limits of connections between nodes.
+    pub peers: PeerLimits,
+    /// Most clients at once.
+    pub max_clients: usize,
+    /// The data directory, locked.
+    pub disk: Disk,
+    /// The bound socket on which clients connect.
+    pub client_listener: std::net::TcpListener,
+    /// Where peers connect; bound.
+    pub peer_listener: std::net::TcpListener,
+    /// Where notes go.
+    pub stderr: Stderr,
+    /// Receives requests to stop the process.
+    pub stop: StopSignal,
+}
+
+/// Why a loop has ended.
+#[derive(Debug)]
+pub enum End {
+    /// It was asked to.
+    Stopped,
+    /// The node has halted.
+    Halted(Fault),
+}
+
+/// Why a loop could not start.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting cannot work.
+    Config(ConfigError),
+    /// The system refused something that every process needs.
+    System(io::Error),
+}
+
+impl std::fmt::Display for StartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Config(error) => error.fmt(f),
+            Self::System(error) => write!(f, "the system refused a poll, a thread or a socket: {error}"),
+        }
+    }
+}
+
+impl std::error::Error for StartError {}
+
+impl From<io::Error> for StartError {
+    fn from(error: io::Error) -> Self {
+        Self::System(error)
+    }
+}
+
+impl<S> EventLoop<Timed<S>>
+where
+    S: StateMachine,
+    Job<Timed<S>>: Send,
+    Garbage<Timed<S>>: Send,
+{
+    /// Starts the threads and the node, which begins to read its disk. Its clients get the commands of the
+    /// key-value store.
+    #[cold]
+    pub fn start(setup: Setup) -> Result<Self, StartError> {
+        Self::serving(setup, &Commands::KEY_VALUE)
+    }
+
+    /// The same with other commands.
+    #[cold]
+    pub(crate) fn serving(setup: Setup, commands: &'static Commands) -> Result<Self, StartError> {
+        let poll = Poll::new()?;
+        let bell = Arc::new(Bell::new(&poll, BELL)?);
+        let clock = Clock::start();
+        let now = clock.now();
+        let mut actions = Actions::with_warnings();
+        let (id, patience) = (setup.node.raft.id, setup.node.request_timeout);
+        let log_bytes = setup.node.snapshot_log_bytes;
+        let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
+        // Who sets a size wants that size.
+        if log_bytes == crate::Settings::default().snapshot_log_bytes {
+            node.measure_log_by_restart(ENTRY_COST);
+        }
+        let log = LogLane::start(setup.disk.clone(), Arc::clone(&bell))?;
+        let jobs = JobLanes::start(&setup.disk, &bell)?;
+        let registry = || poll.registry().try_clone();
+        let doorway = |side| Doorway::new(side, Arc::clone(&bell), setup.stderr.clone());
+        let peers = Peers::new(registry()?, setup.peers, FIRST_LINK, Arc::clone(&bell), doorway(Side::Peers));
+        let clients = Clients::new(
+            registry()?,
+            setup.gateway,
+            commands,
+            setup.max_clients,
+            FIRST_CLIENT,
+            doorway(Side::Clients),
+        );
+        let calls = Calls::new(Arc::clone(&bell));
+        let (mailbox, letters) = Mailbox::new(Arc::clone(&bell));
+        let mut stop = setup.stop;
+        stop.register(poll.registry(), STOP)?;
+        let port = setup.client_listener.local_addr()?.port();
+        setup.client_listener.set_nonblocking(true)?;
+        setup.peer_listener.set_nonblocking(true)?;
+        let listeners =
+            (TcpListener::from_std(setup.client_listener), TcpListener::from_std(setup.peer_listener));
+        // Clients are told that the node is loading; peers have to wait.
+        let mut clients = clients;
+        clients.listen(listeners.0, CLIENT_LISTENER)?;
+        let mut process = Process::default();
+        process.command_stats = CommandStats::new(commands);
+        (process.loading, process.takes_orders) = (true, true);
+        process.can_do = node.can_do();
+        process.pid = std::process::id();
+        process.started = now.mono;
+        process.port = port;
+        process.commit = env!("QUORATE_COMMIT");
+        let mut this = Self {
+            sleeper: Sleeper::new(&poll, TIMER)?,
+            poll,
+            bell,
+            clock,
+            node,
+            id,
+            events: Vec::new(),
+            actions,
+            log,
+            batches: Vec::new(),
+            jobs,
+            peers,
+            clients,
+            keeper: None,
+            mailbox,
+            letters,
+            settings: crate::Settings::default(),
+            backups: Backups::default(),
+            http: None,
+            notifier: Notifier::default(),
+            started: now.wall,
+            users_seen: 0,
+            warned_of_default: false,
+            looked_for_limit: false,
+            commands,
+            calls,
+            patience,
+            peer_listener: Some(listeners.1),
+            stderr: setup.stderr,
+            stop,
+            alarm: Alarm::default(),
+            log_is_full: false,
+            now,
+            process,
+            measured: None,
+            stop_by: None,
+            stopped: false,
+            fault: None,
+        };
+        this.perform();
+        Ok(this)
+    }
+
+    /// Puts settings, TLS and users into force. Call it before [`run`](Self::run).
+    pub(crate) fn equip(&mut self, settings: crate::Settings, tls: Loaded, users: Letter) -> io::Result<()> {
+        self.configure(settings);
+        self.receive(users);
+        self.receive(Letter::Tls(tls.policy.clone().into()));
+        let mailbox = self.mailbox.clone();
+        self.keeper = Some(Keeper::start(tls, self.stderr.clone(), move |policy| {
+            mailbox.post(Letter::Tls(policy.into()))
+        })?);
+        Ok(())
+    }
+
+    /// Reports the node's health to HTTP clients and to systemd.
+    pub(crate) fn report(
+        &mut self,
+        directory: PathBuf,
+        http: Option<std::net::TcpListener>,
+        notifier: Notifier,
+    ) -> io::Result<()> {
+        let probe = Arc::new(Probe::new(self.handle(), self.log.shared_times(), self.keeper(), directory));
+        self.http = http.map(|listener| Http::start(listener, Arc::clone(&probe))).transpose()?;
+        self.notifier = notifier.clone();
+        notifier.watch(probe)
+    }
+
+    /// Changes the settings of TLS from other threads.
+    pub(crate) fn keeper(&self) -> Weak<Keeper> {
+        self.keeper.as_ref().map_or_else(Weak::new, Arc::downgrade)
+    }
+
+    pub(crate) fn mailbox(&self) -> Mailbox {
+        self.mailbox.clone()
+    }
+}

@@ -1,0 +1,445 @@
+//! The table of all settings.
+
+use std::ffi::{OsStr, OsString};
+use std::time::Duration;
+
+use super::{Chosen, Settings};
+use crate::clock::micros;
+use crate::flags::{self, Choice, Usage};
+
+/// What changes a setting while the node runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Changes {
+    /// Nothing.
+    Start,
+    /// SIGHUP.
+    Reload,
+    /// SIGHUP and CONFIG SET.
+    Set,
+}
+
+/// One setting.
+#[derive(Debug)]
+pub(crate) struct Row {
+    pub(crate) name: &'static str,
+    /// What stands for the value in the help. Empty for a switch.
+    pub(crate) value: &'static str,
+    pub(crate) help: &'static str,
+    pub(crate) changes: Changes,
+    set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
+    /// The value, where it is more than what this node was started with.
+    pub(super) show: Option<fn(&Settings) -> Shown>,
+}
+
+/// A value for people.
+pub(super) enum Shown {
+    Number(u64),
+    Bytes(u64),
+    Text(&'static str),
+    Path(Option<std::path::PathBuf>),
+}
+
+impl Shown {
+    /// As in Redis's replies: numbers are digits.
+    pub(super) fn plain(&self) -> String {
+        match self {
+            Self::Number(number) | Self::Bytes(number) => number.to_string(),
+            Self::Text(text) => (*text).into(),
+            Self::Path(path) => path.as_ref().map_or_else(String::new, |path| path.display().to_string()),
+        }
+    }
+
+    /// As one would write it.
+    pub(super) fn short(&self) -> String {
+        match self {
+            Self::Bytes(bytes) if *bytes > 0 && bytes % (1 << 20) == 0 => format!("{}MiB", bytes >> 20),
+            Self::Path(None) => "none".into(),
+            other => other.plain(),
+        }
+    }
+}
+
+fn millis(of: Duration) -> Shown {
+    Shown::Number(u64::try_from(of.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// A row that is shown nowhere but in the help.
+const fn about(
+    name: &'static str,
+    value: &'static str,
+    set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
+    help: &'static str,
+) -> Row {
+    Row { name, value, help, changes: Changes::Start, set, show: None }
+}
+
+const fn setting(
+    name: &'static str,
+    value: &'static str,
+    set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
+    show: fn(&Settings) -> Shown,
+    help: &'static str,
+) -> Row {
+    Row { name, value, help, changes: Changes::Start, set, show: Some(show) }
+}
+
+/// All settings, in the order of the help.
+pub(crate) const ROWS: &[Row] = &[
+    about(
+        "id",
+        "N",
+        |to, flag, value| {
+            let offset = ["hostname", "hostname+1"].iter().position(|word| value.eq_ignore_ascii_case(word));
+            to.id_is_of_host = offset.is_some();
+            let of_host =
+                |offset| id_of_host(&rustix::system::uname().nodename().to_string_lossy(), offset as u64);
+            set(
+                &mut to.id,
+                offset.map_or_else(|| flags::number(flag, &value, 1..=u64::MAX), of_host).map(Some),
+            )
+        },
+        "id of this node, from 1; one of --cluster. 'hostname' or 'hostname+1' takes the number at the end of the \
+         host's name, and then a node that is not in --cluster joins it",
+    ),
+    about(
+        "data-dir",
+        "DIR",
+        |to, flag, value| {
+            let directory =
+                if value.is_empty() { Err(Usage::flag(flag, "names no directory")) } else { Ok(value) };
+            set(&mut to.data_dir, directory.map(|directory| Some(directory.into())))
+        },
+        "directory for the log and snapshots; one process at a time can use it",
+    ),
+    about(
+        "cluster",
+        "LIST",
+        |to, flag, value| set(&mut to.cluster, flags::text(flag, value).map(Some)),
+        "the founding nodes: ID=PEER/CLIENT for each, both HOST:PORT, as the other nodes and the clients reach \
+         it. Once the cluster exists, the membership stored in it takes precedence. If a node starts with \
+         another address of its own than last time, the cluster adopts the new one. If all founding nodes have \
+         lost their data, they form a new cluster. A node that is started with --join never does",
+    ),
+    about(
+        "join",
+        "LIST",
+        |to, flag, value| set(&mut to.join, flags::text(flag, value).map(Some)),
+        "instead of --cluster, for a node that is added to a running cluster: some of its members. The node \
+         waits until 'quorate member add' adds it",
+    ),
+    about(
+        "listen-client",
+        "HOST:PORT",
+        |to, flag, value| set(&mut to.settings.listen_client, flags::text(flag, value).map(Some)),
+        "address on which to accept clients (CLIENT of this node in --cluster)",
+    ),
+    about(
+        "listen-peer",
+        "HOST:PORT",
+        |to, flag, value| set(&mut to.settings.listen_peer, flags::text(flag, value).map(Some)),
+        "address on which to accept other nodes (PEER of this node in --cluster)",
+    ),
+    about(
+        "listen-http",
+        "HOST:PORT",
+        |to, flag, value| set(&mut to.settings.listen_http, flags::text(flag, value).map(Some)),
+        "address for /livez, /readyz and /metrics (off)",
+    ),
+    about(
+        "insecure",
+        "",
+        |to, flag, value| {
+            let is_on = match &*value.to_string_lossy().to_ascii_lowercase() {
+                // The flag has no value.
+                "" | "yes" | "true" | "1" => true,
+                "no" | "false" | "0" => false,
+                other => return Err(Usage::flag(flag, format_args!("'{other}' must be yes or no"))),
+            };
+            set(&mut to.settings.insecure, Ok(is_on))
+        },
+        "allow addresses that other machines can reach without TLS, and their clients without a password",
+    ),
+    setting(
+        "redirect",
+        "moved|forward",
+        |to, flag, value| {
+            let forward = match flags::text(flag, value)?.to_ascii_lowercase().as_str() {
+                "moved" => false,
+                "forward" => true,
+                other => return Err(Usage::flag(flag, format_args!("'{other}' must be moved or forward"))),
+            };
+            set(&mut to.settings.forward, Ok(forward))
+        },
+        |of| Shown::Text(if of.forward { "forward" } else { "moved" }),
+        "how a follower handles commands: reply MOVED, or forward them to the leader",
+    ),
+    setting(
+        "election-timeout-ms",
+        "N",
+        |to, flag, value| set(&mut to.settings.election_timeout, time(flag, &value, 10, 600_000)),
+        |of| millis(of.election_timeout),
+        "a follower campaigns after one to two such times without a message from the leader",
+    ),
+    setting(
+        "heartbeat-ms",
+        "N",
+        |to, flag, value| set(&mut to.settings.heartbeat, time(flag, &value, 1, 300_000)),
+        |of| millis(of.heartbeat),
+        "interval of an idle leader's messages; less than half of --election-timeout-ms",
+    ),
+    setting(
+        "lease-ms",
+        "N",
+        |to, flag, value| {
+            let lease = (!value.eq_ignore_ascii_case("off")).then(|| time(flag, &value, 1, 600_000));
+            set(&mut to.settings.lease, lease.transpose())
+        },
+        |of| of.lease.map_or(Shown::Text("off"), millis),
+        "enable lease reads: after a majority has promised to elect no other leader for this time, the leader \
+         answers reads without asking it again. Must be less than --election-timeout-ms; a node promises no \
+         more than its own value allows. Lease reads rely on clocks: no node's clock may run faster than the \
+         leader's by more than the ratio of the two values, and the leader may not be paused for more than \
+         their difference between reading its clock and replying",
+    ),
+    setting(
+        "request-timeout-ms",
+        "N",
+        |to, flag, value| set(&mut to.settings.request_timeout, time(flag, &value, 1, 3_600_000)),
+        |of| millis(of.request_timeout),
+        "a command that is not finished by then gets an error, which says whether it may still take effect",
+    ),
+    setting(
+        "snapshot-log-bytes",
+        "N",
+        |to, flag, value| {
+            let bytes = if value.eq_ignore_ascii_case("none") {
+                None
+            } else {
+                Some(flags::bytes(flag, &value, 512..=1 << 44)?)
+            };
+            set(&mut to.settings.snapshot_log_bytes, Ok(bytes))
+        },
+        |of| of.snapshot_log_bytes.map_or(Shown::Text("none"), Shown::Bytes),
+        "save a snapshot when the log has grown by this size; 'none' for never. With the default, long values count \
+         less, because a restart reads them faster: then the log may grow to 512 MiB",
+    ),
+    setting(
+        "snapshot-growth-percent",
+        "N",
+        |to, flag, value| {
+            let percent = flags::number(flag, &value, 0..=10_000)?;
+            set(&mut to.settings.snapshot_growth_percent, Ok(u32::try_from(percent).unwrap_or(u32::MAX)))
+        },
+        |of| Shown::Number(of.snapshot_growth_percent.into()),
+        "and by at least this share of the last snapshot's size. This keeps the cost of snapshots proportional \
+         to the amount of writes, and a restart applies hardly more log than that",
+    ),
+    setting(
+        "trailing-log-bytes",
+        "N",
+        |to, flag, value| set(&mut to.settings.trailing_log_bytes, flags::bytes(flag, &value, 0..=1 << 30)),
+        |of| Shown::Bytes(of.trailing_log_bytes),
+        "size of the log kept before a snapshot, for followers that are a little behind",
+    ),
+    setting(
+        "segment-bytes",
+        "N",
+        |to, flag, value| set(&mut to.settings.segment_bytes, flags::bytes(flag, &value, 1 << 16..=1 << 32)),
+        |of| Shown::Bytes(of.segment_bytes),
+        "size of a log file",
+    ),
+    setting(
+        "max-clients",
+        "N",
+        |to, flag, value| {
+            let most = flags::number(flag, &value, 1..=60_000)?;
+            set(&mut to.settings.max_clients, Ok(usize::try_from(most).unwrap_or(usize::MAX)))
+        },
+        |of| Shown::Number(of.max_clients as u64),
+        "maximum number of client connections; once there are users, administrators have 8 more",
+    )
+    .by(Changes::Set),
+    setting(
+        "timeout",
+        "N",
+        |to, flag, value| set(&mut to.settings.timeout, seconds(flag, &value, i32::MAX as u64)),
+        |of| Shown::Number(of.timeout.map_or(0, |time| time.as_secs())),
+        "seconds after which an idle client is closed; 0 for never",
+    )
+    .by(Changes::Set),
+    setting(
+        "tcp-keepalive",
+        "N",
+        |to, flag, value| set(&mut to.settings.tcp_keepalive, seconds(flag, &value, 32_767)),
+        |of| Shown::Number(of.tcp_keepalive.map_or(0, |time| time.as_secs())),
+        "seconds of silence after which the kernel probes a new client's connection; 0 for never",
+    )
+    .by(Changes::Set),
+    setting(
+        "slowlog-log-slower-than",
+        "N",
+        |to, flag, value| {
+            let micros =
+                (value != "-1").then(|| flags::number(flag, &value, 0..=3_600_000_000)).transpose()?;
+            set(&mut to.settings.slowlog_threshold, Ok(micros.map(Duration::from_micros)))
+        },
+        |of| of.slowlog_threshold.map_or(Shown::Text("-1"), |time| Shown::Number(micros(time))),
+        "microseconds from which a command enters SLOWLOG; 0 for all, -1 for none",
+    )
+    .by(Changes::Set),
+    setting(
+        "slowlog-max-len",
+        "N",
+        |to, flag, value| {
+            set(&mut to.settings.slowlog_max_len, flags::number(flag, &value, 0..=10_000).map(|n| n as usize))
+        },
+        |of| Shown::Number(of.slowlog_max_len as u64),
+        "maximum number of entries of SLOWLOG",
+    )
+    .by(Changes::Set),
+    setting(
+        "log-level",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.log_level, Choice::parse(flag, &value)),
+        |of| Shown::Text(Choice::word(Some(of.log_level))),
+        "error, warn, info or debug; audit lines are written at every level",
+    )
+    .by(Changes::Set),
+    setting(
+        "log-format",
+        "text|json",
+        |to, flag, value| set(&mut to.settings.log_format, Choice::parse(flag, &value)),
+        |of| Shown::Text(Choice::word(Some(of.log_format))),
+        "form of the lines on standard error",
+    )
+    .by(Changes::Set),
+    setting(
+        "aclfile",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.aclfile, flags::file(flag, value).map(Some)),
+        |of| Shown::Path(of.aclfile.clone()),
+        "users of this node, as lines 'user NAME RULES' in the form of Redis",
+    )
+    .by(Changes::Reload),
+    about(
+        "tls-cert-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.clients.certificate, flags::file(flag, value).map(Some)),
+        "certificate for clients, followed by intermediate ones, in PEM form",
+    )
+    .by(Changes::Reload),
+    about(
+        "tls-key-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.clients.key, flags::file(flag, value).map(Some)),
+        "its private key",
+    )
+    .by(Changes::Reload),
+    about(
+        "tls-ca-cert-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.clients.ca, flags::file(flag, value).map(Some)),
+        "the CAs of clients' certificates",
+    )
+    .by(Changes::Reload),
+    setting(
+        "tls-auth-clients",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.tls.auth_clients, Choice::parse(flag, &value).map(Some)),
+        |of| Shown::Text(Choice::word(Some(of.tls.auth_clients()))),
+        "whether clients need a certificate: yes, optional or no. A CA file makes yes the default",
+    )
+    .by(Changes::Reload),
+    setting(
+        "tls-mode",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.tls.mode, Choice::parse(flag, &value).map(Some)),
+        |of| Shown::Text(Choice::word(of.tls.mode())),
+        "accept: clients may also speak plain text; require: TLS only, the default with a certificate",
+    )
+    .by(Changes::Reload),
+    about(
+        "peer-tls-cert-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.peers.certificate, flags::file(flag, value).map(Some)),
+        "certificate for other nodes, valid for the host of PEER, with the usages serverAuth and clientAuth",
+    )
+    .by(Changes::Reload),
+    about(
+        "peer-tls-key-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.peers.key, flags::file(flag, value).map(Some)),
+        "its private key",
+    )
+    .by(Changes::Reload),
+    about(
+        "peer-tls-ca-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.tls.peers.ca, flags::file(flag, value).map(Some)),
+        "the cluster's own CAs: whoever has one of their certificates can act as a member",
+    )
+    .by(Changes::Reload),
+    setting(
+        "peer-tls-mode",
+        "WORD",
+        |to, flag, value| set(&mut to.settings.tls.peer_mode, Choice::parse(flag, &value).map(Some)),
+        |of| Shown::Text(Choice::word(of.tls.peer_mode())),
+        "accept: take TLS and plain text, dial in plain text; dial: take both, dial with TLS; require: \
+         TLS only, the default with a certificate",
+    )
+    .by(Changes::Reload),
+    about(
+        "peer-tls-names",
+        "LIST",
+        |to, flag, value| {
+            let names = flags::text(flag, value)?.split(',').map(|name| name.trim().to_owned()).collect();
+            set(&mut to.settings.tls.peer_names, Ok(names))
+        },
+        "accept only nodes with a certificate for one of these names, such as *.q.svc,db1.example.net",
+    )
+    .by(Changes::Reload),
+];
+
+fn set<T>(to: &mut T, value: Result<T, Usage>) -> Result<(), Usage> {
+    value.map(|value| *to = value)
+}
+
+fn time(flag: &str, value: &OsStr, least: u64, most: u64) -> Result<Duration, Usage> {
+    flags::number(flag, value, least..=most).map(Duration::from_millis)
+}
+
+/// `None` for 0.
+fn seconds(flag: &str, value: &OsStr, most: u64) -> Result<Option<Duration>, Usage> {
+    flags::number(flag, value, 0..=most).map(|seconds| (seconds > 0).then(|| Duration::from_secs(seconds)))
+}
+
+/// The number at the end of a host's name without its domain, plus `offset`.
+pub(super) fn id_of_host(host: &str, offset: u64) -> Result<u64, Usage> {
+    let digits = host.split('.').next().and_then(|name| name.rsplit(|c: char| !c.is_ascii_digit()).next());
+    match digits.and_then(|digits| digits.parse::<u64>().ok()?.checked_add(offset)) {
+        Some(0) => Err(Usage::flag("id", format_args!("the host '{host}' would be node 0; use hostname+1"))),
+        Some(id) => Ok(id),
+        None => Err(Usage::flag("id", format_args!("the host's name '{host}' does not end in a number"))),
+    }
+}
+
+/// The setting of this name.
+pub(crate) fn find(name: &str) -> Option<&'static Row> {
+    ROWS.iter().find(|row| row.name == name)
+}
+
+impl Row {
+    const fn by(self, changes: Changes) -> Self {
+        Self { changes, ..self }
+    }
+
+    /// The default as one would write it.
+    pub(crate) fn default(&self) -> Option<String> {
+        self.show.map(|show| show(&Settings::default()).short())
+    }
+
+    /// Gives the setting a value, as text.
+    pub(crate) fn set(&self, to: &mut Chosen, value: OsString) -> Result<(), Usage> {
+        (self.set)(to, self.name, value)
+    }
+}
