@@ -7,8 +7,8 @@ from pathlib import Path
 from cluster import ROOT
 
 
-def blocks(language: str) -> list[str]:
-    page = Path(ROOT, "src/docs/security.md").read_text()
+def blocks(language: str, name: str = "security") -> list[str]:
+    page = Path(ROOT, f"src/docs/{name}.md").read_text()
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.S | re.M)
 
 

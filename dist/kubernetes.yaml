@@ -1,0 +1,156 @@
+# Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
+# - an image quorate:0.1.3: any with glibc and sh, and the command `quorate` in its PATH;
+# - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
+#   (src/docs/security.md);
+# - the Secret q-users with the file users.acl (src/docs/users.md), and backup-password for its line
+#   `user backup on #HASH +snapshot +info +cluster|nodes`.
+# After the first start: quorate config maxmemory=1gb
+apiVersion: v1
+kind: Service
+metadata: {name: q, namespace: prod}
+spec:
+  clusterIP: None
+  # Founders must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {app: quorate}
+  ports:
+    - {name: client, port: 7101}
+    - {name: peer, port: 7201}
+    - {name: http, port: 7301}
+---
+# For clients without cluster mode. Add q-ready.prod.svc to the certificate q-client.
+apiVersion: v1
+kind: Service
+metadata: {name: q-ready, namespace: prod}
+spec:
+  selector: {app: quorate}
+  ports:
+    - {name: client, port: 7101}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: q, namespace: prod}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app: quorate}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: q, namespace: prod}
+spec:
+  serviceName: q
+  replicas: 3
+  # No pod is ready alone.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app: quorate}
+  template:
+    metadata:
+      labels: {app: quorate}
+    spec:
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app: quorate}
+      containers:
+        - name: quorate
+          image: quorate:0.1.3
+          command:
+            - quorate
+            - serve
+            - --id=hostname+1
+            # Not the mount point itself, so that a restore can create it.
+            - --data-dir=/data/node
+            - "--cluster=1=q-0.q.prod.svc:7201/q-0.q.prod.svc:7101,2=q-1.q.prod.svc:7201/q-1.q.prod.svc:7101,\
+              3=q-2.q.prod.svc:7201/q-2.q.prod.svc:7101"
+            - --listen-client=0.0.0.0:7101
+            - --listen-peer=0.0.0.0:7201
+            - --listen-http=0.0.0.0:7301
+            - --log-format=json
+            - --aclfile=/secrets/users/users.acl
+            - --tls-cert-file=/secrets/client/tls.crt
+            - --tls-key-file=/secrets/client/tls.key
+            - --peer-tls-cert-file=/secrets/peer/tls.crt
+            - --peer-tls-key-file=/secrets/peer/tls.key
+            - --peer-tls-ca-file=/secrets/peer/ca.crt
+          ports:
+            - {name: client, containerPort: 7101}
+            - {name: peer, containerPort: 7201}
+            - {name: http, containerPort: 7301}
+          livenessProbe:
+            httpGet: {path: /livez, port: http}
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: http}
+            periodSeconds: 2
+          resources:
+            requests: {cpu: "2", memory: 2304Mi}
+            limits: {memory: 2304Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: users, mountPath: /secrets/users}
+            - {name: client, mountPath: /secrets/client}
+            - {name: peer, mountPath: /secrets/peer}
+      volumes:
+        - {name: users, secret: {secretName: q-users}}
+        - {name: client, secret: {secretName: q-client}}
+        - {name: peer, secret: {secretName: q-peer}}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 6Gi}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: q-backups, namespace: prod}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources:
+    requests: {storage: 26Gi}
+---
+# Keeps the last 24 backups. Copy them out of the cluster, too.
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: q-backup, namespace: prod}
+spec:
+  schedule: "17 * * * *"
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      template:
+        spec:
+          restartPolicy: OnFailure
+          enableServiceLinks: false
+          automountServiceAccountToken: false
+          securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+          containers:
+            - name: backup
+              image: quorate:0.1.3
+              command:
+                - sh
+                - -c
+                - >-
+                  quorate snapshot save "/data/hour-`date +%H`.qs"
+                  --connect=q-0.q.prod.svc:7101,q-1.q.prod.svc:7101,q-2.q.prod.svc:7101
+                  --tls-ca-cert-file=/secrets/client/ca.crt
+                  --user=backup --password-file=/secrets/users/backup-password
+              volumeMounts:
+                - {name: data, mountPath: /data}
+                - {name: users, mountPath: /secrets/users}
+                - {name: client, mountPath: /secrets/client}
+          volumes:
+            - {name: data, persistentVolumeClaim: {claimName: q-backups}}
+            - {name: users, secret: {secretName: q-users, items: [{key: backup-password, path: backup-password}]}}
+            - {name: client, secret: {secretName: q-client, items: [{key: ca.crt, path: ca.crt}]}}

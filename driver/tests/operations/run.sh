@@ -1,0 +1,31 @@
+#!/usr/bin/env bash
+# What operators do, with real processes and clients. Needs a release build and Debian's redis-server.
+#
+# run.sh [PYTEST FLAGS]         the quick tests, for .ci/run
+# run.sh all [PYTEST FLAGS]     also the long ones, for .ci/release. Needs root; installs what they use
+set -euo pipefail
+cd "$(dirname "$0")"
+target="$(realpath "${CARGO_TARGET_DIR:-../../../target}")"
+export CARGO_TARGET_DIR="$target" PATH="$target/monitoring/usr/bin:$target/redis:$PATH"
+
+debian() { apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@"; }
+
+bash ../clients/install.sh
+bash ../compare/redis_server.sh "$target/redis"
+command -v curl >/dev/null || debian curl
+"$target/python/bin/pip" install --quiet --disable-pip-version-check 'pytest>=8,<10' prometheus-client pyyaml
+marks="not long"
+if [ "${1:-}" = all ]; then
+  shift
+  marks=""
+  npm ci --silent --prefix ../clients/tls
+  { command -v ip && command -v systemd-analyze; } >/dev/null || debian iproute2 systemd
+  "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate
+  # Unpacked, because installing them would start services.
+  if ! { command -v promtool && command -v prometheus-redis-exporter; } >/dev/null; then
+    mkdir -p "$target/monitoring"
+    (cd "$target/monitoring" && apt-get update -qq && apt-get download -qq prometheus prometheus-redis-exporter &&
+      for package in *.deb; do dpkg -x "$package" .; done)
+  fi
+fi
+exec "$target/python/bin/python" -m pytest -m "$marks" "$@"

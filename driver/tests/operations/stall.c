@@ -1,0 +1,20 @@
+// Preloaded into a node: its syncs wait while the file $STALL_SYNC exists, and its reads while $STALL_READ does.
+#define _GNU_SOURCE
+#include <stdlib.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+static void stall(const char *variable) {
+    const char *file = getenv(variable);
+    while (file && access(file, F_OK) == 0) usleep(5000);
+}
+
+int fdatasync(int file) {
+    stall("STALL_SYNC");
+    return syscall(SYS_fdatasync, file);
+}
+
+ssize_t pread64(int file, void *to, size_t count, off64_t offset) {
+    stall("STALL_READ");
+    return syscall(SYS_pread64, file, to, count, offset);
+}

@@ -1,0 +1,32 @@
+"""The commands of the manual."""
+
+import re
+import subprocess
+
+import pytest
+from cluster import BINARY, free_ports
+from nodes import quorate, until
+from recipe import blocks
+from tls import group
+
+
+@pytest.mark.parametrize(
+    "page, expected",
+    [("users", "no permissions to run the 'flushall'"), ("backup", "imported 1 keys"), ("operations", "ok caught-up")],
+)
+def test_the_commands_of_a_page_run(page, expected, tmp_path, monkeypatch):
+    monkeypatch.setenv("QUORATE_SEGMENT_BYTES", "1MiB")
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    ports = free_ports(9)
+    script = re.sub(r"7([123])0(\d)", lambda m: str(ports[3 * int(m[1]) + int(m[2]) - 4]), "".join(blocks("sh", page)))
+    with group(["sh", "-ec", "trap 'echo ended with $?; wait' EXIT\n" + script], tmp_path) as log:
+        until(lambda: "ended with" in log.read_text(), 90)
+        assert "ended with 0" in log.read_text() and expected in log.read_text()
+
+
+def test_completions_and_the_manual_page_know_the_settings():
+    script = (
+        quorate("completions", "bash") + 'COMP_WORDS=(q serve); COMP_CWORD=2; _quorate "$0" --log; echo ${COMPREPLY[*]}'
+    )
+    assert subprocess.check_output(["bash", "-c", script, BINARY]) == b"--log-format --log-level\n"
+    assert ".B \\-\\-max\\-clients N\n" in quorate("help", "--man")
