@@ -284,7 +284,7 @@ mod tests {
         };
         timed.work(b"little");
         assert_eq!(run(&mut timed), 0);
-        timed.work(&[0; 100_000 as usize]);
+        timed.work(&[0; 100_000]);
         assert_eq!(run(&mut timed), 1);
         assert_eq!(run(&mut timed), 1, "what was asked was about another one");
     }

@@ -81,6 +81,13 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     if !options.json && infos.iter().any(|info| info.leads() && info.number("data_limit") == Some(0)) {
         super::complain(super::named(&format!("warning: {}", crate::settings::NO_MAXMEMORY)));
     }
+    let refuses =
+        |(_, answer): &Answer| answer.as_ref().is_err_and(|why| super::nodes::is_final(&why.to_string()));
+    if infos.is_empty() && answers.iter().any(refuses) {
+        return Err(Failure::not_done(
+            "the nodes refuse this client: check --user, and QUORATE_PASSWORD or --password-file",
+        ));
+    }
     match leaderless(&infos) {
         Some(text) => Err(Failure::Failed { code: NOT_DONE, text }),
         None => {

@@ -131,6 +131,7 @@ def test_our_commands_log_in_or_say_why_not(aclfile, tmp_path):
             assert "NOAUTH" in nodes.run(*line.split(), code=3), line
             assert "WRONGPASS" in nodes.run(*line.split(), "--user=root", code=3, QUORATE_PASSWORD="x"), line
             nodes.run(*line.split(), "--user=root", "--password-file", tmp_path / "password")
+        assert "QUORATE_PASSWORD" in nodes.run("status", code=3)
         assert "'member|remove'" in nodes.run("member", "remove", 1, "--user=app", code=3, QUORATE_PASSWORD="SECRET")
         until(lambda: 'command="MEMBER REMOVE 1"' in nodes.whole_log(1))
 

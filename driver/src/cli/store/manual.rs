@@ -55,6 +55,9 @@ else _files; fi"
             r#"complete -c quorate -n __fish_use_subcommand -f -a "{names}"
 complete -c quorate -n "not __fish_use_subcommand" -a "(quorate (commandline -opc)[2] {flags})""#
         ),
+        Some("--help" | "-h") => {
+            "usage: quorate completions bash|zsh|fish\n\nPrints completions for that shell.".into()
+        }
         _ => return Err(Usage("completions takes bash, zsh or fish".into()).into()),
     });
     Ok(())
