@@ -161,6 +161,8 @@ pub(super) struct SetBacks {
     images: BTreeMap<usize, BTreeMap<NodeId, Image>>,
     witnesses: Witnesses,
     suspects: BTreeMap<NodeId, Suspect>,
+    /// Suspects that were removed from the cluster. No member contacts them.
+    removed: BTreeMap<NodeId, Suspect>,
     replacements: BTreeMap<NodeId, Replacement>,
     silence: Silence,
 }
@@ -196,6 +198,16 @@ impl SetBacks {
     /// disk of a suspect had promised otherwise, and nobody who is in reach of it must know.
     pub(super) fn excuse<S: StateMachine>(&mut self, cluster: &Cluster<S>) -> Option<String> {
         let breach = cluster.breach()?;
+        let is_alone = |node| {
+            cluster.replica(node).is_some_and(|it| it.raft().configuration().members.keys().eq([&node]))
+        };
+        if let Some((node, _)) =
+            self.removed.iter().find(|(node, it)| it.had_promised(breach) && is_alone(**node))
+        {
+            return Some(format!(
+                "node {node} was removed, and set back to when it was the only member: {breach:?}"
+            ));
+        }
         self.witnesses.look(cluster);
         let (&node, suspect) = self.suspects.iter().find(|(_, suspect)| suspect.had_promised(breach))?;
         let knows = self.accusers_in_reach(node, &suspect.now, cluster).next();
@@ -382,7 +394,7 @@ impl Nemesis {
             return false;
         }
         if !cluster.configurations().any(|configuration| configuration.members.contains_key(&node)) {
-            self.set_backs.suspects.remove(&node);
+            self.set_backs.removed.extend(self.set_backs.suspects.remove_entry(&node));
             self.set_backs.witnesses.cleared(node);
             return false;
         }
