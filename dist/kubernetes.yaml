@@ -1,5 +1,5 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
-# - an image quorate:0.1.3: any with glibc and sh, and the command `quorate` in its PATH;
+# - an image quorate:0.1.4: any with glibc and sh, and the command `quorate` in its PATH;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
 #   (src/docs/security.md);
 # - the Secret q-users with the file users.acl (src/docs/users.md), and backup-password for its line
@@ -60,7 +60,7 @@ spec:
                 matchLabels: {app: quorate}
       containers:
         - name: quorate
-          image: quorate:0.1.3
+          image: quorate:0.1.4
           command:
             - quorate
             - serve
@@ -137,7 +137,7 @@ spec:
           securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
           containers:
             - name: backup
-              image: quorate:0.1.3
+              image: quorate:0.1.4
               command:
                 - sh
                 - -c

@@ -16,15 +16,20 @@ pub mod app;
 mod checksum;
 pub mod client;
 pub mod codec;
+mod cow_map;
 #[cfg(any(doc, test))]
 pub mod docs;
 pub mod gateway;
+mod glob;
 pub mod kv;
 pub mod node;
+pub mod pubsub;
 pub mod raft;
 pub mod replica;
 pub mod rng;
+pub mod script;
 #[cfg(feature = "sim")]
 pub mod sim;
+mod slot;
 pub mod storage;
 pub mod time;

@@ -74,6 +74,7 @@ pub(crate) struct Clients {
     timeout: Option<Micros>,
     received: u64,
     pub(crate) refused: Refused,
+    slow_subscribers: u64,
     bytes_in: u64,
     bytes_out: u64,
 }
@@ -112,6 +113,7 @@ impl Clients {
             timeout: None,
             received: 0,
             refused: Refused::default(),
+            slow_subscribers: 0,
             bytes_in: 0,
             bytes_out: 0,
         }
@@ -137,6 +139,7 @@ impl Clients {
     pub(crate) fn count(&self, process: &mut Process) {
         (process.clients, process.connections_received) = (self.clients.len() as u64, self.received);
         (process.bytes_in, process.bytes_out) = (self.bytes_in, self.bytes_out);
+        process.slow_subscribers = self.slow_subscribers;
         process.connections_refused = self.refused.full + self.refused.denied;
     }
 
@@ -286,6 +289,28 @@ impl Clients {
         }
     }
 
+    /// Gives a message to its subscribers, and drops those that are too slow.
+    pub(crate) fn deliver<S: StateMachine>(
+        &mut self,
+        now: Now,
+        to: &BTreeSet<u64>,
+        push: &gateway::Push,
+        events: &mut Vec<node::Event<S>>,
+    ) {
+        for &name in to {
+            let Some(client) = self.clients.get_mut(name) else { continue };
+            if client.connection.deliver(now, push) {
+                client.queue(name, &mut self.ready, &mut self.dirty);
+            } else {
+                self.slow_subscribers += 1;
+                self.doorway.log(&format!(
+                    "closed the connection of client {name}: it reads its messages too slowly"
+                ));
+                self.remove(name, events);
+            }
+        }
+    }
+
     /// Does what follows from a turn's replies, once for each connection: a pipeline gets many of them.
     pub(crate) fn after_replies<S: StateMachine>(
         &mut self,
@@ -367,6 +392,9 @@ impl Clients {
                     let event = gateway::Event::Clients(lines);
                     client.connection.step(now, event, context, &mut self.actions);
                 }
+            }
+            gateway::Action::Listen { topic, listens } => {
+                events.push(node::Event::Listen { connection: name, topic, listens })
             }
             gateway::Action::Order { id, order } => self.orders.push((id, *order)),
             gateway::Action::Audit { line, is_routine: true } => {

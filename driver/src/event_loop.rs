@@ -68,7 +68,7 @@ use std::sync::mpsc::Receiver;
 
 use mio::net::TcpListener;
 use mio::{Events, Poll, Token};
-use quorate::gateway::{Commands, Context, Process};
+use quorate::gateway::{self, Commands, Context, Process, Push};
 use quorate::node::{Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
 use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
@@ -345,6 +345,10 @@ where
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
             self.process.follow(&self.node);
             self.note_slow();
+            // Before messages are delivered to a user who has just lost their channel.
+            if self.process.access.generation() != self.users_seen && !self.node.audience().is_empty() {
+                self.review_users();
+            }
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());
             self.perform();
         }
@@ -380,6 +384,12 @@ where
                 }
                 Action::Reply { request, outcome } => {
                     self.clients.reply(now, request, outcome, &context, events);
+                }
+                Action::Deliver { to, delivery } => {
+                    self.clients.deliver(now, &to, &Push::new(*delivery), events)
+                }
+                Action::Dismiss { connection } => {
+                    self.clients.notify(now, connection, gateway::Event::Kill, &context, events)
                 }
                 Action::WakeAt(at) => self.alarm.set(at),
                 Action::Discard(garbage) => self.jobs.discard(garbage),

@@ -39,6 +39,8 @@
 //!
 //! * `cli` (default): the command `quorate`, with its simulator and its benchmark. A service of your own
 //!   needs neither.
+//! * `lua` (part of `cli`): `EVAL` for the key-value store, by mlua. A program can link only one Lua, so leave
+//!   it out beside one of your own.
 //! * `tls` (part of `cli`): [TLS](TlsSettings) for clients, peers and tools, by rustls and aws-lc.
 //!
 //! # Versions
@@ -76,6 +78,8 @@ mod listener;
 mod log_disk;
 #[doc(hidden)]
 pub mod log_lane;
+#[cfg(feature = "lua")]
+mod lua;
 mod mailbox;
 #[doc(hidden)]
 pub mod node_info;
@@ -85,6 +89,7 @@ mod page_cache;
 pub mod peer;
 mod process;
 mod resolver;
+mod scripts;
 mod server;
 mod settings;
 #[doc(hidden)]

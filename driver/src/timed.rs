@@ -2,8 +2,9 @@
 //! measures them.
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::mem;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -16,13 +17,16 @@ use crate::clock::micros;
 /// A state machine that measures the time of each command.
 #[derive(Debug)]
 pub struct Timed<S> {
-    state: S,
+    pub(crate) state: S,
     /// How much work the command or query is that runs next, as far as the state machine could tell.
     expected: Cell<u64>,
     /// From how many microseconds on a command is slow.
     threshold: Cell<u64>,
     /// What was slow since somebody asked: at most as many as the slow log keeps.
-    slow: RefCell<Vec<SlowCommand>>,
+    /// Forks add their scripts.
+    slow: Arc<Mutex<Vec<SlowCommand>>>,
+    /// The state itself times the commands that a fork applies.
+    is_fork: bool,
 }
 
 impl<S> Timed<S> {
@@ -31,7 +35,8 @@ impl<S> Timed<S> {
             state,
             expected: Cell::new(u64::MAX),
             threshold: Cell::new(SlowLog::THRESHOLD),
-            slow: RefCell::default(),
+            slow: Arc::default(),
+            is_fork: false,
         }
     }
 
@@ -42,7 +47,7 @@ impl<S> Timed<S> {
 
     /// The slow commands since the last call of this function.
     pub fn take_slow(&self) -> Vec<SlowCommand> {
-        mem::take(&mut self.slow.borrow_mut())
+        self.slow.lock().map(|mut slow| mem::take(&mut *slow)).unwrap_or_default()
     }
 }
 
@@ -56,9 +61,17 @@ impl<S: StateMachine> Timed<S> {
 
     /// Notes a command that has run since `start`, if that is long.
     fn note(&self, packed: &[u8], start: Option<Instant>) {
-        let Some(spent) = start.map(|start| micros(start.elapsed())) else { return };
-        let mut slow = self.slow.borrow_mut();
-        if spent >= self.threshold.get() && slow.len() < SlowLog::MAX {
+        if let Some(start) = start.filter(|_| !self.is_fork) {
+            self.note_spent(packed, micros(start.elapsed()));
+        }
+    }
+
+    /// Notes a command that took `spent` microseconds, if that is long.
+    pub(crate) fn note_spent(&self, packed: &[u8], spent: u64) {
+        if spent >= self.threshold.get()
+            && let Ok(mut slow) = self.slow.lock()
+            && slow.len() < SlowLog::MAX
+        {
             slow.push(SlowCommand::of(&S::words(packed), spent));
         }
     }
@@ -145,6 +158,32 @@ impl<S: StateMachine> StateMachine for Timed<S> {
 
     fn limit_memory(&mut self, limit: MemoryLimit) {
         self.state.limit_memory(limit);
+    }
+
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        self.state.cluster_raised(cluster, secret);
+    }
+
+    fn is_script(command: &[u8]) -> bool {
+        S::is_script(command)
+    }
+
+    fn fork_state(&self) -> Option<Self> {
+        Some(Self {
+            state: self.state.fork_state()?,
+            expected: Cell::new(0),
+            threshold: self.threshold.clone(),
+            slow: Arc::clone(&self.slow),
+            is_fork: true,
+        })
+    }
+
+    fn keep_published(&mut self, events: Option<&[u8]>) {
+        self.state.keep_published(events);
+    }
+
+    fn take_published(&mut self) -> Vec<quorate::pubsub::Message> {
+        self.state.take_published()
     }
 
     fn work(&self, command: &[u8]) -> u64 {

@@ -211,7 +211,11 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
         ))
         .then_some(())
     });
+    let mut early = cluster.connection(3);
+    let mut eval = || ask(&mut early, &["EVAL", "return redis.call('incr', 'scripted')", "0"]);
+    assert!(matches!(eval(), Value::Error(text) if text.ends_with(b"run 'quorate upgrade'")));
     let output = cluster.run(&["upgrade", "--yes"]);
+    assert_eq!(eval(), Value::Integer(1));
     let done = format!("done, the cluster is at version {CLUSTER_VERSION}\n");
     assert_eq!(String::from_utf8(output.stdout).unwrap(), done);
     cluster.converged();

@@ -7,4 +7,5 @@ pub mod input;
 mod numbers;
 pub mod peer;
 pub mod resp;
+pub(crate) mod subscribers;
 mod wire;

@@ -154,6 +154,8 @@ pub enum PeerMessage {
         /// The clocks of the entry.
         stamp: Stamp,
     },
+    /// How many subscribers these topics have at the sender. It holds while the connection lasts.
+    Subscribers(Vec<(crate::pubsub::Topic, u32)>),
 }
 
 impl PeerMessage {
@@ -165,6 +167,7 @@ impl PeerMessage {
         match self {
             Self::Raft(message) => message.level(),
             Self::Promised { .. } | Self::Ping(_) | Self::Pong(_) | Self::Stamped { .. } => 1,
+            Self::Subscribers(_) => 3,
             Self::Hello(_)
             | Self::Welcome(_)
             | Self::Refuse { .. }
@@ -206,6 +209,10 @@ impl PeerMessage {
                 let mut packed = BytesMut::with_capacity(requests.iter().map(Forwarded::packed_len).sum());
                 requests.iter().for_each(|request| request.pack(&mut packed));
                 with_packed(kind::FORWARD, &(term, packed.len()), packed.freeze())
+            }
+            Self::Subscribers(counts) => {
+                let packed = super::subscribers::pack(counts);
+                with_packed(kind::SUBSCRIBERS, &(packed.len(),), packed)
             }
             Self::ForwardReply(answers) => {
                 let mut packed = BytesMut::with_capacity(answers.iter().map(Answered::packed_len).sum());
@@ -470,6 +477,9 @@ mod tests {
             },
             PeerMessage::Ping(u64::MAX),
             PeerMessage::Pong(0),
+            PeerMessage::Subscribers(
+                crate::pubsub::Scope::ALL.map(|it| (crate::pubsub::Topic::new(it, b"news"), 7)).into()
+            ),
             PeerMessage::Stamped { at: last, stamp: Stamp { unix_ms: 1 << 40, cluster_ms: 5 } },
         ];
         all.extend(raft.map(PeerMessage::Raft));

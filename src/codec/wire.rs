@@ -33,6 +33,7 @@ pub(super) mod kind {
     pub(in crate::codec) const PING: u8 = 9;
     pub(in crate::codec) const PONG: u8 = 10;
     pub(in crate::codec) const STAMPED: u8 = 11;
+    pub(in crate::codec) const SUBSCRIBERS: u8 = 12;
     pub(in crate::codec) const PRE_VOTE: u8 = 16;
     pub(in crate::codec) const PRE_VOTE_REPLY: u8 = 17;
     pub(in crate::codec) const VOTE: u8 = 18;
@@ -101,6 +102,7 @@ pub(super) enum Wire {
     Formed((Halves,)),
     Forward((u64, u64)),
     ForwardReply((u64,)),
+    Subscribers((u64,)),
     Digest((u64, Halves)),
     Promised((Halves, u64, u64, u64)),
     Ping((u64,)),
@@ -167,6 +169,7 @@ impl Wire {
         match self {
             Self::Forward((_, len))
             | Self::ForwardReply((len,))
+            | Self::Subscribers((len,))
             | Self::Append((_, _, _, _, len))
             | Self::SnapshotChunk((_, _, _, len)) => *len,
             _ => 0,
@@ -204,6 +207,11 @@ impl Wire {
                 return Ok(PeerMessage::Forward { term, requests: Forwarded::unpack(packed)? });
             }
             Self::ForwardReply(_) => return Ok(PeerMessage::ForwardReply(Answered::unpack(packed)?)),
+            Self::Subscribers(_) => {
+                let counts = super::subscribers::unpack(packed)
+                    .ok_or(FrameError::Malformed("a list of subscribers"))?;
+                return Ok(PeerMessage::Subscribers(counts));
+            }
             Self::PreVote((term, t, i)) => Message::PreVote { term, last: LogId::new(t, i) },
             Self::PreVoteReply((term, granted)) => Message::PreVoteReply { term, granted },
             Self::Vote((term, t, i, transfer)) => Message::Vote { term, last: LogId::new(t, i), transfer },
@@ -287,6 +295,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::FORMED => Wire::Formed(next(&mut seq)?),
             kind::FORWARD => Wire::Forward(next(&mut seq)?),
             kind::FORWARD_REPLY => Wire::ForwardReply(next(&mut seq)?),
+            kind::SUBSCRIBERS => Wire::Subscribers(next(&mut seq)?),
             kind::DIGEST => Wire::Digest(next(&mut seq)?),
             kind::PROMISED => Wire::Promised(next(&mut seq)?),
             kind::PING => Wire::Ping(next(&mut seq)?),

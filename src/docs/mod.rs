@@ -19,6 +19,12 @@ pub mod raft {}
 #[doc = include_str!("exactly_once.md")]
 pub mod exactly_once {}
 
+#[doc = include_str!("scripts.md")]
+pub mod scripts {}
+
+#[doc = include_str!("messages.md")]
+pub mod messages {}
+
 #[doc = include_str!("time.md")]
 pub mod time {}
 

@@ -37,6 +37,14 @@ pub enum Action {
         /// What to do.
         order: alloc::boxed::Box<super::Order>,
     },
+    /// Step `node::Event::Listen` for this connection. Only if [`Process::delivers`](super::Process::delivers)
+    /// is set.
+    Listen {
+        /// The topic.
+        topic: crate::pubsub::Topic,
+        /// Whether it subscribes.
+        listens: bool,
+    },
     /// Log a refused login or an administrative command. Only if
     /// [`Process::takes_orders`](super::Process::takes_orders) is set.
     Audit {

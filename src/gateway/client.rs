@@ -93,8 +93,8 @@ pub(super) fn is_name(name: &[u8]) -> bool {
 pub(super) enum Filter {
     #[default]
     All,
-    /// Selects nothing: no client has the requested type.
-    None,
+    /// Selects the clients of one type.
+    Type(ClientType),
     /// Selects these ids, in ascending order. There may be many ids and many lines.
     Ids(Vec<u64>),
 }
@@ -104,7 +104,9 @@ impl Filter {
     pub(super) fn apply(&self, lines: &[u8]) -> Vec<u8> {
         let wanted = |line: &&[u8]| match self {
             Self::All => true,
-            Self::None => false,
+            Self::Type(wanted) => {
+                *wanted == ClientType::of(line.windows(8).any(|field| field == b" flags=P"))
+            }
             Self::Ids(ids) => line_id(line).is_some_and(|id| ids.binary_search(&id).is_ok()),
         };
         lines.split_inclusive(|&b| b == b'\n').filter(wanted).collect::<Vec<_>>().concat()
@@ -192,12 +194,19 @@ impl Connection {
         let seconds = |since: Micros| now.mono.saturating_sub(since) / 1_000_000;
         write::text(out, format_args!("id={} addr={} laddr= fd=-1 name=", self.id, about.peer));
         out.extend_from_slice(&about.name);
-        let flags = if self.reads_local { "r" } else { "N" };
+        let [sub, psub, ssub] = self.subscriptions();
+        let flags = if self.subscriber.is_some() {
+            "P"
+        } else if self.reads_local {
+            "r"
+        } else {
+            "N"
+        };
         write::text(
             out,
             format_args!(
-                " age={} idle={} flags={flags} db=0 sub=0 psub=0 ssub=0 multi={} qbuf={} qbuf-free={} obl={} oll={} \
-                 omem={} events=rw cmd=",
+                " age={} idle={} flags={flags} db=0 sub={sub} psub={psub} ssub={ssub} multi={} qbuf={} \
+                 qbuf-free={} obl={} oll={} omem={} events=rw cmd=",
                 seconds(about.created),
                 seconds(about.last_heard),
                 self.transaction.as_ref().map_or(-1, |transaction| transaction.len() as i64),
@@ -223,11 +232,25 @@ impl Connection {
     }
 }
 
-/// Whether a type of clients is `normal`, which all clients of Quorate are.
-pub(super) fn is_normal_type(kind: &[u8]) -> Result<bool, Reply> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClientType {
+    Normal,
+    Subscriber,
+    /// One of Redis's replication, which no client has here.
+    Other,
+}
+
+impl ClientType {
+    pub(super) fn of(is_subscriber: bool) -> Self {
+        if is_subscriber { Self::Subscriber } else { Self::Normal }
+    }
+}
+
+pub(super) fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {
     match &kind.to_ascii_lowercase()[..] {
-        b"normal" => Ok(true),
-        b"master" | b"replica" | b"slave" | b"pubsub" => Ok(false),
+        b"normal" => Ok(ClientType::Normal),
+        b"pubsub" => Ok(ClientType::Subscriber),
+        b"master" | b"replica" | b"slave" => Ok(ClientType::Other),
         _ => Err(Reply::of(|out| {
             write::error_bytes(out, &[b"ERR Unknown client type '", c_string(kind), b"'"])
         })),
@@ -244,7 +267,7 @@ fn list_filter(arguments: &[Bytes]) -> Result<Filter, Reply> {
     if option.eq_ignore_ascii_case(b"type")
         && let [kind] = values
     {
-        return Ok(if is_normal_type(kind)? { Filter::All } else { Filter::None });
+        return client_type(kind).map(Filter::Type);
     }
     if option.eq_ignore_ascii_case(b"id") && !values.is_empty() {
         // Redis takes any number; no connection has one below 1.

@@ -16,13 +16,14 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::Context;
 use super::help::other_subcommand;
 use super::reply::{Reply, fields, number, of_error};
-use super::{Context, slot};
 use crate::codec::resp::{parse_integer, write};
 use crate::kv::CommandError;
 use crate::node::{Addresses, Phase, Status};
 use crate::raft::{NodeId, Role};
+use crate::slot;
 
 /// The Redis name of a node: its id as 40 hexadecimal digits.
 pub(super) fn name(id: NodeId) -> String {

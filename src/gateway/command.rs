@@ -12,10 +12,11 @@ use super::listing::Listing;
 use super::reply::{Reply, of_error};
 use super::then::Then;
 use super::transaction::OnceNumbers;
-use super::{Kind, Look, Process, Settings, membership, session, slot};
+use super::{Kind, Look, Process, Settings, membership, scripts, session};
 use crate::codec::resp::write;
-use crate::kv::{self, CommandInfo, Needs};
+use crate::kv::{self, CommandInfo, KeyPositions, Needs};
 use crate::replica::Request;
+use crate::slot;
 
 /// A request for the node.
 #[derive(Debug)]
@@ -28,6 +29,20 @@ pub(super) struct Data {
     pub(super) bytes: usize,
     /// What to do with its reply.
     pub(super) then: Then,
+}
+
+impl Data {
+    #[inline]
+    fn of(call: kv::Call, slot: u16, reads_local: bool, then: Then) -> Self {
+        let (kv::Call::Write(packed) | kv::Call::Read(packed)) = &call;
+        let bytes = packed.len();
+        let (kind, request) = match call {
+            kv::Call::Write(command) => (Kind::Write, Request::Write(command)),
+            kv::Call::Read(query) if reads_local => (Kind::Read, Request::ReadLocal(query)),
+            kv::Call::Read(query) => (Kind::Read, Request::Read(query)),
+        };
+        Self { kind, request, slot, bytes, then }
+    }
 }
 
 /// A command that waits for earlier ones.
@@ -96,7 +111,10 @@ pub(super) fn classify(
             Verb::Member => membership::member(arguments, node),
             Verb::Transfer => membership::transfer(arguments),
             Verb::Upgrade => Ok(membership::upgrade()),
-            _ => return Command::Control(control),
+            _ => match scripts::pack(control, arguments, terms, space) {
+                Some(packed) => packed.map(|(call, slot)| Data::of(call, slot, reads_local, Then::Pass)),
+                None => return Command::Control(control),
+            },
         },
     };
     data.map_or_else(Command::Answer, Command::Data)
@@ -128,18 +146,11 @@ fn plain(
     let (call, slot) = pack(arguments, info, terms, space)?;
     let needs = info.map_or(Needs::Nothing, |info| info.needs);
     let call = if needs == Needs::RandomNumber { call.drawing(draw) } else { call };
-    let (kv::Call::Write(packed) | kv::Call::Read(packed)) = &call;
-    let bytes = packed.len();
-    let (kind, request) = match call {
-        kv::Call::Write(command) => (Kind::Write, Request::Write(command)),
-        kv::Call::Read(query) if reads_local => (Kind::Read, Request::ReadLocal(query)),
-        kv::Call::Read(query) => (Kind::Read, Request::Read(query)),
-    };
     let then = match needs {
         Needs::Pieces => Then::List(Box::new(Listing::of(arguments, reads_local))),
         Needs::Nothing | Needs::RandomNumber => Then::Pass,
     };
-    Ok(Data { kind, request, slot, bytes, then })
+    Ok(Data::of(call, slot, reads_local, then))
 }
 
 /// Encodes a command for the state machine, whose description is `info`. Also returns the hash slot
@@ -150,7 +161,7 @@ pub(super) fn pack(
     terms: &Terms<'_>,
     space: &mut BytesMut,
 ) -> Result<(kv::Call, u16), Reply> {
-    let slot = check_limits(arguments, info, terms.settings)?;
+    let slot = check_limits(arguments, info.map_or(KeyPositions::NONE, |info| info.keys), terms.settings)?;
     let info = info.ok_or_else(|| of_error(&kv::CommandError::unknown(arguments)))?;
     if info.level > terms.process.version.machine {
         return Err(too_new(info));
@@ -171,7 +182,12 @@ fn too_new(info: &CommandInfo) -> Reply {
 
 /// Checks keys and values against the limits of the connection. Returns the hash slot of the first
 /// key, if redirects need it.
-fn check_limits(arguments: &[Bytes], info: Option<&CommandInfo>, settings: &Settings) -> Result<u16, Reply> {
+#[inline(always)]
+pub(super) fn check_limits(
+    arguments: &[Bytes],
+    keys: KeyPositions,
+    settings: &Settings,
+) -> Result<u16, Reply> {
     if arguments.iter().any(|argument| argument.len() > settings.max_value) {
         return Err(of_error(&kv::CommandError::ValueTooLong));
     }
@@ -179,9 +195,8 @@ fn check_limits(arguments: &[Bytes], info: Option<&CommandInfo>, settings: &Sett
     if !settings.redirect && !arguments.iter().any(long_key) {
         return Ok(0);
     }
-    let Some(info) = info else { return Ok(0) };
-    if info.keys.among(arguments).any(long_key) {
+    if keys.among(arguments).any(long_key) {
         return Err(of_error(&kv::CommandError::KeyTooLong));
     }
-    Ok(info.keys.among(arguments).next().map_or(0, |key| slot::of_key(key)))
+    Ok(keys.among(arguments).next().map_or(0, |key| slot::of_key(key)))
 }

@@ -106,12 +106,12 @@ fn getkeys(command: &[Bytes], commands: &Commands) -> Reply {
     let found: Vec<_> = match known {
         Known::Control(Control { verb: Verb::Once, .. }) => {
             let inner = command.get(4..).unwrap_or_default();
-            let info = inner.first().and_then(|name| commands.find(name));
-            info.map_or_else(Vec::new, |info| info.keys.among(inner).collect())
+            let info = inner.first().and_then(|name| find(name, commands));
+            info.map_or_else(Vec::new, |info| info.keys().among(inner).collect())
         }
         known => known.keys().among(command).collect(),
     };
-    if found.is_empty() {
+    if found.is_empty() && !known.has("no_mandatory_keys") {
         return Reply::error("ERR The command has no key arguments");
     }
     Reply::of(|out| {
@@ -139,9 +139,7 @@ impl Known {
     fn keys(self) -> KeyPositions {
         match self {
             Self::Data(info) => info.keys,
-            // Clients of a cluster look for keys, to know where to send it.
-            Self::Control(Control { verb: Verb::Watch, .. }) => KeyPositions::ALL,
-            Self::Control(_) => KeyPositions::NONE,
+            Self::Control(control) => control.keys(),
         }
     }
 
@@ -158,6 +156,16 @@ impl Known {
             // The key of ONCE is that of the command inside it: clients have to ask COMMAND GETKEYS.
             Self::Control(Control { verb: Verb::Once, .. }) => &["write", "denyoom", "movablekeys"],
             Self::Control(Control { verb: Verb::Session, .. }) => &["write"],
+            Self::Control(Control { verb: Verb::Eval, .. }) => {
+                &["noscript", "no_mandatory_keys", "movablekeys"]
+            }
+            Self::Control(Control { verb: Verb::EvalRo, .. }) => {
+                &["readonly", "noscript", "no_mandatory_keys", "movablekeys"]
+            }
+            Self::Control(Control { verb: Verb::Publish(_), .. }) => &["pubsub", "fast"],
+            Self::Control(Control { verb: Verb::Subscribe(_) | Verb::Unsubscribe(_), .. }) => {
+                &["pubsub", "noscript"]
+            }
             Self::Control(_) => &["noscript", "loading", "stale", "fast"],
         }
     }
@@ -189,7 +197,7 @@ impl Known {
         self.flags().iter().for_each(|flag| write::simple(out, flag));
         let keys = self.keys();
         for position in [keys.first, keys.last, keys.step] {
-            write::integer(out, i64::from(position));
+            write::integer(out, if self.has("no_mandatory_keys") { 0 } else { position.into() });
         }
         write::set(out, self.categories().names().count());
         self.categories().names().for_each(|name| write::simple(out, &alloc::format!("@{name}")));
@@ -212,7 +220,11 @@ impl Known {
         };
         write::map(out, 3);
         write::bulk(out, b"flags");
-        let access = if self.has("write") { ["RW", "update"] } else { ["RO", "access"] };
+        let access = if self.has("write") || matches!(self, Self::Control(Control { verb: Verb::Eval, .. })) {
+            ["RW", "update"]
+        } else {
+            ["RO", "access"]
+        };
         write::set(out, access.len());
         access.iter().for_each(|flag| write::simple(out, flag));
         for (part, kind, numbers) in

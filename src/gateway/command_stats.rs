@@ -24,7 +24,8 @@ impl CommandId {
     pub(super) fn find(name: &[u8], commands: &Commands) -> Option<Self> {
         let at = commands.position(name).or_else(|| {
             let at = position_by_name(CONTROLS, name, |control| control.name);
-            at.map(|at| at + commands.len())
+            at.filter(|at| commands.has_scripts() || !CONTROLS[*at].needs_scripts())
+                .map(|at| at + commands.len())
         });
         at.and_then(|at| u16::try_from(at).ok()).map(Self)
     }

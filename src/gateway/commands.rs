@@ -126,6 +126,11 @@ impl Commands {
         self.get(self.position(name)?)
     }
 
+    /// Whether there are scripts and messages: only the key-value store has them.
+    pub(super) fn has_scripts(&self) -> bool {
+        self.transactions.is_some()
+    }
+
     /// The control commands that a server with these commands has.
     pub(super) fn controls(&self) -> impl Iterator<Item = &'static Control> + use<> {
         let own = *self;
@@ -134,6 +139,7 @@ impl Commands {
         CONTROLS
             .iter()
             .filter(move |it| (own.transactions.is_some() || !it.is_for_transactions()) && !is_replaced(it))
+            .filter(move |it| own.has_scripts() || !it.needs_scripts())
     }
 
     /// The command at this position.
@@ -162,6 +168,12 @@ impl Commands {
     /// There is no such command, or it does not accept these arguments.
     pub fn parse(&self, arguments: &[Bytes], draw: impl FnOnce() -> u64) -> Result<Call, CommandError> {
         let name = arguments.first().ok_or(CommandError::Empty)?;
+        if let Some(control) = Control::find(name).filter(|_| self.has_scripts())
+            && let Some(writes) = control.script_writes(arguments)
+        {
+            let pack = || kv::scripted::pack(arguments, writes, &mut BytesMut::new());
+            return control.takes(arguments.len()).then(pack).ok_or(CommandError::Arity(control.name));
+        }
         let info = self.find(name).ok_or_else(|| CommandError::unknown(arguments))?;
         let call = info.call(arguments, &mut BytesMut::new())?;
         Ok(if info.needs == Needs::RandomNumber { call.drawing(draw) } else { call })

@@ -1,4 +1,4 @@
-//! CONFIG: the settings under Redis's names. Three belong to the cluster and are kept in its catalog. The
+//! CONFIG: the settings under Redis's names. Four belong to the cluster and are kept in its catalog. The
 //! others belong to this node, and the driver decides which of them may change.
 
 use alloc::format;
@@ -111,6 +111,11 @@ fn cluster_edit(name: &str, value: &[u8], process: &Process) -> Result<Option<Ed
         ("maxmemory-policy", _) => {
             return Err("argument(s) must be one of the following: volatile-ttl, noeviction");
         }
+        ("notify-keyspace-events", _) => {
+            let classes = crate::kv::Classes::parse(value)
+                .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?;
+            Edit::Setting(Catalog::KEYSPACE_EVENTS, classes.text())
+        }
         _ => return Ok(None),
     }))
 }
@@ -135,7 +140,8 @@ pub(super) fn find<'a>(table: &'a [Setting], name: &[u8]) -> Option<&'a Setting>
 /// All settings. `appendonly yes` and `appendfsync always` tell clients that every acknowledged
 /// write is synced.
 pub(super) fn table(settings: &Settings, context: &Context<'_>) -> Vec<Setting> {
-    let limit = context.process.access.catalog().memory_limit();
+    let catalog = context.process.access.catalog();
+    let limit = catalog.memory_limit();
     let text = |value: &str| String::from(value);
     let own = context.process.settings.iter().cloned();
     let redis = [
@@ -146,7 +152,7 @@ pub(super) fn table(settings: &Settings, context: &Context<'_>) -> Vec<Setting> 
         ("databases", text("1")),
         ("maxmemory", limit.bytes.to_string()),
         ("maxmemory-policy", text(limit.policy())),
-        ("notify-keyspace-events", text("")),
+        ("notify-keyspace-events", String::from_utf8_lossy(catalog.get(Catalog::KEYSPACE_EVENTS)).into()),
         ("port", context.process.port.to_string()),
         ("proto-max-bulk-len", settings.max_value.to_string()),
         // Only its hash is kept.

@@ -69,6 +69,7 @@ impl Connection {
             queue: Queue::default(),
             current: Stamp::default(),
             output: Output::default(),
+            subscriber: None,
             transaction: None,
             watched: BTreeMap::new(),
             then: BTreeMap::new(),
@@ -102,6 +103,7 @@ impl Connection {
         }
         if self.login.is_outdated(&step.context.process.access) {
             self.renew_login(step);
+            self.review_subscriptions();
         }
         self.pump(step);
         if !step.out.gathered.is_empty() {
@@ -112,7 +114,7 @@ impl Connection {
         }
         if self.output.len().saturating_add(self.queue.reply_bytes()) > self.settings.output_hard_limit {
             // Nobody reads: what waits would never be written.
-            self.output.clear();
+            self.output = Output::default();
             self.close(step);
         } else if self.phase == Phase::Closing && self.queue.is_empty() && self.held.is_none() {
             self.close(step);
@@ -194,7 +196,10 @@ impl Connection {
         self.current = Stamp { command, parsed: step.now.mono, rejected: false };
         let row = command.map_or(Row::None, |command| command.row(self.commands));
         if self.login.passes(row) || self.admit(row, &arguments, step) {
-            self.run(row, &arguments, step);
+            match self.subscriber.as_ref().and_then(|_| self.reply_of_subscriber(row, &arguments)) {
+                Some(reply) => self.answer_now(reply),
+                None => self.run(row, &arguments, step),
+            }
         }
         arguments.clear();
         arguments.shrink_to(ARGUMENTS_KEPT);
@@ -311,14 +316,20 @@ impl Connection {
 
     /// Sends a request to the node. If it `joins`, it leaves together with the collected ones at
     /// the end of the step.
-    fn dispatch(&mut self, data: Data, joins: bool, step: &mut Step<'_>) {
+    fn dispatch(&mut self, mut data: Data, joins: bool, step: &mut Step<'_>) {
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if joins {
             return step.out.gathered.add(number, &data.request);
         }
         if !matches!(data.then, Then::Pass) {
             self.is_blocked |= data.then.blocks();
+            if let Then::Subscribe(change) = &mut data.then {
+                self.begin_change(change, step);
+            }
             self.then.insert(number, data.then);
+        }
+        if !self.login.is_unrestricted {
+            self.restrict(&mut data.request);
         }
         self.send_request(number, data.request, step);
     }
@@ -442,7 +453,11 @@ impl Connection {
     fn patience(&self) -> Option<Micros> {
         let Deadlines { first_command, stalled_command, idle } = self.deadlines;
         let first = first_command.filter(|_| !self.has_spoken);
-        let next = if self.parser.is_midway(&self.input) { stalled_command } else { idle };
+        let next = if self.parser.is_midway(&self.input) {
+            stalled_command
+        } else {
+            idle.filter(|_| self.subscriber.is_none())
+        };
         if self.has_spoken { next } else { first.into_iter().chain(next).min() }
     }
 

@@ -9,7 +9,8 @@ use super::reply::{self, Reply, c_string, fields, number, of_error};
 use super::{Action, Actions, Connection, Context, Protocol, Step};
 use super::{client, cluster, command_docs, info, slow_log, transaction};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::{self, CommandError};
+use crate::kv::{self, CommandError, KeyPositions};
+use crate::pubsub::Scope;
 use crate::time::Now;
 
 /// A control command, with what COMMAND says about it.
@@ -38,6 +39,8 @@ pub(super) enum Verb {
     Config,
     Discard,
     Echo,
+    Eval,
+    EvalRo,
     Exec,
     Hello,
     Info,
@@ -45,16 +48,21 @@ pub(super) enum Verb {
     Multi,
     Once,
     Ping,
+    Publish(Scope),
+    Pubsub,
     Quit,
     Readonly,
     Readwrite,
     Reset,
+    Script,
     Select,
     Session,
     Slowlog,
     Snapshot,
+    Subscribe(Scope),
     Time,
     Transfer,
+    Unsubscribe(Scope),
     Unwatch,
     Upgrade,
     Wait,
@@ -71,6 +79,8 @@ const HELLO_WITHOUT_LOGIN: &str = "NOAUTH HELLO must be called with the client a
 
 const CONNECTION: &str = "connection";
 const CLUSTER: &str = "cluster";
+const PUBSUB: &str = "pubsub";
+const SCRIPTING: &str = "scripting";
 const SERVER: &str = "server";
 const TRANSACTIONS: &str = "transactions";
 
@@ -97,6 +107,14 @@ pub(super) const CONTROLS: &[Control] = &[
         .docs(TRANSACTIONS, "2.0.0", "Discards a transaction."),
     control("echo", 2, Verb::Echo, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Returns the given string."),
+    control("eval", -3, Verb::Eval, In::SLOW.and(In::SCRIPTING))
+        .docs(SCRIPTING, "2.6.0", "Runs a Lua script as one atomic command."),
+    control("eval_ro", -3, Verb::EvalRo, In::SLOW.and(In::SCRIPTING))
+        .docs(SCRIPTING, "7.0.0", "Runs a Lua script that only reads."),
+    control("evalsha", -3, Verb::Eval, In::SLOW.and(In::SCRIPTING))
+        .docs(SCRIPTING, "2.6.0", "Runs the script with this SHA-1."),
+    control("evalsha_ro", -3, Verb::EvalRo, In::SLOW.and(In::SCRIPTING))
+        .docs(SCRIPTING, "7.0.0", "Runs the script with this SHA-1, which only reads."),
     control("exec", 1, Verb::Exec, In::SLOW.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "1.2.0", "Executes all commands in a transaction."),
     control("hello", -1, Verb::Hello, In::FAST.and(In::CONNECTION))
@@ -111,6 +129,14 @@ pub(super) const CONTROLS: &[Control] = &[
         .docs(SERVER, "0.1.0", "Runs a command of a session exactly once, however often it is sent."),
     control("ping", -1, Verb::Ping, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Returns the server's liveliness response."),
+    control("psubscribe", -2, Verb::Subscribe(Scope::Pattern), In::SLOW.and(In::PUBSUB))
+        .docs(PUBSUB, "2.0.0", "Receives the messages of these patterns."),
+    control("publish", 3, Verb::Publish(Scope::Channel), In::FAST.and(In::PUBSUB))
+        .docs(PUBSUB, "2.0.0", "Sends a message to the subscribers of a channel."),
+    control("pubsub", -2, Verb::Pubsub, In::SLOW)
+        .docs(PUBSUB, "2.8.0", "A container for commands that count subscribers."),
+    control("punsubscribe", -1, Verb::Unsubscribe(Scope::Pattern), In::SLOW.and(In::PUBSUB))
+        .docs(PUBSUB, "2.0.0", "Leaves these patterns, or all."),
     control("quit", -1, Verb::Quit, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Closes the connection."),
     control("readonly", 1, Verb::Readonly, In::FAST.and(In::CONNECTION))
@@ -119,6 +145,8 @@ pub(super) const CONTROLS: &[Control] = &[
         .docs(CLUSTER, "3.0.0", "Makes reads linearizable again."),
     control("reset", 1, Verb::Reset, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "6.2.0", "Resets the connection."),
+    control("script", -2, Verb::Script, In::SLOW)
+        .docs(SCRIPTING, "2.6.0", "A container for commands about the texts of scripts."),
     control("select", 2, Verb::Select, In::FAST.and(In::CONNECTION))
         .docs(CONNECTION, "1.0.0", "Changes the selected database."),
     control("session", -2, Verb::Session, In::FAST.and(In::CONNECTION))
@@ -127,10 +155,20 @@ pub(super) const CONTROLS: &[Control] = &[
         .docs(SERVER, "2.2.12", "A container for slow log commands."),
     control("snapshot", -2, Verb::Snapshot, In::ADMIN)
         .docs(SERVER, "0.1.3", "A container for commands that read a backup."),
+    control("spublish", 3, Verb::Publish(Scope::Shard), In::FAST.and(In::PUBSUB))
+        .docs(PUBSUB, "7.0.0", "Sends a message to the subscribers of a shard channel."),
+    control("ssubscribe", -2, Verb::Subscribe(Scope::Shard), In::SLOW.and(In::PUBSUB))
+        .docs(PUBSUB, "7.0.0", "Receives the messages of these shard channels."),
+    control("subscribe", -2, Verb::Subscribe(Scope::Channel), In::SLOW.and(In::PUBSUB))
+        .docs(PUBSUB, "2.0.0", "Receives the messages of these channels."),
+    control("sunsubscribe", -1, Verb::Unsubscribe(Scope::Shard), In::SLOW.and(In::PUBSUB))
+        .docs(PUBSUB, "7.0.0", "Leaves these shard channels, or all."),
     control("time", 1, Verb::Time, In::FAST)
         .docs(SERVER, "2.6.0", "Returns the server time."),
     control("transfer", -1, Verb::Transfer, In::ADMIN)
         .docs(SERVER, "0.1.0", "Hands leadership over to another node."),
+    control("unsubscribe", -1, Verb::Unsubscribe(Scope::Channel), In::SLOW.and(In::PUBSUB))
+        .docs(PUBSUB, "2.0.0", "Leaves these channels, or all."),
     control("unwatch", 1, Verb::Unwatch, In::FAST.and(In::TRANSACTION))
         .docs(TRANSACTIONS, "2.2.0", "Forgets about watched keys of a transaction."),
     control("upgrade", 1, Verb::Upgrade, In::ADMIN)
@@ -153,7 +191,23 @@ impl Control {
 
     /// Whether a service may have a command of this name, which then counts: services were there first.
     pub(super) const fn yields(&self) -> bool {
-        matches!(self.verb, Verb::Acl | Verb::Snapshot)
+        matches!(self.verb, Verb::Acl | Verb::Snapshot) || self.needs_scripts()
+    }
+
+    pub(super) const fn needs_scripts(&self) -> bool {
+        super::is_same(self.group, SCRIPTING) || super::is_same(self.group, PUBSUB)
+    }
+
+    /// The arguments by which clients of a cluster choose a node.
+    pub(super) fn keys(&self) -> KeyPositions {
+        match self.verb {
+            Verb::Eval | Verb::EvalRo => KeyPositions { first: 3, are_counted: true, ..KeyPositions::ALL },
+            Verb::Publish(Scope::Shard) => KeyPositions { last: 1, ..KeyPositions::ALL },
+            Verb::Watch | Verb::Subscribe(Scope::Shard) | Verb::Unsubscribe(Scope::Shard) => {
+                KeyPositions::ALL
+            }
+            _ => KeyPositions::NONE,
+        }
     }
 
     pub(super) fn takes_passwords(&self) -> bool {
@@ -175,7 +229,12 @@ impl Control {
     pub(super) fn may_be_queued(&self, arguments: &[Bytes]) -> bool {
         let is = |name: &str| arguments.get(1).is_some_and(|verb| verb.eq_ignore_ascii_case(name.as_bytes()));
         match self.verb {
-            Verb::Auth | Verb::Bgsave | Verb::Hello | Verb::Snapshot => false,
+            Verb::Auth
+            | Verb::Bgsave
+            | Verb::Hello
+            | Verb::Snapshot
+            | Verb::Subscribe(_)
+            | Verb::Unsubscribe(_) => false,
             Verb::Acl => !["deluser", "genpass", "load", "setuser"].into_iter().any(is),
             Verb::Client => !is("list") && !is("kill"),
             _ => true,
@@ -256,6 +315,11 @@ impl Connection {
             Verb::Select => self.select(arguments),
             Verb::Slowlog => slow_log::reply(arguments, &context.process.slow_log),
             Verb::Snapshot => return self.snapshot(arguments, step).unwrap_or_else(Some),
+            Verb::Script | Verb::Pubsub => {
+                super::help::other_subcommand(&control.name.to_ascii_uppercase(), arguments.get(1)?)
+            }
+            Verb::Subscribe(scope) => return self.subscribe(scope, true, arguments, step),
+            Verb::Unsubscribe(scope) => return self.subscribe(scope, false, arguments, step),
             Verb::Time => time(now),
             Verb::Unwatch => self.unwatch(),
             Verb::Wait => match wait_error(arguments) {
@@ -267,14 +331,23 @@ impl Connection {
             },
             Verb::Watch => return self.watch(arguments, step),
             // Requests of the node, which `classify` makes.
-            Verb::Exec | Verb::Member | Verb::Once | Verb::Session | Verb::Transfer | Verb::Upgrade => {
+            Verb::Eval
+            | Verb::EvalRo
+            | Verb::Publish(_)
+            | Verb::Exec
+            | Verb::Member
+            | Verb::Once
+            | Verb::Session
+            | Verb::Transfer
+            | Verb::Upgrade => {
                 return None;
             }
         })
     }
 
     /// RESET. It answers in RESP2. Sessions stay open, because they do not belong to a connection.
-    fn reset(&mut self, step: &Step<'_>) -> Reply {
+    fn reset(&mut self, step: &mut Step<'_>) -> Reply {
+        self.forget_subscriptions(step);
         self.log_out(step);
         self.protocol = Protocol::Resp2;
         self.reads_local = false;

@@ -115,6 +115,23 @@ const MEMBER: Lines = &[
 ];
 
 #[rustfmt::skip]
+const PUBSUB: Lines = &[
+    plain(-2, "CHANNELS [<pattern>]", "Return the channels that have subscribers on any node."),
+    plain(2, "NUMPAT", "Return how many patterns have subscribers."),
+    plain(-2, "NUMSUB [<channel> ...]", "Return the subscribers of each channel, on all nodes together."),
+    plain(-2, "SHARDCHANNELS [<pattern>]", "As CHANNELS, for shard channels."),
+    plain(-2, "SHARDNUMSUB [<channel> ...]", "As NUMSUB, for shard channels."),
+];
+
+#[rustfmt::skip]
+const SCRIPT: Lines = &[
+    plain(-3, "EXISTS <sha1> [<sha1> ...]", "Return whether the cluster has each script."),
+    plain(-2, "FLUSH [ASYNC|SYNC]", "Forget all scripts, on all nodes."),
+    plain(2, "KILL", "Answers NOTBUSY: a script that takes too long is aborted by the server."),
+    plain(3, "LOAD <script>", "Keep a script on all nodes until FLUSH, and return its SHA-1."),
+];
+
+#[rustfmt::skip]
 const SESSION: Lines = &[
     plain(-2, "OPEN [<nonce>]", "Open a session for ONCE and return its id; the same nonce returns the same session."),
     plain(3, "CLOSE <id>", "Close a session and forget its replies."),
@@ -143,6 +160,8 @@ fn lines(container: &str) -> Lines {
         "command" => COMMAND,
         "config" => CONFIG,
         "member" => MEMBER,
+        "pubsub" => PUBSUB,
+        "script" => SCRIPT,
         "session" => SESSION,
         "slowlog" => SLOWLOG,
         "snapshot" => SNAPSHOT,

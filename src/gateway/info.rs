@@ -140,10 +140,14 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("evicted_keys", process.usage.evicted),
         ("keyspace_hits", process.usage.hits),
         ("keyspace_misses", process.usage.misses),
+        ("pubsub_channels", process.topics[0] as u64),
+        ("pubsub_patterns", process.topics[1] as u64),
+        ("pubsubshard_channels", process.topics[2] as u64),
+        ("client_output_buffer_limit_disconnections", process.slow_subscribers),
     ] {
         write!(to, "{name}:{count}\r\n")?;
     }
-    write!(to, "pubsub_channels:0\r\npubsub_patterns:0\r\n")
+    Ok(())
 }
 
 fn cpu(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::client::is_normal_type;
+use super::client::{ClientType, client_type};
 use super::reply::{Reply, number, of_error};
 use super::{Access, Connection};
 use crate::codec::resp::{parse_integer, write};
@@ -18,8 +18,7 @@ pub struct Victims {
     address: Option<Bytes>,
     local_address: Option<Bytes>,
     user: Option<Bytes>,
-    /// It names a type of clients that Quorate does not have.
-    is_nobody: bool,
+    kind: Option<ClientType>,
     spared: Option<u64>,
     /// `CLIENT KILL address`, which has other replies.
     is_old_form: bool,
@@ -43,7 +42,7 @@ impl Victims {
                     Some(id @ 1..) => victims.id = Some(id.unsigned_abs()),
                     _ => return Err(Reply::error("ERR client-id should be greater than 0")),
                 },
-                b"type" => victims.is_nobody = !is_normal_type(value)?,
+                b"type" => victims.kind = Some(client_type(value)?),
                 b"addr" => victims.address = Some(value.clone()),
                 b"laddr" => victims.local_address = Some(value.clone()),
                 b"user" if access.user(value).is_some() => victims.user = Some(value.clone()),
@@ -58,7 +57,7 @@ impl Victims {
 
     /// Whether `connection` is one. `local_address` returns the server's end of its socket, as `host:port`.
     pub fn include(&self, connection: &Connection, local_address: impl FnOnce() -> String) -> bool {
-        !self.is_nobody
+        self.kind.is_none_or(|kind| kind == ClientType::of(connection.subscriber.is_some()))
             && self.spared != Some(connection.id)
             && self.id.is_none_or(|id| id == connection.id)
             && self.address.as_ref().is_none_or(|address| *address == connection.about.peer)

@@ -61,9 +61,10 @@ mod pipeline;
 mod process;
 mod queue;
 mod reply;
+mod scripts;
 mod session;
-mod slot;
 mod slow_log;
+mod subscriber;
 #[cfg(test)]
 mod tests;
 mod then;
@@ -78,7 +79,9 @@ pub use config::parse_size;
 pub use kill::Victims;
 pub use order::Order;
 pub use process::Process;
+pub(crate) use scripts::{Callee, Caller};
 pub use slow_log::{SlowCommand, SlowLog};
+pub use subscriber::Push;
 
 use bytes::Bytes;
 
@@ -247,6 +250,7 @@ pub struct Connection {
     /// The command that was parsed last, which is also the one that may be held back.
     current: Stamp,
     output: Output,
+    subscriber: Option<alloc::boxed::Box<subscriber::Subscriber>>,
     /// The transaction since MULTI.
     transaction: Option<transaction::Transaction>,
     /// The watched keys, with their versions at the time of WATCH.
@@ -338,7 +342,7 @@ impl Connection {
         self.on_event(event, &mut Step { now, context, out });
     }
 
-    /// Bytes that have to be written to the client.
+    /// Bytes that have to be written to the client. For a subscriber, more may follow once they are.
     pub fn output(&self) -> &[u8] {
         self.output.waiting()
     }

@@ -1,8 +1,9 @@
 //! The output buffer of a connection.
 
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 /// Capacity that an empty buffer keeps.
 const KEEP: usize = 4 * 1024;
@@ -10,6 +11,9 @@ const KEEP: usize = 4 * 1024;
 /// A buffer that grows at its end and is written from its start.
 #[derive(Debug, Default)]
 pub(super) struct Output {
+    /// What precedes the buffer, once a long message was shared, and its length.
+    pieces: VecDeque<Bytes>,
+    in_pieces: usize,
     buffer: Vec<u8>,
     written: usize,
 }
@@ -30,17 +34,40 @@ impl Output {
         }
     }
 
-    /// The bytes that are not written yet.
+    /// Appends bytes that many connections get. Long ones are not copied.
+    pub(super) fn share(&mut self, bytes: &Bytes) {
+        if bytes.len() <= KEEP {
+            return self.buffer.extend_from_slice(bytes);
+        }
+        let before =
+            Bytes::from(core::mem::take(&mut self.buffer)).slice(core::mem::take(&mut self.written)..);
+        self.in_pieces += before.len() + bytes.len();
+        self.pieces.extend([before, bytes.clone()].into_iter().filter(|piece| !piece.is_empty()));
+    }
+
+    /// The next bytes to write.
     pub(super) fn waiting(&self) -> &[u8] {
-        self.buffer.get(self.written..).unwrap_or_default()
+        match self.pieces.front() {
+            Some(piece) => piece,
+            None => self.buffer.get(self.written..).unwrap_or_default(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.buffer.len().saturating_sub(self.written)
+        self.buffer.len().saturating_sub(self.written) + self.in_pieces
     }
 
     /// Removes the first `n` bytes. Moving the others takes no longer than writing them took.
     pub(super) fn written(&mut self, n: usize) {
+        if let Some(piece) = self.pieces.front_mut() {
+            let n = n.min(piece.len());
+            piece.advance(n);
+            self.in_pieces -= n;
+            if piece.is_empty() {
+                self.pieces.pop_front();
+            }
+            return;
+        }
         self.written = self.written.saturating_add(n).min(self.buffer.len());
         if self.written == self.buffer.len() {
             self.clear();
@@ -54,11 +81,14 @@ impl Output {
     pub(super) fn take(&mut self) -> Vec<u8> {
         let mut taken = core::mem::take(&mut self.buffer);
         taken.drain(..core::mem::take(&mut self.written));
+        if core::mem::take(&mut self.in_pieces) > 0 {
+            taken.splice(..0, self.pieces.drain(..).flatten());
+        }
         taken
     }
 
-    /// Discards all bytes.
-    pub(super) fn clear(&mut self) {
+    /// Empties the buffer.
+    fn clear(&mut self) {
         if self.buffer.capacity() > KEEP {
             // Shrinking would leave a hole that is a little too short for the next long reply.
             self.buffer = Vec::with_capacity(KEEP);

@@ -106,12 +106,13 @@ impl Gathered {
 
     /// Empties the collection, and returns what has to be sent, if anything.
     fn leave(&mut self, joining: &Joining, space: &mut BytesMut) -> Option<Sent> {
+        let len = self.commands.len();
         let command = match &self.commands[..] {
             [] => return None,
-            [one] => one.clone(),
+            [_] => self.commands.pop()?,
             several => (joining.join)(several, space),
         };
-        let sent = Sent { first: self.first, len: self.commands.len(), asks: self.asks, command };
+        let sent = Sent { first: self.first, len, asks: self.asks, command };
         self.commands.clear();
         Some(sent)
     }
@@ -168,11 +169,10 @@ impl Connection {
     }
 
     fn send(&mut self, sent: Sent, step: &mut Step<'_>) {
-        let (number, request) = (sent.first, sent.asks.request(sent.command.clone()));
         if sent.len > 1 {
-            self.pipelines.0.push_back(sent);
+            self.pipelines.0.push_back(Sent { command: sent.command.clone(), ..sent });
         }
-        self.send_request(number, request, step);
+        self.send_request(sent.first, sent.asks.request(sent.command), step);
     }
 
     /// Handles the outcome of a request, which may answer several commands.

@@ -50,6 +50,14 @@ pub struct Process {
     /// Whether the driver performs [`Action::Order`](super::Action::Order) and
     /// [`Action::Audit`](super::Action::Audit). Otherwise the commands that need it fail.
     pub takes_orders: bool,
+    /// Whether the driver performs [`Action::Listen`](super::Action::Listen), and delivers messages.
+    pub delivers: bool,
+    /// How many channels, patterns and shard channels have subscribers in the cluster.
+    pub topics: [usize; 3],
+    /// How much of [`MAX_TOPIC_BYTES`](crate::pubsub::MAX_TOPIC_BYTES) this node uses.
+    pub topic_bytes: usize,
+    /// Subscribers that were closed because they read too slowly.
+    pub slow_subscribers: u64,
     /// What the state machine uses.
     pub usage: Usage,
     /// The most bytes of memory that were in use, or 0 if unknown.
@@ -72,6 +80,8 @@ impl Process {
     #[inline]
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.is_disk_full());
+        self.topic_bytes = node.topic_bytes();
+        self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             self.usage = replica.usage();
             self.access.adopt(replica.catalog());

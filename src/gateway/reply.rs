@@ -24,6 +24,8 @@ pub(super) enum Reply {
     Canonical(Bytes),
     /// Bytes that were written here.
     Own(Vec<u8>),
+    /// Pushes for a subscriber, already in its version of the protocol.
+    Encoded(Bytes),
 }
 
 impl Reply {
@@ -56,7 +58,7 @@ impl Reply {
 
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Canonical(bytes) => bytes,
+            Self::Canonical(bytes) | Self::Encoded(bytes) => bytes,
             Self::Own(bytes) => bytes,
         }
     }
@@ -76,6 +78,7 @@ impl Reply {
         match self {
             // Strings and integers are the same in both versions.
             Self::Canonical(bytes) if matches!(bytes.first(), Some(b'$' | b'+' | b':')) => output.push(bytes),
+            Self::Encoded(bytes) => output.share(&bytes),
             other => other.render(protocol, output.end()),
         }
     }
@@ -185,7 +188,9 @@ fn refusal(refused: Refused) -> &'static str {
         Refused::Stopping => "CLUSTERDOWN this node is stopping; nothing was done",
         Refused::TimedOut => "TRYAGAIN the read did not get its answer in time",
         Refused::Transferring => "TRYAGAIN the leader is handing over; nothing was done",
-        Refused::NotRaised => "TRYAGAIN the cluster was not upgraded for this yet; nothing was done",
+        Refused::NotRaised => {
+            "ERR the command needs a newer cluster version: upgrade every node, then run 'quorate upgrade'"
+        }
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
         Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",

@@ -71,11 +71,12 @@ pub(super) fn once(arguments: &[Bytes], terms: &Terms<'_>, space: &mut BytesMut)
     let (session, seq, ack) =
         (terms.login.owner(terms.process).claim(number(session)?), number(seq)?, number(ack)?);
     let info = inner.first().and_then(|name| terms.commands.find(name));
+    let control = inner.first().filter(|_| info.is_none()).and_then(|name| Control::find(name));
     // The error for an unknown command repeats its arguments.
-    let is_secret = info.is_none()
-        && inner.first().and_then(|name| Control::find(name)).is_some_and(Control::takes_passwords);
+    let is_secret = control.is_some_and(Control::takes_passwords);
     let inner = if is_secret { inner.get(..1).unwrap_or_default() } else { inner };
-    let (call, slot) = pack(inner, info, terms, space)?;
+    let script = control.and_then(|control| super::scripts::pack(control, inner, terms, space));
+    let (call, slot) = script.unwrap_or_else(|| pack(inner, info, terms, space))?;
     match call {
         kv::Call::Write(command) => {
             let bytes = command.len();

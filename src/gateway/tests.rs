@@ -116,6 +116,7 @@ impl Harness {
                 Action::ListClients => self.lists += 1,
                 Action::TakeSnapshot => self.snapshots += 1,
                 Action::Order { order, .. } => panic!("{order:?} needs a driver"),
+                Action::Listen { .. } => {}
                 Action::Audit { line, is_routine } => self.audit.extend((!is_routine).then_some(line)),
                 Action::Close => self.closed = true,
             }

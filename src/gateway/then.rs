@@ -29,13 +29,15 @@ pub(super) enum Then {
     Edit(Box<Editing>),
     /// It belongs to the barrier before a backup.
     OpenBackup,
+    /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
+    Subscribe(Box<super::subscriber::Change>),
 }
 
 impl Then {
     /// Whether no later command is parsed before the reply.
     pub(super) fn blocks(&self) -> bool {
         match self {
-            Self::Resume | Self::Watch(_) | Self::Edit(_) | Self::OpenBackup => true,
+            Self::Resume | Self::Watch(_) | Self::Edit(_) | Self::OpenBackup | Self::Subscribe(_) => true,
             Self::Pass | Self::Exec(_) | Self::List(_) => false,
         }
     }
@@ -50,6 +52,10 @@ impl Connection {
             (Some(Then::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
             (Some(Then::OpenBackup), Outcome::Applied(_)) => {
                 self.send_order(number, Order::OpenBackup, step);
+                return None;
+            }
+            (Some(Then::Subscribe(_)), outcome) => {
+                self.continue_change(number, &outcome, step);
                 return None;
             }
             (_, outcome) => Err(outcome),

@@ -252,7 +252,7 @@ impl Connection {
             Err(error) => return Some(reply::of_error(&error)),
         };
         let bytes = query.len();
-        let slot = keys.first().map_or(0, |key| super::slot::of_key(key));
+        let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
         let then = Then::Watch(keys);
         self.hold(Data { kind: Kind::Read, request: Request::Read(query), slot, bytes, then }, step);
         None

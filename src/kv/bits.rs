@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::arguments::{Call, Parsed, integer, key};
 use super::command::{CommandInfo, GROW, Group, KeyPositions, READ, READ_FAST, command};
 use super::error::CommandError;
+use super::events::Classes;
 use super::limits::MAX_VALUE;
 use super::meter::{FIND, Meter, seen};
 use super::number::parse_i64;
@@ -140,6 +141,7 @@ impl Write for SetBit {
         if old.is_none() || was != bit {
             let byte = old.unwrap_or_default() & !mask | if bit { mask } else { 0 };
             store.overwrite(at.index, key, (offset / 8) as usize, &[byte]);
+            store.events.notify(Classes::STRING, "setbit", key);
         }
         reply::count(out, usize::from(was));
     }

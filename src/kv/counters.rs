@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::arguments::{Call, Parsed, integer, key};
 use super::command::{CommandInfo, GROW_FAST, Group, KeyPositions, command};
 use super::error::CommandError;
+use super::events::Classes;
 use super::float::Extended;
 use super::meter::{Meter, STORE, bytes};
 use super::number::{Decimal, parse_i64};
@@ -74,6 +75,7 @@ impl Write for IncrBy {
         };
         let deadline = old.map_or(0, |record: &Record| record.meta().deadline);
         store.put(Meta { version: at.index, deadline }, key, Decimal::signed(sum).as_bytes());
+        store.events.notify(Classes::STRING, "incrby", key);
         reply::integer(out, sum);
     }
 
@@ -116,6 +118,7 @@ impl Write for IncrByFloat {
         let deadline = old.map_or(0, |record: &Record| record.meta().deadline);
         let text = sum.to_text();
         store.put(Meta { version: at.index, deadline }, key, &text);
+        store.events.notify(Classes::STRING, "incrbyfloat", key);
         reply::bulk(out, &text);
     }
 

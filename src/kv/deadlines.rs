@@ -6,9 +6,9 @@
 //! A deadline refers to its key by the key's hash, which takes 16 bytes in all, however long the
 //! key is. Two keys with the same deadline and hash share one entry.
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use crate::cow_map::CowMap;
 use crate::time::Millis;
 
 /// Set in a deadline that is a date.
@@ -50,46 +50,57 @@ impl Time {
 /// The deadlines of a state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Deadlines {
-    lifetimes: BTreeSet<(Millis, u64)>,
-    dates: BTreeSet<(Millis, u64)>,
+    lifetimes: CowMap<u128, ()>,
+    dates: CowMap<u128, ()>,
+}
+
+/// One number compares without a branch.
+fn joined(deadline: Millis, place: u64) -> u128 {
+    u128::from(deadline) << 64 | u128::from(place)
+}
+
+fn parted(&(joined, ()): &(u128, ())) -> (Millis, u64) {
+    ((joined >> 64) as u64, joined as u64)
 }
 
 impl Deadlines {
     /// Those of a state that is built, in any order.
     pub(super) fn of(mut all: Vec<(Millis, u64)>) -> Self {
-        let dates: Vec<_> = all.extract_if(.., |(deadline, _)| *deadline & DATE != 0).collect();
-        // Sorted and taken over at once, which is faster than one by one.
-        Self { lifetimes: all.into_iter().collect(), dates: dates.into_iter().collect() }
+        // In order they fill each node, and touch little memory.
+        all.sort_unstable();
+        let mut deadlines = Self::default();
+        all.into_iter().for_each(|(deadline, place)| deadlines.insert(deadline, place));
+        deadlines
     }
 
-    fn like(&mut self, deadline: Millis) -> &mut BTreeSet<(Millis, u64)> {
+    fn like(&mut self, deadline: Millis) -> &mut CowMap<u128, ()> {
         if deadline & DATE == 0 { &mut self.lifetimes } else { &mut self.dates }
     }
 
     /// A key at `place` dies at `deadline`, or never if that is 0.
     pub(super) fn insert(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
-            self.like(deadline).insert((deadline, place));
+            self.like(deadline).insert(joined(deadline, place), ());
         }
     }
 
     /// No key at `place` dies at `deadline` any more.
     pub(super) fn remove(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
-            self.like(deadline).remove(&(deadline, place));
+            self.like(deadline).remove(&joined(deadline, place));
         }
     }
 
     /// The deadline that comes first, with its place.
     pub(super) fn first(&self, time: Time) -> Option<(Millis, u64)> {
-        let lifetime = self.lifetimes.first().copied();
-        let Some(date) = self.dates.first().copied() else { return lifetime };
+        let lifetime = self.lifetimes.first().map(parted);
+        let Some(date) = self.dates.first().map(parted) else { return lifetime };
         lifetime.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
     }
 
     /// The first date.
     pub(super) fn first_date(&self) -> Option<Millis> {
-        self.dates.first().map(|(deadline, _)| *deadline)
+        self.dates.first().map(|first| parted(first).0)
     }
 
     /// How many there are.

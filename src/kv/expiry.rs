@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::arguments::{Call, Parsed, key, read_key, write_key};
 use super::command::{CommandInfo, Group, KeyPositions, READ_FAST, WRITE_FAST, command};
 use super::error::CommandError;
+use super::events::Classes;
 use super::lifetime::{Lifetime, LifetimeOption, Unit};
 use super::meter::{FIND, Meter, STORE, bytes};
 use super::operation::{Operation, Read, Row, Write};
@@ -246,9 +247,10 @@ impl Write for GetEx {
 /// A deadline that has come already takes the key out, as in Redis.
 fn set_deadline(store: &mut KvStore, at: Context, deadline: u64, key: &[u8]) {
     if deadline != 0 && store.time.is_over(deadline) {
-        store.take(key);
+        store.delete(key);
     } else {
         store.touch(Meta { version: at.index, deadline }, key);
+        store.events.notify(Classes::GENERIC, if deadline == 0 { "persist" } else { "expire" }, key);
     }
 }
 

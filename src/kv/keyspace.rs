@@ -10,15 +10,17 @@ use super::command::{
     CommandInfo, GROW, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, WRITE_FAST, command,
 };
 use super::error::CommandError;
+use super::events::Classes;
 use super::limits::{MAX_LISTED_KEYS, MAX_REPLY, MAX_SCAN_KEYS};
 use super::meter::{FIND, Meter, NEXT, STORE, bytes, matched};
 use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Fields, Packer, Unpacker};
-use super::record::Meta;
+use super::record::{Meta, Record};
+use super::reply;
 use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
-use super::{glob, reply};
+use crate::glob;
 use crate::replica::Context;
 use crate::rng::Rng;
 
@@ -194,7 +196,11 @@ impl Operation for RandomKey {
 impl Read for RandomKey {
     fn run(store: &KvStore, _: Context, draw: u64, out: &mut Vec<u8>) {
         let mut rng = Rng::new(draw);
-        let mut drawn = (0..DRAWS).map_while(|_| store.tree.draw(&mut rng));
+        // Earlier versions draw by the shape of the tree, which a node that was restored does not share.
+        let mut drawn = (0..DRAWS).map_while(|_| match store.has_scripts {
+            true => store.tree.nth(rng.below(store.len() as u64) as usize),
+            false => store.tree.draw(&mut rng),
+        });
         let found = drawn.find(|record| store.lives(record)).or_else(|| {
             // Nearly all are dead and not removed yet.
             let mut all = store.tree.range(0).take(MAX_SCAN_KEYS);
@@ -309,7 +315,9 @@ impl Write for Rename {
             return reply::error(out, b"ERR no such key");
         }
         if !stays && let Some(record) = store.take(from) {
-            store.put(Meta { version: at.index, ..record.meta() }, to, record.value());
+            put_anew(store, at, to, &record);
+            store.events.notify(Classes::GENERIC, "rename_from", from);
+            store.events.notify(Classes::GENERIC, "rename_to", to);
         }
         if only_new { reply::count(out, usize::from(!stays)) } else { reply::ok(out) }
     }
@@ -340,10 +348,19 @@ impl Write for Copy {
     fn run(store: &mut KvStore, at: Context, (replace, from, to): Self::Arguments<'_>, out: &mut Vec<u8>) {
         let source = store.record(from).filter(|_| replace || store.record(to).is_none()).cloned();
         if let Some(record) = &source {
-            store.put(Meta { version: at.index, ..record.meta() }, to, record.value());
+            put_anew(store, at, to, record);
+            store.events.notify(Classes::GENERIC, "copy_to", to);
         }
         reply::count(out, usize::from(source.is_some()));
     }
+}
+
+/// For its subscribers, the key is new even if it replaces one.
+fn put_anew(store: &mut KvStore, at: Context, key: &[u8], source: &Record) {
+    if store.events.are_on() && store.record(key).is_some() {
+        store.events.notify(Classes::NEW, "new", key);
+    }
+    store.put(Meta { version: at.index, ..source.meta() }, key, source.value());
 }
 
 fn moved<'a>(meter: &mut Meter<'a>, from: &[u8], to: &'a [u8]) -> u64 {

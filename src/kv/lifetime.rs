@@ -71,6 +71,11 @@ impl Unit {
 }
 
 impl Lifetime {
+    /// Whether it sets a deadline.
+    pub(super) const fn is_limited(self) -> bool {
+        matches!(self, Self::For(_) | Self::Until(_))
+    }
+
     /// Most bytes that it is packed into.
     pub(super) const ROOM: usize = 1 + Packer::VARINT;
 

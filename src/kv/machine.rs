@@ -10,9 +10,11 @@ use bytes::Bytes;
 
 use super::packing::READ;
 use super::snapshot::{KvRestorer, KvView};
-use super::store::KvStore;
+use super::store::{Keyed, KvStore};
 use super::words::Words;
-use super::{pipeline, table, transaction};
+use super::{Classes, effects, pipeline, scripted, table, transaction};
+use crate::pubsub::Message;
+use crate::raft::SCRIPTED;
 use crate::replica::{Context, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
@@ -67,6 +69,7 @@ impl StateMachine for KvStore {
             Some((opcode, _)) if opcode & READ != 0 => return self.query(context, command, out),
             Some((&transaction::WRITES, all)) => transaction::run(self, context, all, out),
             Some((&pipeline::WRITES, all)) => pipeline::run(self, context, all, out),
+            Some((&effects::OPCODE, all)) if self.has_scripts => effects::run(self, context, all, out),
             _ => table::write(self, context, command, false, out),
         };
         done.unwrap_or_else(|malformed| malformed.reply(out));
@@ -89,6 +92,7 @@ impl StateMachine for KvStore {
             Some((&(transaction::WRITES | transaction::READS), all)) => transaction::work(self, all),
             Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
             Some((&pipeline::READS, all)) => pipeline::each(all).map(|read| self.work(read)).sum(),
+            Some((&effects::OPCODE, all)) => effects::work(self, all),
             _ => 0,
         }
     }
@@ -111,7 +115,7 @@ impl StateMachine for KvStore {
     }
 
     fn digest(&self) -> u128 {
-        self.digest
+        self.digest.wrapping_add(self.sources.digest)
     }
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
@@ -126,6 +130,32 @@ impl StateMachine for KvStore {
     fn limit_memory(&mut self, limit: MemoryLimit) {
         self.max_bytes = if limit.bytes == 0 { u64::MAX } else { limit.bytes };
         self.evicts = limit.evicts;
+    }
+
+    /// Only an empty store changes its order: cursors of SCAN would skip keys.
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        if cluster >= SCRIPTED && !mem::replace(&mut self.has_scripts, true) && self.is_empty() {
+            self.keyed = Keyed::new(self.keyed.seed ^ secret);
+            self.keyed.by_slot = true;
+        }
+    }
+
+    #[inline]
+    fn is_script(command: &[u8]) -> bool {
+        scripted::is_script(command)
+    }
+
+    fn fork_state(&self) -> Option<Self> {
+        Some(self.fork())
+    }
+
+    fn keep_published(&mut self, events: Option<&[u8]>) {
+        self.events.is_heard = events.is_some();
+        self.events.classes = events.and_then(Classes::parse).unwrap_or_default();
+    }
+
+    fn take_published(&mut self) -> Vec<Message> {
+        mem::take(&mut self.events.messages)
     }
 
     fn size(&self) -> StateSize {
@@ -144,6 +174,8 @@ pub fn words(packed: &[u8]) -> Vec<Bytes> {
         Some((&(pipeline::WRITES | pipeline::READS), all)) => {
             pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
         }
+        Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
+        _ if scripted::is_script(packed) => return scripted::shown(packed),
         _ => table::split(packed).and_then(|(operation, arguments)| (operation.words)(arguments)),
     };
     words.map(|words| words.0).unwrap_or_default()

@@ -85,7 +85,7 @@ impl Operation for Del {
 
 impl Write for Del {
     fn run(store: &mut KvStore, _: Context, keys: Fields<'_>, out: &mut Vec<u8>) {
-        let removed = keys.filter(|key| store.take(key).is_some()).count();
+        let removed = keys.filter(|key| store.delete(key).is_some()).count();
         reply::count(out, removed);
     }
 
@@ -165,7 +165,7 @@ fn put_all(store: &mut KvStore, at: Context, mut pairs: Fields<'_>) {
         if planted!("mset-stops-half-way") && store.record(key).is_some() {
             break;
         }
-        store.put(Meta { version: at.index, deadline: 0 }, key, value);
+        store.set(Meta { version: at.index, deadline: 0 }, key, value, false);
     }
 }
 

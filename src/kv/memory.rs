@@ -12,6 +12,8 @@ use super::{reply, table, transaction};
 /// What a key counts besides its name and value, in bytes: header, allocator and tree take 72 to 130.
 pub(super) const PER_KEY: u64 = 96;
 
+pub(crate) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
 /// The most keys that are removed before one command.
 const MAX_EVICTIONS: usize = 64;
 
@@ -30,9 +32,15 @@ impl KvStore {
 
     #[cold]
     fn make_room_for(&mut self, command: &[u8], out: &mut Vec<u8>) -> bool {
-        if !table::grows(command) && !transaction::grows(command) {
-            return true;
+        let may_run = !(table::grows(command) || transaction::grows(command)) || self.make_room();
+        if !may_run {
+            reply::error(out, OOM.as_bytes());
         }
+        may_run
+    }
+
+    /// Removes keys that have expired or may be evicted. Returns whether that was enough.
+    pub(super) fn make_room(&mut self) -> bool {
         for _ in 0..MAX_EVICTIONS {
             if !self.remove_soonest(self.evicts) {
                 break;
@@ -41,7 +49,6 @@ impl KvStore {
                 return true;
             }
         }
-        reply::error(out, b"OOM command not allowed when used memory > 'maxmemory'.");
         false
     }
 }

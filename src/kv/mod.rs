@@ -18,6 +18,7 @@
 //!  machine      what a replica asks of the store           snapshot    the state as a stream of bytes
 //!  memory       maxmemory                                  scanner     its keys, one by one
 //!  transaction  commands that run as one entry             pipeline    short commands that travel together
+//!  effects      what a script did, as an entry             scripted    commands for the runner of scripts
 //!  table        all commands and operations, found by name or opcode
 //!  ───────────  one file a family of commands  ─────────────────────────────────────────────────
 //!  set  values  many  counters  bits  expiry  keyspace  scan  lcs
@@ -26,7 +27,8 @@
 //!  operation    an encoded command: what it does and costs packing     its bytes
 //!  meter        what commands cost                         words       an encoded command as text
 //!  store        records with a digest                      lifetime    when a key dies
-//!  record, tree, deadlines, float, number, glob, rights, reply, error, limits
+//!  sources      the texts of scripts
+//!  record, tree, deadlines, float, number, events, rights, reply, error, limits
 //! ```
 //!
 //! # A new command
@@ -40,10 +42,11 @@ mod bits;
 mod command;
 mod counters;
 mod deadlines;
+mod effects;
 mod error;
+mod events;
 mod expiry;
 mod float;
-mod glob;
 mod keyspace;
 mod lcs;
 mod lifetime;
@@ -61,8 +64,10 @@ mod reply;
 mod rights;
 mod scan;
 mod scanner;
+pub(crate) mod scripted;
 mod set;
 mod snapshot;
+mod sources;
 mod store;
 mod table;
 mod transaction;
@@ -76,19 +81,23 @@ mod tests;
 pub use arguments::Call;
 pub use command::{CommandInfo, Group, KeyPositions, Pack};
 pub(crate) use command::{Needs, is_arity, position_by_name};
+pub(crate) use effects::{Draft, Effects};
 pub use error::CommandError;
-pub(crate) use glob::matches;
+pub(crate) use events::Classes;
 pub(crate) use keyspace::TOO_MANY_TO_LIST;
 pub use limits::{MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE};
 pub use machine::words;
+pub(crate) use memory::OOM;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use rights::Rights;
 pub use scanner::{Item, Scanner};
 pub use snapshot::{KvRestorer, KvView};
+pub(crate) use sources::{Sha, sha_of};
 pub use store::KvStore;
 pub use table::{COMMANDS, parse};
+pub(crate) use transaction::limit_reply;
 #[cfg(feature = "sim")]
 pub(crate) use transaction::unwatched;
 pub use transaction::{transaction, versions};

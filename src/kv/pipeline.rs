@@ -13,7 +13,7 @@ use super::limits::MAX_PIPELINE;
 use super::meter::{STORE, bytes};
 use super::operation::Done;
 use super::packing::{Fields, Malformed, Packer, READ, Unpacker};
-use super::store::KvStore;
+use super::store::{KvStore, Placed};
 use super::table;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};
 
@@ -78,17 +78,22 @@ pub(super) fn each(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Runs a pipeline of writes.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let commands = unpack(packed).ok_or(Malformed::Arguments(WRITES))?;
-    let mut ahead = commands;
+    let (mut ahead, mut places) = (commands, [Placed::default(); AHEAD]);
     for (n, packed) in commands.enumerate() {
         if n % AHEAD == 0 {
-            look_ahead(store, &mut ahead);
+            store.tree.prefetch(places.iter_mut().zip(&mut ahead).filter_map(|(placed, packed)| {
+                *placed = store.keyed.placed(table::first_key(packed)?);
+                Some(placed.place)
+            }));
         }
+        store.placed = places[n % AHEAD];
         // As before each entry: the dead must not grow in number with what is joined.
         store.bury_some(EXPIRED_BY_ENTRY);
         if store.has_room_for(packed, out) {
             table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
         }
     }
+    store.placed = Placed::default();
     Ok(())
 }
 

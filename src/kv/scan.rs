@@ -20,9 +20,10 @@ use super::meter::{Meter, matched};
 use super::number::{Decimal, parse_cursor, parse_i64};
 use super::operation::{Operation, Read, Row};
 use super::packing::{Packer, Unpacker};
+use super::reply;
 use super::store::KvStore;
 use super::words::Words;
-use super::{glob, reply};
+use crate::glob;
 use crate::replica::Context;
 
 pub(super) const COMMANDS: &[CommandInfo] = &[command("scan", -2, READ, KeyPositions::NONE, parse)

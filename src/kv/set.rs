@@ -205,7 +205,7 @@ impl<'a> Set<'a> {
             return;
         }
         let deadline = lifetime.deadline(store, old.map(|old| old.meta().deadline));
-        store.put(Meta { version: at.index, deadline }, key, value);
+        store.set(Meta { version: at.index, deadline }, key, value, lifetime.is_limited());
     }
 
     fn words(self) -> Words {
@@ -253,9 +253,13 @@ impl Operation for Plain {
 
     /// Most writes are this one, and it is judged by its length.
     fn work(store: &KvStore, arguments: &[u8]) -> u64 {
-        let tells_nothing = arguments.first().is_some_and(|flags| flags & Flags::GET.0 == 0);
-        if tells_nothing { STORE + bytes(arguments.len()) } else { metered::<Self>(store, arguments) }
+        work_of::<Self>(store, arguments)
     }
+}
+
+fn work_of<T: Operation>(store: &KvStore, arguments: &[u8]) -> u64 {
+    let tells_nothing = arguments.first().is_some_and(|flags| flags & Flags::GET.0 == 0);
+    if tells_nothing { STORE + bytes(arguments.len()) } else { metered::<T>(store, arguments) }
 }
 
 impl Write for Plain {
@@ -291,6 +295,10 @@ impl Operation for With {
 
     fn may_join(set: Set<'_>) -> bool {
         set.may_join()
+    }
+
+    fn work(store: &KvStore, arguments: &[u8]) -> u64 {
+        work_of::<Self>(store, arguments)
     }
 }
 
@@ -334,7 +342,7 @@ impl Write for SetNx {
     fn run(store: &mut KvStore, at: Context, (key, value): Self::Arguments<'_>, out: &mut Vec<u8>) {
         let is_new = store.record(key).is_none();
         if is_new {
-            store.put(Meta { version: at.index, deadline: 0 }, key, value);
+            store.set(Meta { version: at.index, deadline: 0 }, key, value, false);
         }
         reply::count(out, usize::from(is_new));
     }
@@ -367,7 +375,7 @@ impl Write for DelEx {
     fn run(store: &mut KvStore, _: Context, (compare, key): Self::Arguments<'_>, out: &mut Vec<u8>) {
         let is_due = store.record(key).is_some_and(|record| compare.holds_of(Some(record.value())));
         if is_due {
-            store.take(key);
+            store.delete(key);
         }
         reply::count(out, usize::from(is_due));
     }
@@ -414,7 +422,12 @@ impl Write for MSetEx {
         }
         while let (Some(key), Some(value)) = (pairs.next(), pairs.next()) {
             let old = store.record(key).map(|old| old.meta().deadline);
-            store.put(Meta { version: at.index, deadline: lifetime.deadline(store, old) }, key, value);
+            store.set(
+                Meta { version: at.index, deadline: lifetime.deadline(store, old) },
+                key,
+                value,
+                lifetime.is_limited(),
+            );
         }
         reply::count(out, 1);
     }

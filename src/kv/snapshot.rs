@@ -1,8 +1,12 @@
 //! The state as a stream of bytes.
 //!
 //! ```text
-//! snapshot = version u32 · seed u128 · records u64 · (length u32 · record)* · digest u128       (little-endian)
+//! snapshot = version u32 · seed u128 · records u64 · extras · (length u32 · record)* · digest u128
+//! extras   = nothing in version 1
+//!          | length u32 · ordered by slot u8 · sources        in version 2, from cluster version 5 on
 //! ```
+//!
+//! Numbers are little-endian. The highest byte of a record's key length is 0, and reserved for its type.
 //!
 //! Records are encoded as in memory (see `record`), in the order of the tree. So equal states have
 //! equal snapshots, and restoring one takes time proportional to its size.
@@ -14,13 +18,15 @@ use core::hint::black_box;
 use super::deadlines::Deadlines;
 use super::memory::counted;
 use super::record::{ALL, HEADER, MAX_RECORD, Record};
+use super::sources::{self, Sources};
 use super::store::{Keyed, KvStore};
 use super::tree::{Builder, Remaining};
-use crate::replica::{RestoreError, Restorer, View};
+use crate::replica::{RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
 
-/// The version of what follows it.
-const VERSION: u32 = 1;
+/// The versions without and with extras.
+const PLAIN: u32 = 1;
+const WITH_EXTRAS: u32 = 2;
 
 /// Bytes of the version, the seed and the number of records.
 const HEAD: usize = 4 + 16 + 8;
@@ -39,7 +45,10 @@ pub struct KvView {
     digest: u128,
     /// How many bytes of the next record were written, once its length was.
     written: Option<usize>,
-    begun: bool,
+    /// Whether keys are ordered by slot, and the scripts.
+    extras: Option<(bool, Sources)>,
+    /// What is left of the bytes before the records, once they are encoded.
+    head: Option<bytes::Bytes>,
     ended: bool,
 }
 
@@ -49,11 +58,26 @@ impl KvView {
             left: store.tree.clone().into_remaining(),
             records: store.tree.len(),
             seed: store.keyed.seed,
-            digest: store.digest,
+            digest: store.digest(),
             written: None,
-            begun: false,
+            extras: store.has_scripts.then(|| (store.keyed.by_slot, store.sources.clone())),
+            head: None,
             ended: false,
         }
+    }
+
+    fn encode_head(&self) -> bytes::Bytes {
+        let version = if self.extras.is_some() { WITH_EXTRAS } else { PLAIN };
+        let mut head =
+            [&version.to_le_bytes()[..], &self.seed.to_le_bytes(), &(self.records as u64).to_le_bytes()]
+                .concat();
+        if let Some((by_slot, sources)) = &self.extras {
+            let sources = sources.encode();
+            head.extend((1 + sources.len() as u32).to_le_bytes());
+            head.push((*by_slot).into());
+            head.extend(sources);
+        }
+        head.into()
     }
 }
 
@@ -63,11 +87,10 @@ impl View for KvView {
             return false;
         }
         let end = out.len().saturating_add(target.max(1));
-        if !self.begun {
-            self.begun = true;
-            out.extend_from_slice(&VERSION.to_le_bytes());
-            out.extend_from_slice(&self.seed.to_le_bytes());
-            out.extend_from_slice(&(self.records as u64).to_le_bytes());
+        let mut head = self.head.take().unwrap_or_else(|| self.encode_head());
+        out.extend_from_slice(&head.split_to(head.len().min(target.max(HEAD))));
+        if !self.head.insert(head).is_empty() {
+            return true;
         }
         while let Some(record) = self.left.first() {
             if self.written.is_none() && out.len() >= end {
@@ -106,6 +129,7 @@ pub struct KvRestorer {
     /// The beginning of the awaited part, when a piece ended inside of it.
     partial: Vec<u8>,
     pub(super) keyed: Keyed,
+    sources: Option<Sources>,
     records_left: u64,
     builder: Builder,
     /// Of the records so far, with their places.
@@ -120,6 +144,8 @@ pub struct KvRestorer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Awaits {
     Head,
+    ExtrasLength,
+    Extras(usize),
     Length,
     Record(usize),
     Digest,
@@ -134,6 +160,7 @@ impl KvRestorer {
             awaits: Awaits::Head,
             partial: Vec::new(),
             keyed: Keyed::new(0),
+            sources: None,
             records_left: 0,
             builder: Builder::new(),
             deadlines: Vec::new(),
@@ -156,8 +183,8 @@ impl KvRestorer {
     const fn needs(&self) -> usize {
         match self.awaits {
             Awaits::Head => HEAD,
-            Awaits::Length => 4,
-            Awaits::Record(len) => len,
+            Awaits::Length | Awaits::ExtrasLength => 4,
+            Awaits::Record(len) | Awaits::Extras(len) => len,
             Awaits::Digest => 16,
             Awaits::Nothing | Awaits::Failed(_) => 0,
         }
@@ -167,6 +194,18 @@ impl KvRestorer {
     fn take(&mut self, part: &[u8]) -> Result<(), RestoreError> {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
+            Awaits::ExtrasLength => match u32::from_le_bytes(array(part)?) as usize {
+                len if (1..=2 * sources::MAX_BYTES).contains(&len) => Awaits::Extras(len),
+                _ => return Err(RestoreError::Malformed("the length of the scripts")),
+            },
+            Awaits::Extras(_) => {
+                let [by_slot @ (0 | 1), sources @ ..] = part else {
+                    return Err(RestoreError::Malformed("the order of keys"));
+                };
+                self.keyed.by_slot = *by_slot == 1;
+                self.sources = Some(Sources::decode(sources).ok_or(RestoreError::Malformed("the scripts"))?);
+                self.next_record()
+            }
             Awaits::Length => {
                 let len = u32::from_le_bytes(array(part)?) as usize;
                 if !(HEADER..=MAX_RECORD).contains(&len) {
@@ -176,7 +215,9 @@ impl KvRestorer {
             }
             Awaits::Record(_) => self.take_record(part)?,
             Awaits::Digest => {
-                if u128::from_le_bytes(array(part)?) != self.digest {
+                if u128::from_le_bytes(array(part)?)
+                    != self.digest.wrapping_add(self.sources.as_ref().map_or(0, |it| it.digest))
+                {
                     return Err(RestoreError::Malformed("the digest is not that of the records"));
                 }
                 Awaits::Nothing
@@ -190,7 +231,7 @@ impl KvRestorer {
     fn take_head(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
         let (version, rest) = part.split_first_chunk().ok_or(RestoreError::Length)?;
         let version = u32::from_le_bytes(*version);
-        if version != VERSION {
+        if !matches!(version, PLAIN | WITH_EXTRAS) {
             return Err(RestoreError::Version(version));
         }
         let (seed, records) = rest.split_first_chunk().ok_or(RestoreError::Length)?;
@@ -203,7 +244,7 @@ impl KvRestorer {
             self.keyed.mask = mask;
         }
         self.records_left = u64::from_le_bytes(array(records)?);
-        Ok(self.next_record())
+        Ok(if version == PLAIN { self.next_record() } else { Awaits::ExtrasLength })
     }
 
     fn take_record(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
@@ -273,6 +314,7 @@ impl Restorer for KvRestorer {
         }
         let mut store = KvStore::new(self.keyed.seed);
         store.keyed = self.keyed;
+        (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
         store.tree = self.builder.finish();
         if !planted!("snapshot-without-deadlines") {
             store.deadlines = Deadlines::of(self.deadlines);

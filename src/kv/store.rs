@@ -9,8 +9,10 @@ use core::sync::atomic::{AtomicUsize, Ordering};
 use siphasher::sip::SipHasher13;
 
 use super::deadlines::{Deadlines, Time};
+use super::events::{Classes, Events};
 use super::memory::{PER_KEY, counted};
 use super::record::{ALL, Meta, Record};
+use super::sources::Sources;
 use super::tree::Tree;
 use crate::time::Millis;
 
@@ -23,6 +25,11 @@ pub struct KvStore {
     pub(super) time: Time,
     /// Whether dates are told apart from lifetimes: from cluster version 3 on.
     pub(super) has_dates: bool,
+    /// Whether the cluster has version 5: scripts, and RANDOMKEY by rank.
+    pub(super) has_scripts: bool,
+    pub(super) sources: Sources,
+    pub(super) events: Events,
+    /// Of the records.
     pub(super) digest: u128,
     /// The [counted](counted) size of all records, and its limit.
     pub(super) bytes: u64,
@@ -33,6 +40,8 @@ pub struct KvStore {
     pub(super) misses: AtomicUsize,
     pub(super) expired: u64,
     pub(super) evicted: u64,
+    /// While a command of a pipeline runs: its first key, and the place that was computed to look ahead.
+    pub(super) placed: Placed,
     pub(super) scratch: Vec<u8>,
     /// Trees that FLUSHALL replaced, until somebody takes them: to drop one takes long.
     pub(super) flushed: Vec<(Tree, Deadlines)>,
@@ -43,6 +52,8 @@ pub struct KvStore {
 #[derive(Clone)]
 pub(super) struct Keyed {
     pub(super) seed: u128,
+    /// Whether keys are ordered by their hash slot first, so that a range of slots is a range of the tree.
+    pub(super) by_slot: bool,
     order: SipHasher13,
     digest_seed: u64,
     /// Tests take bits away to make collisions.
@@ -50,13 +61,25 @@ pub(super) struct Keyed {
     pub(super) mask: u64,
 }
 
+/// A key by its address and length, with its place. It holds only while that key is borrowed.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Placed {
+    key: (usize, usize),
+    pub(super) place: u64,
+}
+
 impl Keyed {
+    pub(super) fn placed(&self, key: &[u8]) -> Placed {
+        Placed { key: (key.as_ptr().addr(), key.len()), place: self.place(key) }
+    }
+
     pub(super) fn new(seed: u128) -> Self {
         let (high, low) = ((seed >> 64) as u64, seed as u64);
         let order = SipHasher13::new_with_keys(high, low);
         let digest_seed = order.hash(b"digest");
         Self {
             seed,
+            by_slot: false,
             order,
             digest_seed,
             #[cfg(test)]
@@ -65,8 +88,10 @@ impl Keyed {
     }
 
     /// The hash that places a key in the order of all keys.
+    #[inline]
     pub(super) fn place(&self, key: &[u8]) -> u64 {
         let hash = self.order.hash(key);
+        let hash = if self.by_slot { u64::from(crate::slot::of_key(key)) << 50 | hash >> 14 } else { hash };
         #[cfg(test)]
         let hash = hash & self.mask;
         hash
@@ -99,6 +124,9 @@ impl KvStore {
             deadlines: Deadlines::default(),
             time: Time::default(),
             has_dates: false,
+            has_scripts: false,
+            sources: Sources::default(),
+            events: Events::default(),
             digest: 0,
             bytes: 0,
             max_bytes: u64::MAX,
@@ -107,8 +135,25 @@ impl KvStore {
             misses: AtomicUsize::new(0),
             expired: 0,
             evicted: 0,
+            placed: Placed::default(),
             scratch: Vec::new(),
             flushed: Vec::new(),
+        }
+    }
+
+    /// A copy that shares all memory.
+    pub(super) fn fork(&self) -> Self {
+        Self {
+            keyed: self.keyed.clone(),
+            tree: self.tree.clone(),
+            deadlines: self.deadlines.clone(),
+            sources: self.sources.clone(),
+            events: Events::default(),
+            hits: AtomicUsize::new(0),
+            misses: AtomicUsize::new(0),
+            scratch: Vec::new(),
+            flushed: Vec::new(),
+            ..*self
         }
     }
 
@@ -142,8 +187,11 @@ impl KvStore {
     }
 
     /// These keys are needed next.
-    pub(super) fn look_for<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        self.tree.prefetch(keys.map(|key| self.keyed.place(key)));
+    pub(super) fn look_for<'a>(&self, mut keys: impl Iterator<Item = &'a [u8]>) {
+        // One alone waits for its memory anyway, and is not worth its hash.
+        if let (Some(first), Some(second)) = (keys.next(), keys.next()) {
+            self.tree.prefetch([first, second].into_iter().chain(keys).map(|key| self.keyed.place(key)));
+        }
     }
 
     /// Whether a record's deadline has not come. By the log's clock alone: all nodes must agree, and a read with them.
@@ -154,7 +202,11 @@ impl KvStore {
 
     /// Gives `key` a value, in place where that can be.
     pub(super) fn put(&mut self, meta: Meta, key: &[u8], value: &[u8]) {
-        let place = self.keyed.place(key);
+        let is_placed = self.placed.key == (key.as_ptr().addr(), key.len());
+        let place = if is_placed { self.placed.place } else { self.keyed.place(key) };
+        if self.events.are_on() {
+            self.notify_if_new(key);
+        }
         let Self { keyed, tree, digest, scratch, bytes, .. } = self;
         *bytes += (key.len() + value.len()) as u64 + PER_KEY;
         let mut deadline = 0;
@@ -172,6 +224,31 @@ impl KvStore {
             None
         });
         self.moved(place, deadline, meta.deadline);
+    }
+
+    #[cold]
+    fn notify_if_new(&mut self, key: &[u8]) {
+        match self.tree.get(self.keyed.place(key), key) {
+            Some(record) if self.lives(record) => return,
+            Some(_) => self.events.notify(Classes::EXPIRED, "expired", key),
+            None => {}
+        }
+        self.events.notify(Classes::NEW, "new", key);
+    }
+
+    /// [`put`](Self::put) for SET and its relatives, with their events.
+    #[inline]
+    pub(super) fn set(&mut self, meta: Meta, key: &[u8], value: &[u8], sets_deadline: bool) {
+        self.put(meta, key, value);
+        self.events.notify(Classes::STRING, "set", key);
+        if sets_deadline {
+            self.events.notify(Classes::GENERIC, "expire", key);
+        }
+    }
+
+    /// [`take`](Self::take) for DEL and its relatives, with their event.
+    pub(super) fn delete(&mut self, key: &[u8]) -> Option<Record> {
+        self.take(key).inspect(|_| self.events.notify(Classes::GENERIC, "del", key))
     }
 
     /// Gives `key`, which must be there, another version and deadline.
@@ -245,7 +322,11 @@ impl KvStore {
         self.bytes -= counted(&record);
         self.digest = self.digest.wrapping_sub(self.keyed.whole_digest(place, &record));
         self.moved(place, record.meta().deadline, 0);
-        Some(record).filter(|record| self.lives(record))
+        if self.lives(&record) {
+            return Some(record);
+        }
+        self.events.notify(Classes::EXPIRED, "expired", key);
+        None
     }
 
     /// The deadline of a key at `place` has changed, or went with the key.
@@ -286,7 +367,10 @@ impl KvStore {
             return true;
         };
         match self.take(&key) {
-            Some(_) => self.evicted += 1,
+            Some(_) => {
+                self.evicted += 1;
+                self.events.notify(Classes::EVICTED, "evicted", &key);
+            }
             None => self.expired += 1,
         }
         true

@@ -6,6 +6,7 @@ mod expiry;
 mod keyspace;
 mod memory;
 mod pipelines;
+mod scripts;
 mod snapshots;
 mod state;
 mod transactions;

@@ -16,7 +16,7 @@ use super::meter::{MOST, Meter};
 use super::operation::{Done, Operation};
 use super::packing::{Fields, Malformed, Packer, READ, Unpacker};
 use super::store::KvStore;
-use super::{reply, table};
+use super::{Draft, OOM, reply, scripted, table};
 use crate::replica::Context;
 
 /// The opcode of a transaction, and of one that only reads.
@@ -60,7 +60,9 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
     let is_read = calls.iter().all(|call| matches!(call, Call::Read(_)));
     let room = watched.iter().map(|(key, _)| Packer::room(key) + Packer::VARINT).sum::<usize>();
     let room = room + calls.iter().map(|call| Packer::room(&packed(call))).sum::<usize>();
-    let op = if is_read { READS } else { WRITES };
+    let has_scripts =
+        calls.iter().any(|(Call::Write(packed) | Call::Read(packed))| scripted::is_script(packed));
+    let op = if has_scripts { scripted::TRANSACTION } else { WRITES } | if is_read { READ } else { 0 };
     let mut space = BytesMut::new();
     let mut to = Packer::new(&mut space, op, Packer::VARINT + room).varint(watched.len() as u64);
     for (key, version) in watched {
@@ -95,6 +97,10 @@ pub(crate) fn unwatched(packed: &[u8]) -> Option<(Vec<(Bytes, u64)>, Bytes)> {
 
 /// Reads a transaction without its opcode. All of it is looked at: whatever is in it can run.
 pub(super) fn unpack(packed: &[u8]) -> Option<Transaction<'_>> {
+    unpack_with(packed, |_| false)
+}
+
+fn unpack_with(packed: &[u8], is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
     let mut from = Unpacker::new(packed);
     let len = usize::try_from(from.varint()?).ok()?;
     let watched = Watched { rest: from.rest(), len };
@@ -106,6 +112,7 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Transaction<'_>> {
     // The table has no transaction, which would be a stack as deep as the bytes are many.
     let is_command = |packed| {
         table::split(packed).is_some_and(|(operation, arguments)| (operation.admits)(arguments, false))
+            || is_script(packed)
     };
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
@@ -164,12 +171,33 @@ impl Transaction<'_> {
             if run(packed, out).is_err() {
                 reply::error(out, b"ERR a transaction of reads has a write in it");
             }
-            // The command ran, and says so.
-            if out.len().saturating_sub(start) > MAX_REPLY {
-                out.truncate(before);
-                reply::error(out, b"ERR the command ran, and its reply exceeds maximum allowed size");
-            }
+            limit_reply(out, start, before);
         }
+    }
+}
+
+/// Replaces the reply from `last` on by an error, if all of them from `start` on are too long.
+pub(crate) fn limit_reply(out: &mut Vec<u8>, start: usize, last: usize) {
+    if out.len().saturating_sub(start) > MAX_REPLY {
+        out.truncate(last);
+        reply::error(out, b"ERR the command ran, and its reply exceeds maximum allowed size");
+    }
+}
+
+impl Draft<'_> {
+    /// The commands of a transaction with scripts, if it runs. If not, the reply says why.
+    pub(crate) fn open_transaction(&mut self, packed: &Bytes, out: &mut Vec<u8>) -> Option<Vec<Bytes>> {
+        let Some(all) = scripted::behind(scripted::TRANSACTION, packed)
+            .and_then(|it| unpack_with(it, scripted::is_script))
+        else {
+            Malformed::Arguments(scripted::TRANSACTION).reply(out);
+            return None;
+        };
+        if all.commands.clone().any(table::grows) && !self.has_room() {
+            reply::error(out, OOM.as_bytes());
+            return None;
+        }
+        all.may_run(self.store, out).then(|| all.commands.map(|command| packed.slice_ref(command)).collect())
     }
 }
 

@@ -66,6 +66,8 @@ struct Slot {
 struct Inner {
     bounds: Vec<u64>,
     children: Vec<Node>,
+    /// The records below it.
+    records: usize,
 }
 
 /// What a write did to a node.
@@ -152,7 +154,7 @@ impl Tree {
         let Upserted { is_new, split } = self.root.upsert(Span::ALL, hash, key, write);
         if let Some((bound, right)) = split {
             let left = mem::replace(&mut self.root, Node::Leaf(Arc::default()));
-            let inner = Inner { bounds: alloc::vec![bound], children: alloc::vec![left, right] };
+            let inner = Inner::new(alloc::vec![bound], alloc::vec![left, right]);
             self.root = Node::Inner(Arc::new(inner));
         }
         self.len += usize::from(is_new);
@@ -171,6 +173,23 @@ impl Tree {
         Some(record)
     }
 
+    /// The record that has `rank` others before it.
+    pub(super) fn nth(&self, mut rank: usize) -> Option<&Record> {
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Leaf(slots) => return slots.get(rank).map(|slot| &slot.record),
+                Node::Inner(inner) => {
+                    node = inner.children.iter().find(|child| {
+                        let beyond = rank.checked_sub(child.records());
+                        rank = beyond.unwrap_or(rank);
+                        beyond.is_none()
+                    })?
+                }
+            }
+        }
+    }
+
     /// A record that `rng` chooses; `None` when there are none. Each has about the same chance: a node's children are not
     /// equally full.
     pub(super) fn draw(&self, rng: &mut Rng) -> Option<&Record> {
@@ -186,6 +205,13 @@ impl Tree {
 }
 
 impl Node {
+    fn records(&self) -> usize {
+        match self {
+            Self::Leaf(slots) => slots.len(),
+            Self::Inner(inner) => inner.records,
+        }
+    }
+
     /// Slots or children.
     fn len(&self) -> usize {
         match self {
@@ -221,6 +247,7 @@ impl Node {
                     return Upserted { is_new: false, split: None };
                 };
                 let Upserted { is_new, split } = child.upsert(span, hash, key, write);
+                inner.records += usize::from(is_new);
                 let split = split.and_then(|(bound, right)| inner.add(at, bound, right));
                 Upserted { is_new, split }
             }
@@ -244,6 +271,7 @@ impl Node {
                 let inner = Arc::make_mut(inner);
                 let child = inner.children.get_mut(at)?;
                 let record = child.remove(span, hash, key);
+                inner.records -= usize::from(record.is_some());
                 if child.len() < MIN {
                     inner.merge(at);
                 }
@@ -263,6 +291,7 @@ impl Node {
             (Self::Inner(left), Self::Inner(right)) => {
                 let left = Arc::make_mut(left);
                 let right = Arc::unwrap_or_clone(right);
+                left.records += right.records;
                 left.bounds.push(bound);
                 left.bounds.extend(right.bounds);
                 left.children.extend(right.children);
@@ -283,6 +312,10 @@ impl Node {
 }
 
 impl Inner {
+    fn new(bounds: Vec<u64>, children: Vec<Node>) -> Self {
+        Self { records: children.iter().map(Node::records).sum(), bounds, children }
+    }
+
     /// The position of the child that holds `hash`.
     fn child_of(&self, hash: u64) -> usize {
         self.bounds.partition_point(|&bound| bound <= hash)
@@ -302,7 +335,9 @@ impl Inner {
         let children = self.children.split_off(half);
         let bounds = self.bounds.split_off(half);
         let bound = self.bounds.pop()?;
-        Some((bound, Node::Inner(Arc::new(Self { bounds, children }))))
+        let right = Self::new(bounds, children);
+        self.records -= right.records;
+        Some((bound, Node::Inner(Arc::new(right))))
     }
 
     /// Merges the child at `at`, which has become small, with a neighbour, and splits the two again when they are much.
@@ -415,6 +450,7 @@ fn first_at(slots: &[Slot], span: Span, hash: u64) -> usize {
 }
 
 /// Where the record of `key` is, or would be, in a leaf for the hashes of `span`.
+#[inline(always)]
 fn position(slots: &[Slot], span: Span, hash: u64, key: &[u8]) -> Result<usize, usize> {
     let first = first_at(slots, span, hash);
     let run = slots.get(first..).unwrap_or_default();

@@ -9,6 +9,7 @@ use super::command::{
     CommandInfo, GROW, GROW_FAST, Group, KeyPositions, READ, READ_FAST, WRITE_FAST, command,
 };
 use super::error::CommandError;
+use super::events::Classes;
 use super::limits::MAX_VALUE;
 use super::meter::{FIND, Meter, STORE, bytes};
 use super::operation::{Operation, Read, Row, Write};
@@ -183,7 +184,7 @@ impl Operation for GetDel {
 
 impl Write for GetDel {
     fn run(store: &mut KvStore, _: Context, key: &[u8], out: &mut Vec<u8>) {
-        value_or_null(store.take(key).as_ref(), out);
+        value_or_null(store.delete(key).as_ref(), out);
     }
 
     fn prolongs(_: &[u8]) -> bool {
@@ -217,12 +218,14 @@ impl Write for Append {
     fn run(store: &mut KvStore, at: Context, (key, tail): Self::Arguments<'_>, out: &mut Vec<u8>) {
         let Some(old) = store.record(key).map(|record| record.value().len()) else {
             store.put(Meta { version: at.index, deadline: 0 }, key, tail);
+            store.events.notify(Classes::STRING, "append", key);
             return reply::count(out, tail.len());
         };
         if old + tail.len() > MAX_VALUE {
             return CommandError::ValueTooLong.reply(out);
         }
         store.extend(at.index, key, tail);
+        store.events.notify(Classes::STRING, "append", key);
         reply::count(out, old + tail.len());
     }
 
@@ -263,6 +266,7 @@ impl Write for SetRange {
             return CommandError::ValueTooLong.reply(out);
         };
         store.overwrite(at.index, key, end - part.len(), part);
+        store.events.notify(Classes::STRING, "setrange", key);
         reply::count(out, old.max(end));
     }
 

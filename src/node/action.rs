@@ -61,6 +61,18 @@ pub enum Action<S: StateMachine> {
     Note(Note),
     /// The same, about something that is wrong. Only in [`Actions::with_warnings`].
     Warn(Note),
+    /// Give a message to its subscribers: [`Connection::deliver`](crate::gateway::Connection::deliver).
+    Deliver {
+        /// Their connections.
+        to: alloc::sync::Arc<alloc::collections::BTreeSet<u64>>,
+        /// The message.
+        delivery: alloc::boxed::Box<crate::pubsub::Delivery>,
+    },
+    /// Close the connection of a subscriber, because it may miss messages.
+    Dismiss {
+        /// The connection.
+        connection: u64,
+    },
     /// The answer to `Event::Stop`: nothing is in progress.
     Stopped,
     /// The node does nothing from now on. End the process with the fault's exit code.

@@ -82,6 +82,16 @@ pub enum Event<S: StateMachine> {
         /// The request.
         request: Request,
     },
+    /// A client subscribes or unsubscribes. Only after this event does a node emit `Action::Deliver` and
+    /// `Action::Dismiss`.
+    Listen {
+        /// The client's connection.
+        connection: u64,
+        /// The topic.
+        topic: crate::pubsub::Topic,
+        /// Whether it subscribes.
+        listens: bool,
+    },
     /// A client's connection is gone. Its requests continue, and their replies are dropped.
     ConnectionClosed {
         /// The connection.

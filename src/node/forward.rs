@@ -121,6 +121,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.forget_link(link);
+        self.subscriptions.forget_link(link);
         self.give_up(|sent| sent.link == link, out);
     }
 
@@ -196,7 +197,7 @@ impl<S: StateMachine> Node<S> {
 }
 
 /// `items` in runs of at most [`BATCH_BYTES`], in order.
-fn batches<T>(items: Vec<T>, len: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+pub(super) fn batches<T>(items: Vec<T>, len: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut batches = Vec::new();
     let mut batch = Vec::new();
     let mut bytes = 0;
@@ -220,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_keep_order_and_bounds_and_a_long_one_is_alone() {
+    pub(super) fn batches_keep_order_and_bounds_and_a_long_one_is_alone() {
         let sizes = alloc::vec![10, BATCH_BYTES - 10, 1, BATCH_BYTES * 3, 5];
         let got = batches(sizes, |size| *size);
         let expected: [&[usize]; 4] = [&[10, BATCH_BYTES - 10], &[1], &[BATCH_BYTES * 3], &[5]];

@@ -208,6 +208,9 @@ impl<S: StateMachine> Node<S> {
             self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: Some(version) }));
             return;
         }
+        if let Some(runner) = self.runner.take() {
+            replica.run_scripts(runner);
+        }
         if let Some(cost) = self.entry_cost {
             replica.measure_log_by_restart(cost);
         }

@@ -68,6 +68,7 @@ mod room;
 mod status;
 mod step;
 mod stop;
+mod subscriptions;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -316,6 +317,9 @@ pub struct Node<S: StateMachine> {
     /// The newest change of the catalog that the recovered log or a peer has named.
     awaited_amendment: Option<crate::raft::LogId>,
     requests: Requests,
+    subscriptions: subscriptions::Subscriptions,
+    /// Until there is a replica.
+    runner: Option<Box<dyn replica::Runner<S>>>,
     packing: Packing,
     digests: Digests,
     lane: Lane,
@@ -400,6 +404,8 @@ impl<S: StateMachine> Node<S> {
             awaited: None,
             awaited_amendment: None,
             requests: Requests::default(),
+            subscriptions: subscriptions::Subscriptions::default(),
+            runner: None,
             packing: Packing::default(),
             digests: Digests::default(),
             lane: Lane::default(),
@@ -426,6 +432,11 @@ impl<S: StateMachine> Node<S> {
     /// longer: see [`Replica::measure_log_by_restart`]. Call this before the first step.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
+    }
+
+    /// Lets `runner` run scripts: see [`Replica::run_scripts`]. Call this before the first step.
+    pub fn run_scripts(&mut self, runner: Box<dyn replica::Runner<S>>) {
+        self.runner = Some(runner);
     }
 
     /// Steps a batch of events and adds the actions to `out`.

@@ -236,6 +236,7 @@ impl<S: StateMachine> Node<S> {
             self.introduce(link, &PeerMessage::Welcome(facts), out);
         }
         self.exchange_promises(peer, speaker.disk, out);
+        self.report_subscribers(peer, out);
     }
 
     #[cold]
@@ -342,6 +343,7 @@ impl<S: StateMachine> Node<S> {
                 self.check_complete(out);
             }
             PeerMessage::Promised { disk, promise } => self.promised(peer, disk, promise, out),
+            PeerMessage::Subscribers(counts) => self.subscriptions.report(link, counts),
             PeerMessage::Ping(number) => self.say(link, &PeerMessage::Pong(number), out),
             PeerMessage::Pong(number) => self.lives(peer, number, out),
             PeerMessage::Stamped { at, stamp } => self.stamped(peer, at, stamp),

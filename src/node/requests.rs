@@ -52,6 +52,8 @@ pub(super) struct Requests {
     write_bytes: usize,
     /// A write up to this tag was answered as undetermined: its bytes may still count at the core.
     doubt: Option<Tag>,
+    /// Whether writes in the inbox have waited for room. Earlier ones may have been refused meanwhile.
+    pub(super) have_waited: bool,
     /// No later than the first deadline of what is held or sent.
     expires: Option<Micros>,
 }
@@ -202,13 +204,13 @@ impl Requests {
     }
 
     /// Whether the core might take a later write of a batch after it refused an earlier one: when its bound of uncommitted
-    /// bytes or of those not yet on the disk (`unwritten`), or the replica's of pending requests is near. Then the batch is stepped one by one.
+    /// bytes or of those not yet on the disk (it holds `held` of either), or the replica's of pending requests is near. Then the batch is stepped one by one.
     pub(super) fn in_doubt<S: StateMachine>(
         &self,
         events: &[replica::Event<S>],
         limits: &raft::Config,
         max_pending: usize,
-        unwritten: usize,
+        held: usize,
     ) -> bool {
         let writes = events
             .iter()
@@ -217,7 +219,7 @@ impl Requests {
             return false;
         }
         self.doubt.is_some()
-            || self.write_bytes.saturating_add(unwritten) > limits.max_uncommitted_bytes / 2
+            || self.write_bytes.saturating_add(held) > limits.max_uncommitted_bytes / 2
             || self.local.len() > max_pending
     }
 

@@ -47,7 +47,11 @@ impl<S: StateMachine> Node<S> {
                 self.client_request(id, epoch, deadline, request, out);
             }
             Event::DiskRoom(has_room) => self.disk_room(has_room),
-            Event::ConnectionClosed { connection } => self.requests.forget(connection),
+            Event::ConnectionClosed { connection } => {
+                self.requests.forget(connection);
+                self.subscriptions.forget(connection);
+            }
+            Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
             // Before it is a member a node has no state to save.
             Event::TakeSnapshot => {}
@@ -67,6 +71,7 @@ impl<S: StateMachine> Node<S> {
         }
         loop {
             self.begin_with_newest();
+            self.spread_subscriptions(out);
             self.release(out);
             self.go_on_stopping(out);
             if self.fault.is_some() || !self.step_replica(out) {
@@ -104,11 +109,17 @@ impl<S: StateMachine> Node<S> {
         }
         self.check_room(out);
         let mut inbox = mem::take(&mut self.inbox);
+        if mem::take(&mut self.requests.have_waited) && !planted!("waiting-write-passes-a-refusal") {
+            inbox.retain(|event| !self.refused_meanwhile(event, out));
+        }
         let bounds = |Member { replica, .. }: &Member<S>| {
-            (replica.raft().unwritten_bytes(), replica.config().max_pending)
+            (
+                replica.raft().unwritten_bytes().max(replica.raft().uncommitted_bytes()),
+                replica.config().max_pending,
+            )
         };
-        let (unwritten, max_pending) = self.member.as_ref().map_or((0, 0), bounds);
-        if self.requests.in_doubt(&inbox, &self.config.raft, max_pending, unwritten) {
+        let (held, max_pending) = self.member.as_ref().map_or((0, 0), bounds);
+        if self.requests.in_doubt(&inbox, &self.config.raft, max_pending, held) {
             for event in inbox.drain(..) {
                 if !self.refused_meanwhile(&event, out) {
                     self.step_events([event], out);
@@ -127,6 +138,8 @@ impl<S: StateMachine> Node<S> {
         let Some(member) = &mut self.member else { return };
         let mut outbox = self.outbox.take().unwrap_or_default();
         member.replica.step_into(self.now, events, &mut outbox);
+        // Before the replies: a barrier says that all earlier messages are delivered.
+        self.deliver(out);
         for action in outbox.drain() {
             // After a fault only answers count.
             if self.fault.is_none() || matches!(action, replica::Action::Reply { .. }) {
@@ -213,6 +226,7 @@ impl<S: StateMachine> Node<S> {
         }
         if let Some(leader) = leader {
             self.removed_since = None;
+            self.subscriptions.deaf_since = None;
             self.leader_changed(leader, term, out);
         }
         self.check_removed();

@@ -68,6 +68,7 @@ impl<S: StateMachine> Node<S> {
         self.tell_of_presence(out);
         self.tell_of_vain_ticks(out);
         self.part_with_guests(out);
+        self.look_after_subscribers(out);
         if self.role != Role::Leader {
             return;
         }

@@ -118,8 +118,8 @@ pub(crate) use packed::Packed;
 pub(crate) use promise::Forgotten;
 pub use promise::Promise;
 pub use transfer::{TransferFailed, TransferId};
-pub(crate) use version::STEADY;
 pub use version::{CLUSTER_VERSION, Version};
+pub(crate) use version::{SCRIPTED, STEADY};
 
 use alloc::boxed::Box;
 use core::borrow::BorrowMut;
@@ -440,6 +440,20 @@ impl Raft {
         events: impl IntoIterator<Item: BorrowMut<Event>>,
         out: &mut Actions,
     ) {
+        self.feed(now, events, out);
+        if !self.halted {
+            self.settle(out);
+        }
+    }
+
+    /// Takes a part of a batch, which [`step_into`](Self::step_into) must end.
+    #[inline(always)]
+    pub(crate) fn feed(
+        &mut self,
+        now: Now,
+        events: impl IntoIterator<Item: BorrowMut<Event>>,
+        out: &mut Actions,
+    ) {
         self.now = Now { mono: self.now.mono.max(now.mono), wall: now.wall };
         for mut event in events {
             let event = event.borrow_mut();
@@ -460,9 +474,6 @@ impl Raft {
                 }
                 Err(fault) => self.halt(fault, out),
             }
-        }
-        if !self.halted {
-            self.settle(out);
         }
     }
 
@@ -562,6 +573,31 @@ impl Raft {
     pub fn reading(&self, now: Now) -> Option<(Term, Stamp)> {
         let State::Leader(lead) = &self.state else { return None };
         Some((self.hard.term, lead.reading(self.config.id, now, self.membership.latest())))
+    }
+
+    /// For a leader: exactly where, and with which clocks, the next proposal of this batch is appended.
+    pub(crate) fn next_entry(&self) -> Option<(LogId, Stamp)> {
+        let State::Leader(lead) = &self.state else { return None };
+        let stamp = match lead.stamp {
+            Some((at, stamp)) if at == self.now => stamp,
+            _ => lead.reading(self.config.id, self.now, self.membership.latest()),
+        };
+        Some((LogId::new(self.hard.term, self.log.last().index + 1), stamp))
+    }
+
+    /// For a leader: the packed bytes of its uncommitted entries, whoever has appended them.
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        planted!("only-requests-count-as-uncommitted" => return 0);
+        if let State::Leader(lead) = &self.state { lead.uncommitted } else { 0 }
+    }
+
+    pub(crate) fn last_id(&self) -> LogId {
+        self.log.last()
+    }
+
+    /// Changes [`Config::commit_delay`].
+    pub(crate) fn set_commit_delay(&mut self, delay: crate::time::Micros) {
+        self.config.commit_delay = delay;
     }
 
     /// Checks all invariants, for tests and the simulator. The error is the first one that is

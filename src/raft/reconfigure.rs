@@ -44,7 +44,14 @@ impl Raft {
         };
         match checked {
             Ok(()) => {
-                let id = self.append(EntryKind::Version, version.to_cbor().into());
+                let mut data = version.to_cbor();
+                if version.cluster >= super::SCRIPTED {
+                    let drawn =
+                        siphasher::sip128::SipHasher24::new_with_keys(self.config.seed, self.now.mono)
+                            .hash(b"secret");
+                    data.extend(drawn.as_bytes());
+                }
+                let id = self.append(EntryKind::Version, data.into());
                 out.push(Action::Proposed { proposal, index: id.index, term: id.term });
             }
             Err(reason) => out.push(Action::ProposalRefused { proposal, reason }),

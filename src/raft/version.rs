@@ -8,10 +8,13 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 4;
+pub const CLUSTER_VERSION: u16 = 5;
 
 /// From this cluster version on, log time is elapsed time: see `log_time.rs`.
 pub(crate) const STEADY: u16 = 3;
+
+/// From this cluster version on there are scripts and messages, and a raise ends with a secret.
+pub(crate) const SCRIPTED: u16 = 5;
 
 /// What a log may contain, or what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -57,9 +60,16 @@ impl Version {
     }
 
     /// Reads such an entry. `None` if this build does not know its form.
-    pub(crate) fn from_cbor(mut data: &[u8]) -> Option<Self> {
+    pub(crate) fn from_cbor(data: &[u8]) -> Option<Self> {
+        Self::with_secret(data).map(|(version, _)| version)
+    }
+
+    /// The same, with the 16 random bytes that may follow, or 0.
+    pub(crate) fn with_secret(mut data: &[u8]) -> Option<(Self, u128)> {
         let (cluster, machine) = ciborium::from_reader(&mut data).ok()?;
-        (cluster > 0 && data.is_empty()).then_some(Self { cluster, machine })
+        let secret =
+            if data.is_empty() { [0; 16] } else { data.try_into().ok().filter(|_| cluster >= SCRIPTED)? };
+        (cluster > 0).then_some((Self { cluster, machine }, u128::from_le_bytes(secret)))
     }
 }
 

@@ -42,6 +42,8 @@ pub(super) struct Machine<S> {
     read_time: Millis,
     /// The time that the state was told last.
     told: Millis,
+    /// Whether anybody listens to what it publishes.
+    pub(super) is_heard: bool,
 }
 
 impl<S: StateMachine> Machine<S> {
@@ -57,6 +59,7 @@ impl<S: StateMachine> Machine<S> {
             unix: UnixTime::default(),
             read_time: 0,
             told: 0,
+            is_heard: false,
         }
     }
 
@@ -87,6 +90,7 @@ impl<S: StateMachine> Machine<S> {
             unix,
             read_time: 0,
             told: stamp.unix_ms,
+            is_heard: false,
         };
         machine.state.limit_memory(machine.catalog.memory_limit());
         // It learns what time it is; what is due is done at the next entry, as on the other nodes.
@@ -131,22 +135,19 @@ impl<S: StateMachine> Machine<S> {
         if self.applied.index.checked_add(1) != Some(entry.id.index) {
             return Err(Fault::Invariant("the entries to apply have a gap"));
         }
-        self.applied = entry.id;
-        self.stamp = entry.stamp;
-        self.sessions.expire(entry.stamp.cluster_ms);
         let envelope = match entry.kind {
             EntryKind::Command => Envelope::decode(&entry.data),
             EntryKind::Clock => Some(Envelope::Tick),
             EntryKind::NoOp | EntryKind::Configuration | EntryKind::Version => None,
         };
-        self.told = entry.stamp.unix_ms;
         let most = if envelope == Some(Envelope::Tick) { EXPIRED_BY_TICK } else { EXPIRED_BY_ENTRY };
-        self.state.expire(self.context(), most);
+        self.advance(entry.id, entry.stamp, most);
         match entry.kind {
             EntryKind::NoOp => Ok(Effect::Nothing),
             EntryKind::Configuration => {
                 if entry.id.index == FOUNDING_INDEX {
                     self.state = S::empty(seed(&entry.data)?);
+                    self.listen(self.is_heard);
                 }
                 Ok(Effect::Outcome(Outcome::Reconfigured(entry.id.index)))
             }
@@ -169,6 +170,66 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
+    /// Moves on to the entry `id`, and does what is due by then.
+    #[inline]
+    fn advance(&mut self, id: LogId, stamp: Stamp, most: usize) {
+        (self.applied, self.stamp, self.told) = (id, stamp, stamp.unix_ms);
+        self.sessions.expire(stamp.cluster_ms);
+        self.state.expire(self.context(), most);
+    }
+
+    pub(super) fn fork(&self) -> Option<Self> {
+        Some(Self {
+            state: self.state.fork_state()?,
+            sessions: self.sessions.clone(),
+            catalog: self.catalog.clone(),
+            is_heard: false,
+            ..*self
+        })
+    }
+
+    /// Does what [`apply`](Self::apply) will do with the entry `id`, with `run` in place of its command.
+    pub(super) fn rehearse(
+        &mut self,
+        id: LogId,
+        stamp: Stamp,
+        once: Option<(SessionId, u64, u64)>,
+        out: &mut Vec<u8>,
+        run: impl FnOnce(&mut S, Context, &mut Vec<u8>),
+    ) {
+        self.advance(id, stamp, EXPIRED_BY_ENTRY);
+        let context = self.context();
+        match once.filter(|_| !planted!("fork-repeats-a-script")) {
+            Some(numbers) => _ = self.once(numbers, out, run),
+            None => run(&mut self.state, context, out),
+        }
+    }
+
+    /// Runs a command if its session lets it.
+    #[inline]
+    fn once(
+        &mut self,
+        (session, seq, ack): (SessionId, u64, u64),
+        out: &mut Vec<u8>,
+        run: impl FnOnce(&mut S, Context, &mut Vec<u8>),
+    ) -> Effect {
+        let (session, context, start) = (self.session(session), self.context(), out.len());
+        match self.sessions.admit(session, seq, ack, self.stamp.cluster_ms) {
+            Admission::Run => {
+                run(&mut self.state, context, out);
+                self.sessions.keep(session, seq, ack, out.get(start..).unwrap_or_default());
+                Effect::Written
+            }
+            Admission::Ran(reply) => Effect::Outcome(Outcome::Reply(reply)),
+            Admission::Refused(error) => Effect::Outcome(Outcome::Session(error)),
+        }
+    }
+
+    pub(super) fn listen(&mut self, is_heard: bool) {
+        self.is_heard = is_heard;
+        self.state.keep_published(is_heard.then(|| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
+    }
+
     pub(super) fn has_catalog(&self) -> bool {
         self.version.cluster >= Catalog::SINCE
     }
@@ -186,16 +247,20 @@ impl<S: StateMachine> Machine<S> {
     fn amend(&mut self, amendment: &[u8], out: &mut Vec<u8>) -> Effect {
         self.catalog.amend(self.applied, amendment, out);
         self.state.limit_memory(self.catalog.memory_limit());
+        self.listen(self.is_heard);
         Effect::Written
     }
 
     #[cold]
     fn raise(&mut self, data: &[u8]) -> Result<Effect, Fault> {
-        let version = Version::from_cbor(data);
+        let (version, secret) = Version::with_secret(data).unzip();
         let can_do = Version::new(CLUSTER_VERSION, S::LEVEL);
         let version = version.filter(|version| can_do.covers(version)).ok_or(Fault::Outdated { version })?;
         if version.machine > self.version.machine {
             self.state.raised(version.machine);
+        }
+        if version.cluster > self.version.cluster {
+            self.state.cluster_raised(version.cluster, secret.unwrap_or(0));
         }
         let was_steady = self.version.cluster >= STEADY;
         self.version = version;
@@ -226,6 +291,13 @@ impl<S: StateMachine> Machine<S> {
 
     /// Answers a query from the state as it is. `wall` is this node's clock.
     pub(super) fn query(&mut self, query: &[u8], wall: Millis, out: &mut Vec<u8>) {
+        let context = self.context_of_query(wall);
+        self.state.query(context, query, out);
+    }
+
+    /// The context of a query. The state is told its time.
+    #[inline]
+    pub(super) fn context_of_query(&mut self, wall: Millis) -> Context {
         let mut context = self.context();
         if S::LOG_TIME && self.version.cluster >= STEADY {
             let time = self.read_time.max(self.stamp.unix_ms);
@@ -237,7 +309,7 @@ impl<S: StateMachine> Machine<S> {
         } else {
             context.now_ms = wall.max(context.unix_ms);
         }
-        self.state.query(context, query, out);
+        context
     }
 
     /// A picture of all of it.
@@ -269,18 +341,7 @@ impl<S: StateMachine> Machine<S> {
                 Effect::Written
             }
             Envelope::Once { session, seq, ack, command } => {
-                let session = self.session(session);
-                match self.sessions.admit(session, seq, ack, now) {
-                    Admission::Run => {
-                        let start = out.len();
-                        self.state.apply(self.context(), command, out);
-                        let reply = out.get(start..).unwrap_or_default();
-                        self.sessions.keep(session, seq, ack, reply);
-                        Effect::Written
-                    }
-                    Admission::Ran(reply) => Effect::Outcome(Outcome::Reply(reply)),
-                    Admission::Refused(error) => Effect::Outcome(Outcome::Session(error)),
-                }
+                self.once((session, seq, ack), out, |state, context, out| state.apply(context, command, out))
             }
             Envelope::OpenSession { max_sessions, limits, nonce } => {
                 let opened = self.sessions.open(self.applied.index, max_sessions, limits, nonce, now);

@@ -60,6 +60,9 @@ impl Catalog {
     /// The record that is `volatile-ttl` for [`MemoryLimit::evicts`].
     pub const MAXMEMORY_POLICY: &[u8] = b"config/maxmemory-policy";
 
+    /// The record with the letters of `notify-keyspace-events`.
+    pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
+
     /// The entry that changed it last, or [`LogId::ZERO`].
     pub fn changed(&self) -> LogId {
         self.changed

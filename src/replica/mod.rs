@@ -13,6 +13,7 @@
 //! - A **linearizable read** waits for a round of heartbeats that began after it arrived
 //!   (ReadIndex, dissertation §6.4), and until the commit index of that time is applied. All reads
 //!   of a batch share one round.
+//! - A **script** runs at the leader only, and the log gets its effects (see [`Runner`]).
 //! - A **snapshot** contains the state, the sessions with their replies, and the clocks of the log.
 //!   It is a view of the state between two commands. It is written while commands continue.
 //!
@@ -32,6 +33,7 @@ mod policy;
 mod replay;
 mod reply;
 mod request;
+mod scripts;
 mod session;
 mod snapshot;
 mod state_machine;
@@ -55,6 +57,7 @@ pub(crate) use owner::Owner;
 pub use policy::Saves;
 pub use replay::Replay;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId};
+pub use scripts::{Ran, Runner};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{
     Context, FromView, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage, View, Whole,
@@ -139,6 +142,9 @@ pub struct Replica<S: StateMachine> {
     /// Entries up to this index were committed before the start.
     recovered_commit: LogIndex,
     pending: Pending,
+    scripts: scripts::Scripts<S>,
+    /// How often a snapshot has replaced the state.
+    switches: u64,
     policy: SnapshotPolicy,
     /// Loaded snapshots that the core has not decided about.
     aside: BTreeMap<SnapshotId, Box<Restored<S>>>,
@@ -177,12 +183,25 @@ pub struct Replica<S: StateMachine> {
 struct Done {
     /// Work on commands.
     applying: u64,
+    /// Work on scripts, and on the fork for them.
+    scripting: u64,
     /// Work on queries.
     reading: u64,
+    /// The part of it that scripts took.
+    reading_scripts: u64,
     /// Bytes of replies to queries.
     read_bytes: usize,
     /// Whether the file of a snapshot was reported as unreadable.
     unreadable: bool,
+}
+
+impl Done {
+    /// For a step at the same time. An embedder may divide a batch into many steps and send nothing in between, and
+    /// each script may take a good part of an election timeout.
+    fn continued(self) -> Self {
+        let Self { scripting, reading_scripts, .. } = self;
+        Self { scripting, reading_scripts, reading: reading_scripts, ..Self::default() }
+    }
 }
 
 /// The phase of a replica.
@@ -230,6 +249,8 @@ impl<S: StateMachine> Replica<S> {
             backlog,
             recovered_commit,
             pending: Pending::default(),
+            scripts: scripts::Scripts::default(),
+            switches: 0,
             aside: BTreeMap::new(),
             leader: None,
             life: Life::Running,
@@ -270,6 +291,11 @@ impl<S: StateMachine> Replica<S> {
     /// snapshot, which is then taken for it.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.policy.measure_by_restart(entry_cost);
+    }
+
+    /// How often a snapshot has replaced the state, so that entries were skipped.
+    pub(crate) fn switches(&self) -> u64 {
+        self.switches
     }
 
     /// The settings.
@@ -333,6 +359,6 @@ impl<S: StateMachine> Replica<S> {
 
     /// The number of open sessions, and of requests in progress.
     pub fn load(&self) -> (usize, usize) {
-        (self.machine.sessions.len(), self.pending.len())
+        (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len())
     }
 }

@@ -211,6 +211,11 @@ impl Pending {
         self.ready.pop_front().map(|read| (read.waiter, read.query))
     }
 
+    /// The index that the next read waits for, or 0 if any will do.
+    pub(super) fn next_read_index(&self) -> Option<LogIndex> {
+        self.ready.front().map(|read| read.at)
+    }
+
     /// The queries that [`answerable`](Self::answerable) will give, in their order.
     pub(super) fn queries(&self, applied: LogIndex) -> impl Iterator<Item = &[u8]> {
         self.ready.iter().take_while(move |read| read.at <= applied).filter_map(|read| read.query.as_deref())

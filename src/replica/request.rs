@@ -70,7 +70,7 @@ pub enum Outcome {
     Transferred,
     /// Done: the cluster has this version.
     Raised(Version),
-    /// Done: this node has passed the barrier, and applied the log up to this index.
+    /// Done: this node has passed the barrier, and applied the log at least up to this index.
     Applied(LogIndex),
     /// The rules of sessions refused the command. It did not run this time.
     Session(SessionError),

@@ -9,13 +9,13 @@
 //! The limit is a window of numbers, not a number of replies. With "the last five replies", a
 //! client could send 1 to 7 and lose the reply to 1, and the retry of 1 would run a second time.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::{SessionError, SessionId};
+use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 use crate::time::Millis;
 
@@ -82,10 +82,10 @@ pub(super) enum Admission {
 /// All live sessions. A clone shares them until one changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Sessions {
-    live: BTreeMap<SessionId, Arc<Session>>,
-    by_nonce: BTreeMap<Arc<[u8]>, SessionId>,
+    live: CowMap<SessionId, Arc<Session>>,
+    by_nonce: CowMap<Arc<[u8]>, SessionId>,
     /// When each expires.
-    by_due: BTreeSet<(Millis, SessionId)>,
+    by_due: CowMap<(Millis, SessionId), ()>,
 }
 
 impl Sessions {
@@ -105,7 +105,7 @@ impl Sessions {
     pub(super) fn expire(&mut self, now: Millis) {
         for _ in 0..EXPIRED_PER_ENTRY {
             match self.by_due.first() {
-                Some(&(due, id)) if due < now => self.remove(id),
+                Some(&((due, id), ())) if due < now => self.remove(id),
                 _ => return,
             }
         }
@@ -127,7 +127,7 @@ impl Sessions {
         }
         // A live client is never evicted for a new one: its retries would run twice.
         if planted!("session-is-evicted") && self.live.len() as u64 >= max_sessions {
-            self.by_due.first().copied().into_iter().for_each(|(_, id)| self.remove(id));
+            self.by_due.first().copied().into_iter().for_each(|((_, id), ())| self.remove(id));
         }
         if self.live.len() as u64 >= max_sessions {
             return Err(SessionError::TooMany);
@@ -195,7 +195,7 @@ impl Sessions {
 
     /// All sessions as they are now, ascending; shared, not copied.
     pub(super) fn picture(&self) -> Vec<(SessionId, Arc<Session>)> {
-        self.live.iter().map(|(&id, session)| (id, Arc::clone(session))).collect()
+        self.live.iter().cloned().collect()
     }
 
     /// Adds a session; `false` if its id or its nonce is taken.
@@ -209,7 +209,7 @@ impl Sessions {
             }
             self.by_nonce.insert(Arc::clone(&session.nonce), id);
         }
-        self.by_due.insert((session.due(), id));
+        self.by_due.insert((session.due(), id), ());
         self.live.insert(id, Arc::new(session));
         true
     }
@@ -226,7 +226,7 @@ impl Sessions {
             session.used_ms = now;
             if !planted!("live-session-expires") {
                 self.by_due.remove(&(due, id));
-                self.by_due.insert((session.due(), id));
+                self.by_due.insert((session.due(), id), ());
             }
         }
         Some(session)

@@ -280,6 +280,37 @@ pub trait StateMachine: Sized + Send + 'static {
     fn limit_memory(&mut self, limit: MemoryLimit) {
         let _ = limit;
     }
+
+    /// The cluster has [version](crate::raft::Version::cluster) `cluster` from the next command on. From
+    /// version 5 on, `secret` is random and unknown to clients. Called as [`raised`](Self::raised) is.
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        let _ = (cluster, secret);
+    }
+
+    /// Whether a command or query is for the [`Runner`](super::Runner). A machine with scripts must
+    /// implement [`fork_state`](Self::fork_state).
+    fn is_script(command: &[u8]) -> bool {
+        let _ = command;
+        false
+    }
+
+    /// A copy that behaves exactly as this state does, and publishes nothing. Its cost must not grow with
+    /// the state.
+    fn fork_state(&self) -> Option<Self> {
+        None
+    }
+
+    /// With `Some`, somebody listens: keep messages for [`take_published`](Self::take_published). It contains
+    /// the cluster's `notify-keyspace-events`. Nodes get this call at different times, so it must change
+    /// neither the state nor replies.
+    fn keep_published(&mut self, events: Option<&[u8]>) {
+        let _ = events;
+    }
+
+    /// Takes the messages of the last entry. Called after each one while somebody listens.
+    fn take_published(&mut self) -> Vec<crate::pubsub::Message> {
+        Vec::new()
+    }
 }
 
 /// An immutable view of a state. Dropping it may be slow, and happens on the thread that read it.

@@ -23,9 +23,9 @@ const AHEAD: usize = 32;
 impl<S: StateMachine> Replica<S> {
     /// Steps a batch of events and adds the actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
+        self.done = if now.mono > self.mono { Done::default() } else { self.done.continued() };
         self.mono = self.mono.max(now.mono);
         self.wall = now.wall;
-        self.done = Done::default();
         self.shorten_log(out);
         if self.life == Life::Running {
             // Those that earlier steps had no time or no more bytes for come before what asks now.
@@ -57,6 +57,7 @@ impl<S: StateMachine> Replica<S> {
             self.pending.expire(self.mono, &mut self.ended);
         }
         if self.life != Life::Running {
+            self.refuse_queued(Refused::Stopping, |_| true);
             self.pending.stop(&mut self.ended);
         }
         for (tag, outcome) in self.ended.drain(..) {
@@ -67,10 +68,14 @@ impl<S: StateMachine> Replica<S> {
             out.push(Action::Halt(fault));
             return;
         }
+        self.tend_fork(out);
         self.discard_leftovers(out);
         self.take_snapshot(out);
         self.report_configuration(out);
         self.ask_for_wake(now, woken, out);
+        if woken {
+            self.done = Done::default();
+        }
     }
 
     fn report_configuration(&mut self, out: &mut Actions<S>) {
@@ -167,6 +172,11 @@ impl<S: StateMachine> Replica<S> {
                 self.inbox.push(raft::Event::Transfer { transfer, to });
                 Ok(())
             }
+            request if self.must_queue(&request) => {
+                self.check_room()?;
+                self.enqueue(waiter, request);
+                Ok(())
+            }
             request => self.propose(waiter, request),
         }
     }
@@ -183,7 +193,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    fn check_admission(&self, deadline: Micros) -> Result<(), Refused> {
+    pub(super) fn check_admission(&self, deadline: Micros) -> Result<(), Refused> {
         if deadline <= self.mono {
             return Err(Refused::TimedOut);
         }
@@ -201,7 +211,7 @@ impl<S: StateMachine> Replica<S> {
         Err(elsewhere.map_or(Refused::DiskFull, Refused::NotLeader))
     }
 
-    fn propose(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {
+    pub(super) fn propose(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {
         self.check_admission(waiter.deadline)?;
         let limits = Limits {
             window: self.config.session_window,
@@ -245,6 +255,9 @@ impl<S: StateMachine> Replica<S> {
     /// One step of the core for the whole batch, and what it decides. After a fault only its refusals count.
     fn step_core(&mut self, now: Now, out: &mut Actions<S>) -> Option<Fault> {
         let mut outbox = self.outbox.take().unwrap_or_default();
+        if !self.scripts.queue.is_empty() {
+            self.work_off_queue(now, &mut outbox, out);
+        }
         self.raft.step_into(now, &mut self.inbox, &mut outbox);
         self.inbox.clear();
         let mut fault = None;
@@ -367,6 +380,11 @@ impl<S: StateMachine> Replica<S> {
         self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
         let start = self.replies.mark();
         let effect = self.machine.apply(entry, self.replies.space())?;
+        if self.machine.is_heard {
+            self.scripts
+                .messages
+                .extend(self.machine.state.take_published().into_iter().map(|it| (entry.id.index, it)));
+        }
         self.policy.applied(entry.packed_len());
         if matches!(entry.kind, EntryKind::Version | EntryKind::Clock) {
             self.settle_offset();
@@ -432,10 +450,11 @@ impl<S: StateMachine> Replica<S> {
         self.see_time();
         let mut untold = 0;
         while self.may_answer()
+            && let Some(index) = self.pending.next_read_index()
             && let Some((waiter, query)) = self.pending.answerable(applied)
         {
             let Some(query) = query else {
-                self.replies.ended(waiter.tag, Outcome::Applied(applied));
+                self.replies.ended(waiter.tag, Outcome::Applied(if index == 0 { applied } else { index }));
                 continue;
             };
             if untold == 0 {
@@ -454,10 +473,12 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn answer(&mut self, tag: Tag, query: &[u8], out: &mut Actions<S>) {
+    fn answer(&mut self, tag: Tag, query: &Bytes, out: &mut Actions<S>) {
         self.done.reading = self.done.reading.saturating_add(self.machine.state.work(query));
         let start = self.replies.mark();
-        self.machine.query(query, self.wall, self.replies.space());
+        if !S::is_script(query) || self.answer_script(query).is_none() {
+            self.machine.query(query, self.wall, self.replies.space());
+        }
         let bytes = self.replies.mark().saturating_sub(start);
         self.done.read_bytes = self.done.read_bytes.saturating_add(bytes);
         self.replies.written(tag, start, out);
@@ -469,6 +490,8 @@ impl<S: StateMachine> Replica<S> {
         let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
         self.retired = self.usage();
         let old = core::mem::replace(&mut self.machine, Machine::restored(*restored));
+        self.machine.listen(old.is_heard);
+        self.switches += 1;
         out.push(Action::Discard(Garbage::State(Box::new(old.into_restored()))));
         self.settle_offset();
         self.backlog.clear();
@@ -522,8 +545,13 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
         let left = self.life == Life::Running
             && (self.backlog.len() > 0 || self.pending.has_answerable(self.machine.applied.index));
-        let times =
-            [self.core_wake, self.pending.wake_at(), left.then_some(self.mono), self.wake_for_tick(now)];
+        let times = [
+            self.core_wake,
+            self.pending.wake_at(),
+            left.then_some(self.mono),
+            self.wake_for_tick(now),
+            self.wake_for_scripts(),
+        ];
         let at = times.into_iter().flatten().min();
         if (woken || at != self.wake)
             && let Some(at) = at

@@ -42,6 +42,7 @@ pub mod network;
 pub mod planted;
 pub mod queue;
 pub mod run;
+pub mod scripts;
 pub mod shrink;
 pub mod tally;
 pub mod trace;

@@ -4,8 +4,8 @@
 usage: record.py QUORATE DIRECTORY
 
 It starts clusters on loopback, writes the same commands each time, sets their wall clocks, stops the nodes, and keeps
-what no start makes anew. Then `QUORATE_UPDATE=0.1.3 cargo test -p quorate --lib golden` on the code of that build, with
-its release for 0.1.3, writes down what each entry does.
+what no start makes anew. Then `QUORATE_UPDATE=0.1.4 cargo test -p quorate --lib golden` on the code of that build, with
+its release for 0.1.4, writes down what each entry does.
 """
 
 import os
@@ -90,7 +90,11 @@ def write(connection: Connection, draw: random.Random, turns: int, put: Callable
         watched = draw.choice(KEYS)
         connection.send(["WATCH", watched])
         queued = [command(draw) for _ in range(draw.randrange(1, 5))]
-        connection.send(["MULTI"], *queued, ["GET", watched], ["EXEC"])
+        connection.send(["MULTI"], *queued, ["GET", watched], ["RANDOMKEY"], ["EXEC"])
+        script = f"redis.call('publish', 'news', {turn % 7}) return redis.call(unpack(ARGV))"
+        connection.send(["EVAL", script, "0", *command(draw)], ["SPUBLISH", "news", "golden"])
+        connection.send(["MULTI"], command(draw), ["EVAL", script, "0", *command(draw)], ["EXEC"])
+        connection.send(["SCRIPT", "FLUSH"] if turn == 9 else ["SCRIPT", "LOAD", f"return {turn % 3}"])
         if turn % 6 == 0:
             limit, policy = str(draw.randrange(800, 2500)), draw.choice(["noeviction", "volatile-ttl"])
             connection.send(["CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy])

@@ -25,6 +25,7 @@ impl Store {
     /// Each key has this value.
     pub fn new(value: &'static [u8]) -> Self {
         let mut store = Self { state: KvStore::empty(7), rng: Rng::new(1), index: 0, out: Vec::new() };
+        store.state.cluster_raised(quorate::raft::CLUSTER_VERSION, 0);
         for number in 0..KEYS {
             let command = packed(b"SET", number, &[value]);
             store.apply(&command);

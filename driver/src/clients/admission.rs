@@ -227,7 +227,7 @@ impl Clients {
             .for_each(|name| self.notify(now, name, Event::Wake, context, events));
     }
 
-    fn notify<S: StateMachine>(
+    pub(crate) fn notify<S: StateMachine>(
         &mut self,
         now: Now,
         name: u64,

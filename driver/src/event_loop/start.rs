@@ -116,7 +116,11 @@ where
         let mut actions = Actions::with_warnings();
         let (id, patience) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
+        let runner = crate::scripts::runner(setup.node.raft.election_timeout, &setup.gateway);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
+        if let Some(runner) = runner {
+            node.run_scripts(runner);
+        }
         // Who sets a size wants that size.
         if log_bytes == crate::Settings::default().snapshot_log_bytes {
             node.measure_log_by_restart(ENTRY_COST);
@@ -148,7 +152,7 @@ where
         clients.listen(listeners.0, CLIENT_LISTENER)?;
         let mut process = Process::default();
         process.command_stats = CommandStats::new(commands);
-        (process.loading, process.takes_orders) = (true, true);
+        (process.loading, process.takes_orders, process.delivers) = (true, true, true);
         process.can_do = node.can_do();
         process.pid = std::process::id();
         process.started = now.mono;

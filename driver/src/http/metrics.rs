@@ -146,9 +146,17 @@ impl Page {
         );
         self.by(
             "quorate_auth_failures_total",
-            "Refused logins, commands and keys.",
+            "Refused logins, commands, keys and channels.",
             "reason",
             process.access.refused(),
+        );
+        let topics =
+            ["channel", "pattern", "shard"].into_iter().zip(process.topics.map(|count| count as u64));
+        self.by("quorate_pubsub_topics", "Topics that have subscribers in the cluster.", "scope", topics);
+        self.one(
+            "quorate_slow_subscribers_total",
+            "Subscribers that were closed for reading too slowly.",
+            process.slow_subscribers,
         );
         let failed = ["client", "peer"].into_iter().zip(gauges.failed_handshakes);
         self.by("quorate_tls_handshake_failures_total", "Handshakes that failed.", "use", failed);

@@ -45,7 +45,7 @@ fn rules(rng: &mut Rng, names: &[String], categories: &[String]) -> String {
         rules.push(match rng.below(12) {
             0..3 => format!("{sign}@{}", one_of(rng, categories)),
             3..6 => format!("{sign}{}", one_of(rng, names)),
-            6 => one_of(rng, &["resetkeys", "&news", "-debug", "+client", "-config", "%R~*"]).into(),
+            6 => one_of(rng, &["resetkeys", "&a*", "&c", "-debug", "+client", "-config", "%R~*"]).into(),
             _ => format!("{rights}~{}", one_of(rng, &["a*", "b?", "[ab]1", "*2", "get", "[^a]*"])),
         });
     }
@@ -82,6 +82,9 @@ fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
             words.resize_with((arity.unsigned_abs() + more) as usize, || {
                 one_of(&mut rng, &["a1", "a2", "b1", "c", "get"])
             });
+            if name.starts_with("eval") {
+                words[2] = if words.len() > 3 { "1" } else { "0" };
+            }
             let reply = both.agree(&format!("acl dryrun u{user} {}", words.join(" ")), &definition);
             *verdicts.entry((char::from(reply[0]), reply.ends_with(b"key\r\n"))).or_default() += 1;
         }

@@ -13,6 +13,7 @@ mod exceptions;
 mod generate;
 mod redis;
 mod run;
+mod scripts;
 #[path = "../support/mod.rs"]
 mod support;
 mod vectors;

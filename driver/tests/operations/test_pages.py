@@ -12,7 +12,12 @@ from tls import group
 
 @pytest.mark.parametrize(
     "page, expected",
-    [("users", "no permissions to run the 'flushall'"), ("backup", "imported 1 keys"), ("operations", "ok caught-up")],
+    [
+        ("users", "no permissions to run the 'flushall'"),
+        ("backup", "imported 1 keys"),
+        ("operations", "ok caught-up"),
+        ("scripts", "OK\n0\n1\n"),
+    ],
 )
 def test_the_commands_of_a_page_run(page, expected, tmp_path, monkeypatch):
     monkeypatch.setenv("QUORATE_SEGMENT_BYTES", "1MiB")

@@ -116,6 +116,9 @@ impl Connection {
         }
         let what = match self.judge(&user, subject, command) {
             Ok(()) => return Reply::ok(),
+            Err(Denial { key: Some(name), subject }) if subject.has_channels() => {
+                [b"access the '", &name[..], b"' channel"].concat()
+            }
             Err(Denial { key: Some(key), .. }) => [b"access the '", &key[..], b"' key"].concat(),
             Err(Denial { subject, .. }) => format!("run the '{}' command", subject.full_name()).into(),
         };

@@ -32,7 +32,11 @@ pub(crate) struct Login {
     /// The generation and the catch-ups of the [`Access`] when `user` was looked up.
     generation: Option<u64>,
     catch_ups: u64,
-    is_unrestricted: bool,
+    /// Whether it may run all commands on all keys, and whether also on all channels.
+    has_all_data: bool,
+    pub(crate) is_unrestricted: bool,
+    /// Whether its subscriptions are yet to be judged by new rules.
+    pub(crate) has_changed: bool,
     /// When the connection is closed unless it has logged in.
     pub(crate) deadline: Option<Micros>,
     /// Whether the connection is above the limit of clients, and only for administrators.
@@ -59,7 +63,7 @@ impl Login {
     /// Whether a command needs neither a judgement nor an audit line.
     #[inline]
     pub(crate) fn passes(&self, row: Row) -> bool {
-        self.is_unrestricted && matches!(row, Row::Data(info) if info.group != Group::Server)
+        self.has_all_data && matches!(row, Row::Data(info) if info.group != Group::Server)
     }
 
     /// The owner of this connection's sessions.
@@ -106,7 +110,10 @@ impl Connection {
             if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };
         login.deadline =
             user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(patience)));
-        login.is_unrestricted = user.as_ref().is_some_and(|user| user.is_unrestricted());
+        login.has_all_data = user.as_ref().is_some_and(|user| user.has_all_data());
+        login.is_unrestricted =
+            login.has_all_data && user.as_ref().is_some_and(|user| user.has_all_channels());
+        login.has_changed = true;
         (login.user, login.generation, login.catch_ups) =
             (user, Some(access.generation()), access.catch_ups.get());
     }
@@ -225,6 +232,9 @@ impl Connection {
     fn denied(&self, denial: &Denial<'_>, step: &Step<'_>) -> String {
         let name = denial.subject.full_name();
         let (reason, object, what) = match denial.key {
+            Some(name) if denial.subject.has_channels() => {
+                (Reason::Channel, &name[..], "access one of the channels used as arguments".into())
+            }
             Some(key) => (Reason::Key, &key[..], "access one of the keys used as arguments".into()),
             None => (Reason::Command, name.as_bytes(), format!("run the '{name}' command")),
         };

@@ -75,8 +75,8 @@ impl Access {
         !self.file.borrow().0.is_empty() || Self::users_of(&self.catalog.borrow()).next().is_some()
     }
 
-    /// How many logins (`auth`), commands (`command`) and keys (`key`) were refused since the start.
-    pub fn refused(&self) -> [(&'static str, u64); 3] {
+    /// How many logins (`auth`), commands (`command`), keys (`key`) and channels (`channel`) were refused.
+    pub fn refused(&self) -> [(&'static str, u64); 4] {
         self.refusals.borrow().totals()
     }
 

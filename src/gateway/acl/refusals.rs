@@ -21,6 +21,7 @@ pub(super) enum Reason {
     Auth,
     Command,
     Key,
+    Channel,
 }
 
 impl Reason {
@@ -29,6 +30,7 @@ impl Reason {
             Self::Auth => "auth",
             Self::Command => "command",
             Self::Key => "key",
+            Self::Channel => "channel",
         }
     }
 }
@@ -61,7 +63,7 @@ struct Entry {
 pub(super) struct Refusals {
     /// The newest first.
     entries: VecDeque<Entry>,
-    totals: [u64; 3],
+    totals: [u64; 4],
 }
 
 impl Refusals {
@@ -76,8 +78,8 @@ impl Refusals {
         self.entries.push_front(Entry { refusal, count, at: now, client });
     }
 
-    pub(super) fn totals(&self) -> [(&'static str, u64); 3] {
-        [Reason::Auth, Reason::Command, Reason::Key]
+    pub(super) fn totals(&self) -> [(&'static str, u64); 4] {
+        [Reason::Auth, Reason::Command, Reason::Key, Reason::Channel]
             .map(|reason| (reason.name(), self.totals[reason as usize]))
     }
 

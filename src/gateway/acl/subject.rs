@@ -9,6 +9,7 @@ use crate::gateway::commands::Commands;
 use crate::gateway::control::Verb;
 use crate::gateway::help::{self, Subcommand};
 use crate::kv::{self, CommandInfo, Group, Rights};
+use crate::pubsub::Scope;
 
 /// A set of Redis's ACL categories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +28,8 @@ impl Categories {
     pub(crate) const SLOW: Self = Self::of("slow");
     pub(crate) const CONNECTION: Self = Self::of("connection");
     pub(crate) const TRANSACTION: Self = Self::of("transaction");
+    pub(crate) const PUBSUB: Self = Self::of("pubsub");
+    pub(crate) const SCRIPTING: Self = Self::of("scripting");
     pub(crate) const DANGEROUS: Self = Self::of("dangerous");
     /// Every command of `@admin` is also in these two.
     pub(crate) const ADMIN: Self = Self::of("admin").and(Self::SLOW).and(Self::DANGEROUS);
@@ -89,7 +92,7 @@ pub(crate) struct Subject {
 
 impl Subject {
     /// What `arguments` ask for, whose first is the name of `row`.
-    pub(super) fn of(row: Row, arguments: &[Bytes]) -> Option<Self> {
+    pub(in crate::gateway) fn of(row: Row, arguments: &[Bytes]) -> Option<Self> {
         let (name, categories, arity) = match row {
             Row::Data(info) => (info.name, Categories::of_data(info), info.arity),
             Row::Control(control) => (control.name, control.categories, control.arity),
@@ -101,7 +104,7 @@ impl Subject {
     }
 
     /// The same by the name in `arguments`.
-    pub(super) fn find(commands: &Commands, arguments: &[Bytes]) -> Option<Self> {
+    pub(in crate::gateway) fn find(commands: &Commands, arguments: &[Bytes]) -> Option<Self> {
         Self::of(Row::find(arguments.first()?, commands), arguments)
     }
 
@@ -115,9 +118,13 @@ impl Subject {
         help::table(if self.verb().is_some() { self.name } else { "" }).map(move |row| {
             let categories =
                 if row.is_admin { self.categories.and(Categories::ADMIN) } else { self.categories };
-            // The subcommands of CLIENT are in a category that their container is not in.
-            let own =
-                if self.verb() == Some(Verb::Client) { Categories::CONNECTION } else { Categories::NONE };
+            // Some subcommands are in a category that their container is not in.
+            let own = match self.verb() {
+                Some(Verb::Client) => Categories::CONNECTION,
+                Some(Verb::Script) => Categories::SCRIPTING,
+                Some(Verb::Pubsub) if row.name() != "HELP" => Categories::PUBSUB,
+                _ => Categories::NONE,
+            };
             Self { subcommand: Some(row), categories: categories.and(own), arity: row.arity, ..self }
         })
     }
@@ -128,11 +135,11 @@ impl Subject {
     }
 
     /// Whether it is a command that has subcommands, and not one of them.
-    pub(super) fn is_container(self) -> bool {
+    pub(in crate::gateway) fn is_container(self) -> bool {
         self.subcommand.is_none() && self.subcommands().next().is_some()
     }
 
-    pub(super) fn verb(self) -> Option<Verb> {
+    pub(in crate::gateway) fn verb(self) -> Option<Verb> {
         match self.row {
             Row::Control(control) => Some(control.verb),
             Row::Data(_) | Row::None => None,
@@ -154,16 +161,30 @@ impl Subject {
     }
 
     /// Redis's error if it does not take so many arguments.
-    pub(super) fn arity_error(self, arguments: usize) -> Option<String> {
+    pub(in crate::gateway) fn arity_error(self, arguments: usize) -> Option<String> {
         (!kv::is_arity(self.arity, arguments))
             .then(|| alloc::format!("ERR wrong number of arguments for '{}' command", self.full_name()))
     }
 
     /// Such as `get` or `config|set`.
-    pub(super) fn full_name(self) -> String {
+    pub(in crate::gateway) fn full_name(self) -> String {
         match self.subcommand {
             Some(row) => alloc::format!("{}|{}", self.name, row.name()).to_ascii_lowercase(),
             None => self.name.to_ascii_lowercase(),
+        }
+    }
+
+    /// Whether rules judge its channels instead of its keys.
+    pub(in crate::gateway) fn has_channels(self) -> bool {
+        self.channels().is_some()
+    }
+
+    /// The scope of its channels, and how many of its first arguments are channels.
+    pub(super) fn channels(self) -> Option<(Scope, usize)> {
+        match self.verb()? {
+            Verb::Publish(scope) => Some((scope, 1)),
+            Verb::Subscribe(scope) => Some((scope, usize::MAX)),
+            _ => None,
         }
     }
 
@@ -176,8 +197,9 @@ impl Subject {
         let refused = |(nth, (key, rights))| (!allowed(Bytes::as_ref(key), rights)).then_some((nth, key));
         match self.row {
             Row::Data(info) => info.keys_with_rights(arguments).enumerate().find_map(refused),
-            Row::Control(control) if control.verb == Verb::Watch => {
-                arguments.iter().skip(1).map(|key| (key, Rights::default())).enumerate().find_map(refused)
+            Row::Control(control) if matches!(control.verb, Verb::Watch | Verb::Eval | Verb::EvalRo) => {
+                let rights = Rights { read: control.verb != Verb::Watch, write: control.verb == Verb::Eval };
+                control.keys().among(arguments).map(|key| (key, rights)).enumerate().find_map(refused)
             }
             Row::Control(_) | Row::None => None,
         }

@@ -8,7 +8,9 @@ use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
 use super::{DEFAULT, Subject};
 use crate::codec::resp::write;
 use crate::gateway::commands::Commands;
-use crate::kv::{self, Rights};
+use crate::glob;
+use crate::kv::Rights;
+use crate::pubsub::{Scope, Topic};
 
 /// The most steps for matching the keys of one command, some milliseconds. After them, keys are refused.
 const MATCHING_STEPS: u64 = 4_000_000;
@@ -37,10 +39,10 @@ struct Selector {
 
 /// What a user may not do.
 #[derive(Debug)]
-pub(super) struct Denial<'a> {
-    pub(super) subject: Subject,
-    /// `None` if it is the command itself.
-    pub(super) key: Option<&'a Bytes>,
+pub(crate) struct Denial<'a> {
+    pub(crate) subject: Subject,
+    /// A key or a channel. `None` if it is the command itself.
+    pub(crate) key: Option<&'a Bytes>,
 }
 
 impl User {
@@ -107,8 +109,18 @@ impl User {
             && (self.accepts_any || password.is_some_and(|hash| self.passwords.iter().any(|it| it.is(hash))))
     }
 
-    pub(super) fn is_unrestricted(&self) -> bool {
+    pub(super) fn has_all_data(&self) -> bool {
         self.root.all_keys && self.root.all_commands && self.root.commands.is_empty()
+    }
+
+    pub(super) fn has_all_channels(&self) -> bool {
+        self.root.all_channels
+    }
+
+    /// Whether it may stay subscribed to `topic`.
+    pub(crate) fn hears(&self, topic: &Topic) -> bool {
+        let mut steps = MATCHING_STEPS;
+        self.all_selectors().any(|selector| selector.hears(topic.scope, &topic.name, &mut steps))
     }
 
     /// Whether it may run any command of `@admin`.
@@ -124,14 +136,25 @@ impl User {
     }
 
     /// Whether it may run a command. As in Redis, the selector that got furthest gives the reason.
-    pub(super) fn judge<'a>(&self, subject: Subject, arguments: &'a [Bytes]) -> Result<(), Denial<'a>> {
+    pub(crate) fn judge<'a>(&self, subject: Subject, arguments: &'a [Bytes]) -> Result<(), Denial<'a>> {
         if subject.is_free() {
             return Ok(());
         }
         let argument = arguments.get(1).map_or(&[][..], |first| first);
         let (mut furthest, mut steps) = (None, MATCHING_STEPS);
         for selector in self.all_selectors().filter(|selector| selector.runs(&subject, argument)) {
-            match subject.first_refused(arguments, |key, needed| selector.reaches(key, needed, &mut steps)) {
+            let refused = match subject.channels() {
+                Some((scope, count)) => arguments
+                    .iter()
+                    .skip(1)
+                    .take(count)
+                    .enumerate()
+                    .find(|(_, name)| !selector.hears(scope, name, &mut steps)),
+                None => {
+                    subject.first_refused(arguments, |key, needed| selector.reaches(key, needed, &mut steps))
+                }
+            };
+            match refused {
                 None => return Ok(()),
                 refused => furthest = furthest.max(refused),
             }
@@ -147,8 +170,13 @@ impl User {
     /// Rules that make this user of a new one, for ACL LIST and the catalog.
     pub(crate) fn rules(&self) -> Vec<u8> {
         let passwords = self.passwords.iter().map(|hash| [b"#", hash.hex().as_bytes()].concat());
+        joined(self.flags().map(Vec::from).chain(passwords).chain([self.grants()]))
+    }
+
+    /// Those of its rules that say what it may do.
+    pub(crate) fn grants(&self) -> Vec<u8> {
         let selectors = self.selectors.iter().map(|selector| [b"(", &selector.rules()[..], b")"].concat());
-        joined(self.flags().map(Vec::from).chain(passwords).chain([self.root.rules()]).chain(selectors))
+        joined([self.root.rules()].into_iter().chain(selectors))
     }
 
     /// The reply to ACL GETUSER.
@@ -210,9 +238,21 @@ impl Selector {
 
     fn reaches(&self, key: &[u8], needed: Rights, steps: &mut u64) -> bool {
         let grants = |(rights, pattern): &(Rights, Vec<u8>)| {
-            rights.cover(needed) && kv::matches(pattern, key, steps) == Some(true)
+            rights.cover(needed) && glob::matches(pattern, key, steps) == Some(true)
         };
         self.all_keys || self.keys.iter().any(grants)
+    }
+
+    /// As in Redis, a client's pattern must be one of the user's, letter by letter.
+    fn hears(&self, scope: Scope, name: &[u8], steps: &mut u64) -> bool {
+        let grants = |pattern: &Vec<u8>| {
+            if scope == Scope::Pattern {
+                pattern == name
+            } else {
+                glob::matches(pattern, name, steps) == Some(true)
+            }
+        };
+        self.all_channels || self.channels.iter().any(grants)
     }
 
     /// The rules for commands, keys and channels.

@@ -83,7 +83,7 @@ impl Builder {
             let (starts, children): (Vec<_>, Vec<_>) =
                 from.by_ref().take(each + usize::from(number < more)).unzip();
             if let Some((&start, bounds)) = starts.split_first() {
-                above.push((start, Node::Inner(Arc::new(Inner { bounds: bounds.to_vec(), children }))));
+                above.push((start, Node::Inner(Arc::new(Inner::new(bounds.to_vec(), children)))));
             }
         }
         above

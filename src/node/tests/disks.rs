@@ -157,3 +157,28 @@ fn a_node_that_cannot_answer_reads_sends_them_on() {
     assert!(matches!(world.query(follower, b"size"), Outcome::Reply(_)));
     assert_eq!(world.node(follower).status().counters.forwarded, before);
 }
+
+#[test]
+fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long() {
+    fn scenario() {
+        let mut world = World::new(1);
+        world.machine(1).config.raft.max_uncommitted_bytes = 64 << 20;
+        world.start(1);
+        world.settle();
+        world.machine(1).jobs_stall = true;
+        while world.node(1).unroomed.is_empty() {
+            world.ask_in(1, 7, 0, Request::Write(alloc::vec![b'x'; 16 << 10].into()));
+            world.round();
+        }
+        let most_of_a_timeout = world.machine(1).config.request_timeout * 2 / 3;
+        world.run_for(most_of_a_timeout);
+        let later = world.ask_in(1, 7, 0, Request::Write("later".into()));
+        world.run_for(most_of_a_timeout);
+        world.machine(1).jobs_stall = false;
+        assert_eq!(world.answer(1, later), Outcome::Refused(Refused::AfterRefusal));
+    }
+    scenario();
+    assert!(
+        crate::sim::planted::not_felt_by("waiting-write-passes-a-refusal", &[("it", scenario)]).is_empty()
+    );
+}

@@ -413,6 +413,7 @@ impl World {
                     self.machine(id).replies.entry(request).or_default().push(outcome);
                 }
                 Action::WakeAt(at) => self.machine(id).wake = Some(at),
+                Action::Deliver { .. } | Action::Dismiss { .. } => unreachable!("nobody subscribes"),
                 Action::Note(note) | Action::Warn(note) => self.machine(id).notes.push(note.0),
                 Action::Stopped => self.machine(id).stopped = true,
                 Action::Halt(fault) => self.machine(id).halted = Some(fault),

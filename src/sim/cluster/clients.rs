@@ -366,7 +366,9 @@ impl<S: StateMachine> Cluster<S> {
                 }
                 gateway::Action::TakeSnapshot => self.deliver(node, life, Event::TakeSnapshot),
                 // The simulated process takes no orders.
-                gateway::Action::Order { .. } | gateway::Action::Audit { .. } => {}
+                gateway::Action::Order { .. }
+                | gateway::Action::Audit { .. }
+                | gateway::Action::Listen { .. } => {}
                 gateway::Action::Close => self.end_gateway(connection),
             }
         }

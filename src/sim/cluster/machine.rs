@@ -78,7 +78,7 @@ pub struct Machine<S: StateMachine> {
     pub(super) failures_before: Failures,
     pub(super) process: Option<Process<S>>,
     /// Processes started.
-    pub(super) lives: u64,
+    pub(in crate::sim) lives: u64,
     pub(super) rng: Rng,
 }
 

@@ -141,6 +141,10 @@ pub struct Cluster<S: StateMachine> {
     times: Times,
     /// For nodes that are started from now on.
     entry_cost: Option<u64>,
+    /// What is done to each node before its first step.
+    pub(super) equip: fn(&mut Node<S>),
+    /// The messages for subscribers, by their connections. `None` dismisses one.
+    pub(super) delivered: Vec<(u64, Option<crate::pubsub::Delivery>)>,
     /// Everything that happened.
     pub trace: Trace,
     /// Takes every frame that is sent. One for all of them: each has space of its own to fill.
@@ -182,6 +186,8 @@ impl<S: StateMachine> Cluster<S> {
             promises: Promises::default(),
             times: Times::default(),
             entry_cost: None,
+            equip: |_| {},
+            delivered: Vec::new(),
             trace: Trace::default(),
             frames: Decoder::new(MAX_FRAME),
             pending: BTreeMap::new(),
@@ -320,6 +326,7 @@ impl<S: StateMachine> Cluster<S> {
         let mut actions = crate::node::Actions::new();
         let started = Node::new(machine.config.clone(), machine.clock.read(now), &mut actions);
         let mut started = started.map_err(|error| self.violation(node, std::format!("settings: {error}")))?;
+        (self.equip)(&mut started);
         if let Some(cost) = self.entry_cost {
             started.measure_log_by_restart(cost);
         }
@@ -410,7 +417,7 @@ impl<S: StateMachine> Cluster<S> {
         self.ask(node, connection, 0, 0, Some(deadline), request)
     }
 
-    fn ask(
+    pub(super) fn ask(
         &mut self,
         node: NodeId,
         connection: u64,

@@ -148,6 +148,10 @@ impl<S: StateMachine> Cluster<S> {
                 self.trace.event(self.now, node, || What::Note { text: note.0.clone() });
                 self.machine(node).note(note.0);
             }
+            Action::Deliver { to, delivery } => {
+                self.delivered.extend(to.iter().map(|to| (*to, Some((*delivery).clone()))))
+            }
+            Action::Dismiss { connection } => self.delivered.push((connection, None)),
             Action::Discard(garbage) => drop(garbage),
             Action::Stopped => self.end(node, super::Crash::Process),
             Action::Halt(fault) => {

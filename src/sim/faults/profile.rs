@@ -209,7 +209,7 @@ impl Profile {
 
 impl Fault {
     /// Whether a node may have no disk of its own any more after this.
-    pub(super) fn costs_a_disk(&self) -> bool {
+    pub(in crate::sim) fn costs_a_disk(&self) -> bool {
         match self {
             Self::Wipe { .. } | Self::RollBack { .. } | Self::SwapDisks { .. } => true,
             Self::Disk { fault, .. } => LOSSES.contains(fault),

@@ -109,6 +109,7 @@ impl Said {
             }
             PeerMessage::Ping(asked) => (Kind::Ping, std::vec![number("number", *asked)]),
             PeerMessage::Pong(asked) => (Kind::Pong, std::vec![number("number", *asked)]),
+            PeerMessage::Subscribers(_) => (Kind::Unknown, Vec::new()),
             PeerMessage::Stamped { at, .. } => (Kind::Stamped, std::vec![position("at", *at)]),
         };
         Self { kind, fields }

@@ -4,10 +4,10 @@
 mod crew;
 mod exhaustive;
 mod lab;
-mod lifetimes;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 mod runs;
+mod series;
 mod story;
 
 use std::ffi::OsString;
@@ -27,6 +27,7 @@ time. The same seed always gives the same run.
 usage: quorate sim [--seed N] [--runs N] [FLAGS]     random runs
        quorate sim --lab [--seeds N] [NAME …]        the tests of the MIT lab
        quorate sim --lifetimes [--seeds N]           whether keys live as long as was asked, with wrong clocks
+       quorate sim --scripts [--seeds N]             scripts and messages through failovers
        quorate sim --exhaustive [--nodes N]          every interleaving of a few cores
        quorate sim --planted [--seeds N] [NAME …]    known bugs, which the checkers must find (needs a
                                                      build with --features planted-bugs); with the
@@ -48,8 +49,8 @@ the lab
 
 all of them
   --jobs N          number of parallel runs (number of processors)
-  --seeds N         seeds for each lab test, and for --lifetimes (1000); maximum seeds for each
-                    planted bug (10000)
+  --seeds N         seeds for each lab test, --lifetimes and --scripts (1000); maximum seeds for
+                    each planted bug (10000)
   --depth N         maximum steps of an exploration (no limit)
 
 Exit code 1 means that a run failed.
@@ -64,6 +65,7 @@ enum Mode {
     Runs,
     Lab,
     Lifetimes,
+    Scripts,
     Exhaustive,
     Planted,
 }
@@ -134,7 +136,8 @@ pub(super) fn run(parser: lexopt::Parser) -> Result<(), Failure> {
     match options.mode {
         Mode::Runs => runs::run(&options),
         Mode::Lab => lab::run(&options),
-        Mode::Lifetimes => lifetimes::run(&options),
+        Mode::Lifetimes => series::run("lifetimes", quorate::sim::lifetimes::run, &options),
+        Mode::Scripts => series::run("scripts", quorate::sim::scripts::run, &options),
         Mode::Exhaustive => exhaustive::run(&options),
         #[cfg(feature = "planted-bugs")]
         Mode::Planted => planted::run(&options),
@@ -176,6 +179,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             "help" => return Ok(None),
             "lab" => options.mode = Mode::Lab,
             "lifetimes" => options.mode = Mode::Lifetimes,
+            "scripts" => options.mode = Mode::Scripts,
             "exhaustive" => options.mode = Mode::Exhaustive,
             "planted" => options.mode = Mode::Planted,
             "markdown" => options.markdown = true,
@@ -193,7 +197,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             _ => return Err(refused(Long(&name).unexpected())),
         }
     }
-    if matches!(options.mode, Mode::Runs | Mode::Lifetimes) && !options.names.is_empty() {
+    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Scripts) && !options.names.is_empty() {
         return Err(Usage(format!("there is nothing to name here: '{}'", options.names.join(" "))));
     }
     Ok(Some(options))

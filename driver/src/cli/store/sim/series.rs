@@ -1,6 +1,6 @@
-//! Whether keys live as long as was asked, for many seeds.
+//! Runs one scenario for many seeds, and adds up what they have met.
 
-use quorate::sim::{Tally, lifetimes};
+use quorate::sim::Tally;
 
 use super::crew::{bar, work};
 use super::{FOUND, Failure, Options};
@@ -9,21 +9,24 @@ use crate::cli::say;
 /// How many seeds are run.
 const SEEDS: u64 = 1000;
 
-pub(super) fn run(options: &Options) -> Result<(), Failure> {
+pub(super) fn run<E: std::fmt::Display + Send>(
+    flag: &str,
+    scenario: fn(u64) -> Result<Tally, E>,
+    options: &Options,
+) -> Result<(), Failure> {
     let seeds = options.seeds.unwrap_or(SEEDS);
     let (mut sum, mut failed) = (Tally::default(), 0);
     let bar = bar(seeds, "runs");
     work(
         options.jobs,
         seeds,
-        |number| lifetimes::run(options.seed + number),
+        |number| scenario(options.seed + number),
         |number, result| {
             match result {
                 Ok(tally) => sum.merge(&tally),
                 Err(broken) => {
                     failed += 1;
-                    let replay =
-                        format!("quorate sim --lifetimes --seed {} --seeds 1", options.seed + number);
+                    let replay = format!("quorate sim --{flag} --seed {} --seeds 1", options.seed + number);
                     bar.suspend(|| say(format_args!("{broken}\n  to replay: {replay}")));
                 }
             }

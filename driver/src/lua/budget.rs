@@ -1,0 +1,85 @@
+//! The limits of the running script. Once one is met, every check fails, so `pcall` cannot go on.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use mlua::{HookTriggers, Lua, VmState};
+use quorate::script::Abort;
+use rustix::time::{ClockId, clock_gettime};
+
+/// The bytes that a script may allocate, garbage included, besides its arguments.
+pub(super) const MEMORY: usize = 32 << 20;
+
+/// Reading the processor's time is a system call, which short scripts are spared.
+const SHORT: Duration = Duration::from_micros(500);
+
+/// The clock is read after so many instructions, and after the lower number once a script has a long string:
+/// one instruction can then take milliseconds.
+const INSTRUCTIONS: [u32; 2] = [50, 3];
+const LONG: usize = 512 << 10;
+
+thread_local! {
+    static HAS_LONG: Cell<bool> = const { Cell::new(false) };
+    static BEGUN: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
+    static PROCESSOR: Cell<Option<Duration>> = const { Cell::new(None) };
+    static ABORT: Cell<Option<Abort>> = const { Cell::new(None) };
+}
+
+pub(super) fn begin(limit: Duration) {
+    BEGUN.set(Some((Instant::now(), limit)));
+    PROCESSOR.set(None);
+    ABORT.set(None);
+}
+
+pub(super) fn set_hook(lua: &Lua, has_long: bool) -> mlua::Result<()> {
+    HAS_LONG.set(has_long);
+    let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS[usize::from(has_long)]);
+    lua.set_global_hook(triggers, |_, _| check().map(|()| VmState::Continue))
+}
+
+/// The script gets a string of `len` bytes.
+pub(super) fn note_string(lua: &Lua, len: usize) -> mlua::Result<()> {
+    if len >= LONG { set_hook(lua, true) } else { Ok(()) }
+}
+
+/// The next script begins without long strings.
+pub(super) fn relax(lua: &Lua) -> mlua::Result<()> {
+    if HAS_LONG.get() { set_hook(lua, false) } else { Ok(()) }
+}
+
+pub(super) fn elapsed() -> Duration {
+    BEGUN.get().map_or(Duration::ZERO, |(at, _)| at.elapsed())
+}
+
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+/// Fails if the time is over. A script must have had a processor for half of it: a pause of the process is not
+/// its fault.
+pub(super) fn check() -> mlua::Result<()> {
+    verdict().or_else(abort)?;
+    let Some((begun, limit)) = BEGUN.get() else { return Ok(()) };
+    match (begun.elapsed(), PROCESSOR.get()) {
+        (elapsed, None) if elapsed >= SHORT => PROCESSOR.set(Some(processor_time())),
+        (elapsed, Some(first)) if elapsed >= limit && processor_time() >= first + limit / 2 => {
+            abort(Abort::Time)?
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The same, for a library function that builds `bytes` outside of Lua's memory.
+pub(super) fn check_with(bytes: usize) -> mlua::Result<()> {
+    if bytes > MEMORY { abort(Abort::Memory) } else { check() }
+}
+
+pub(super) fn abort<T>(why: Abort) -> mlua::Result<T> {
+    ABORT.set(ABORT.get().or(Some(why)));
+    super::fail("the script is aborted")
+}
+
+pub(super) fn verdict() -> Result<(), Abort> {
+    ABORT.get().map_or(Ok(()), Err)
+}

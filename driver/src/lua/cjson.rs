@@ -1,0 +1,130 @@
+//! `cjson`: `encode`, `decode` and `null`. Encoded texts are those of Redis to the byte, because they are stored
+//! and compared.
+
+use json_event_parser::{JsonEvent, SliceJsonParser};
+use mlua::{Lua, Result, String, Table, Value};
+
+use super::values::{MAX_DEPTH, digits, number};
+use super::{budget, fail};
+
+pub(super) fn library(lua: &Lua) -> Result<Table> {
+    let to_text = |lua: &Lua, value: Value| {
+        let mut out = Vec::new();
+        encode(&value, 0, &mut out).and_then(|()| lua.create_string(out))
+    };
+    let of_text = |lua: &Lua, text: String| {
+        let text = text.as_bytes();
+        let mut parser = SliceJsonParser::new(&text);
+        // The second call fails unless the text ends.
+        let [value, end] = [(); 2].map(|()| decode(lua, &mut parser, 0));
+        value.and_then(|value| end.map(|_| value))
+    };
+    let library = lua.create_table_from([
+        ("encode", lua.create_function(to_text)?),
+        ("decode", lua.create_function(of_text)?),
+    ])?;
+    library.set("null", Value::NULL)?;
+    Ok(library)
+}
+
+/// The next value or key. `None` at the end of an array, an object or the text.
+fn decode(lua: &Lua, parser: &mut SliceJsonParser<'_>, depth: usize) -> Result<Option<Value>> {
+    budget::check()?;
+    Ok(Some(match parser.parse_next().or_else(|error| fail(format!("invalid JSON: {error}")))? {
+        JsonEvent::Null => Value::NULL,
+        JsonEvent::Boolean(value) => Value::Boolean(value),
+        JsonEvent::Number(text) => Value::Number(text.parse().or_else(fail)?),
+        JsonEvent::String(text) | JsonEvent::ObjectKey(text) => Value::String(lua.create_string(&*text)?),
+        JsonEvent::EndArray | JsonEvent::EndObject | JsonEvent::Eof => return Ok(None),
+        _ if depth >= MAX_DEPTH => return fail("Found too many nested data structures"),
+        start @ (JsonEvent::StartArray | JsonEvent::StartObject) => {
+            let table = lua.create_table()?;
+            while let Some(first) = decode(lua, parser, depth + 1)? {
+                match start {
+                    JsonEvent::StartArray => table.raw_push(first)?,
+                    _ => table.raw_set(first, decode(lua, parser, depth + 1)?)?,
+                }
+            }
+            Value::Table(table)
+        }
+    }))
+}
+
+/// The number of a table's keys, and the highest one if all are positive integers.
+pub(super) fn shape(table: &Table) -> Result<(usize, Option<usize>)> {
+    let (mut count, mut highest) = (0, Some(0));
+    table.for_each(|key: Value, _: Value| {
+        (count, highest) =
+            (count + 1, highest.zip(key.as_usize().filter(|at| *at > 0)).map(|(old, new)| new.max(old)));
+        budget::check()
+    })?;
+    Ok((count, highest))
+}
+
+fn encode(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    budget::check_with(out.len())?;
+    match (value, number(value)) {
+        (_, Some(number)) if number.is_finite() => out.extend(digits(number, 14).bytes()),
+        (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
+        (Value::Nil | Value::LightUserData(_), _) => out.extend(b"null"),
+        (Value::Boolean(value), _) => out.extend(value.to_string().bytes()),
+        (Value::String(text), _) => quote(&text.as_bytes(), out)?,
+        (Value::Table(_), _) if depth >= MAX_DEPTH => return fail("Cannot serialise, excessive nesting"),
+        (Value::Table(table), _) => encode_table(table, depth + 1, out)?,
+        (other, _) => return fail(format!("Cannot serialise {}: type not supported", other.type_name())),
+    }
+    Ok(())
+}
+
+fn encode_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
+    match shape(table)? {
+        (0, _) => out.extend(b"{}"),
+        (count, Some(len)) if len > 10 && len > 2 * count => {
+            return fail("Cannot serialise table: excessively sparse array");
+        }
+        (_, Some(len)) => {
+            for at in 1..=len {
+                out.push(if at == 1 { b'[' } else { b',' });
+                encode(&table.raw_get(at)?, depth, out)?;
+            }
+            out.push(b']');
+        }
+        (_, None) => {
+            for (at, pair) in table.pairs::<Value, Value>().enumerate() {
+                let (key, value) = pair?;
+                out.push(if at == 0 { b'{' } else { b',' });
+                match (&key, number(&key)) {
+                    (Value::String(text), _) => quote(&text.as_bytes(), out)?,
+                    (_, Some(number)) => quote(digits(number, 14).as_bytes(), out)?,
+                    _ => {
+                        return fail(format!(
+                            "Cannot serialise {}: table key must be a number or string",
+                            key.type_name()
+                        ));
+                    }
+                }
+                out.push(b':');
+                encode(&value, depth, out)?;
+            }
+            out.push(b'}');
+        }
+    }
+    Ok(())
+}
+
+fn quote(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
+    out.push(b'"');
+    for piece in text.chunks(4096) {
+        budget::check_with(out.len())?;
+        for &byte in piece {
+            match byte {
+                b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),
+                8..=10 | 12 | 13 => out.extend([b'\\', b"btn-fr"[usize::from(byte - 8)]]),
+                0..32 | 127 => out.extend(format!("\\u{byte:04x}").bytes()),
+                _ => out.push(byte),
+            }
+        }
+    }
+    out.push(b'"');
+    Ok(())
+}

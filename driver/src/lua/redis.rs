@@ -1,0 +1,95 @@
+//! The functions of the table `redis` that need Rust. The sandbox adds the others.
+
+use std::cell::{Cell, RefCell};
+
+use bytes::{Bytes, BytesMut};
+use mlua::{Lua, MultiValue, Result, Table, Value};
+use quorate::codec::resp::write;
+use quorate::script::{Abort, Host, sha1hex};
+use scoped_tls_hkt::scoped_thread_local;
+
+use super::{budget, fail, values};
+
+scoped_thread_local!(static mut HOST: for<'a> &'a mut (dyn Host + 'a));
+
+thread_local! {
+    /// Set by `redis.setresp(3)`.
+    pub(super) static RESP3: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a script whose commands go to `host`.
+pub(super) fn serving<T>(host: &mut dyn Host, script: impl FnOnce() -> T) -> T {
+    RESP3.set(false);
+    HOST.set(host, script)
+}
+
+/// Memory that one command after the other uses.
+#[derive(Default)]
+struct Space {
+    words: Vec<Bytes>,
+    bytes: BytesMut,
+    reply: Vec<u8>,
+}
+
+impl Space {
+    /// Takes the words of a command. Returns the error if there are none.
+    fn take(&mut self, arguments: &MultiValue) -> Result<Option<&'static str>> {
+        self.words.clear();
+        self.bytes.reserve(1 << 10);
+        let mut total = 0;
+        for argument in arguments {
+            match (argument, values::number(argument)) {
+                (Value::String(text), _) => self.bytes.extend_from_slice(&text.as_bytes()),
+                (_, Some(number)) => self.bytes.extend_from_slice(values::digits(number, 17).as_bytes()),
+                _ => return Ok(Some("ERR Lua redis lib command arguments must be strings or integers")),
+            }
+            total += self.bytes.len();
+            self.words.push(self.bytes.split().freeze());
+            if total > budget::MEMORY {
+                return budget::abort(Abort::Memory);
+            }
+        }
+        Ok(arguments.is_empty().then_some("ERR Please specify at least one argument for this redis lib call"))
+    }
+
+    /// The reply to a command, and whether it is an error.
+    fn command(&mut self, lua: &Lua, arguments: MultiValue) -> Result<(Value, bool)> {
+        budget::check()?;
+        self.reply.clear();
+        self.reply.shrink_to(64 << 10);
+        match self.take(&arguments)? {
+            Some(error) => write::error(&mut self.reply, error),
+            None => HOST.with(|host| host.call(&self.words, &mut self.reply)).or_else(budget::abort)?,
+        }
+        budget::note_string(lua, self.reply.len())?;
+        Ok((values::of_reply(lua, &mut &self.reply[..])?, self.reply.starts_with(b"-")))
+    }
+}
+
+fn acl_check_cmd(_: &Lua, arguments: MultiValue) -> Result<bool> {
+    let mut space = Space::default();
+    space.take(&arguments)?.map_or(Ok(()), fail)?;
+    HOST.with(|host| host.may_call(&space.words))
+        .map_or_else(|| fail("Invalid command passed to redis.acl_check_cmd()"), Ok)
+}
+
+fn setresp(_: &Lua, version: i64) -> Result<()> {
+    if !matches!(version, 2 | 3) {
+        return fail("RESP version must be 2 or 3.");
+    }
+    RESP3.set(version == 3);
+    Ok(())
+}
+
+pub(super) fn library(lua: &Lua) -> Result<Table> {
+    let space = RefCell::new(Space::default());
+    lua.create_table_from([
+        ("command", lua.create_function(move |lua, arguments| space.borrow_mut().command(lua, arguments))?),
+        ("acl_check_cmd", lua.create_function(acl_check_cmd)?),
+        ("setresp", lua.create_function(setresp)?),
+        (
+            "sha1hex",
+            lua.create_function(|_, text: mlua::String| budget::check().map(|()| sha1hex(&text.as_bytes())))?,
+        ),
+    ])
+}

@@ -1,0 +1,127 @@
+//! `struct`: `pack`, `unpack` and `size`, with the sizes of a little-endian machine of 64 bits.
+
+use mlua::{Lua, MultiValue, Result, String, Table, Value};
+
+use super::cmsgpack::MAX_RESULTS;
+use super::{budget, fail};
+
+pub(super) fn library(lua: &Lua) -> Result<Table> {
+    lua.create_table_from([
+        ("pack", lua.create_function(pack)?),
+        ("unpack", lua.create_function(unpack)?),
+        ("size", lua.create_function(size)?),
+    ])
+}
+
+/// One letter of a format.
+struct Field {
+    letter: u8,
+    /// 0 if the data decides.
+    size: usize,
+    alignment: usize,
+    is_big_endian: bool,
+}
+
+fn fields(format: &String) -> Result<Vec<Field>> {
+    let (mut rest, mut fields, mut alignment, mut is_big_endian) =
+        (&format.as_bytes()[..], Vec::new(), 1, false);
+    if rest.len() > MAX_RESULTS {
+        return fail("the format is too long");
+    }
+    while let Some(&letter) = rest.split_off_first() {
+        let digits =
+            rest.iter().take_while(|byte| byte.is_ascii_digit() && b"ciI!".contains(&letter)).count();
+        let given = rest
+            .split_off(..digits.min(9))
+            .and_then(|digits| str::from_utf8(digits).ok()?.parse::<usize>().ok());
+        let size = match (letter, given) {
+            (b's', _) => 0,
+            (b'b' | b'B' | b'x' | b'c', None) => 1,
+            (b'h' | b'H', _) => 2,
+            (b'f' | b'i' | b'I', None) => 4,
+            (b'd' | b'l' | b'L' | b'T', _) => 8,
+            (b'c', Some(size)) | (b'i' | b'I', Some(size @ 1..=16)) => size,
+            _ => {
+                match letter {
+                    b' ' => {}
+                    b'<' | b'>' | b'=' => is_big_endian = letter == b'>',
+                    b'!' if given.is_none_or(usize::is_power_of_two) => alignment = given.unwrap_or(8),
+                    _ => return fail(format!("invalid format option '{}'", letter.escape_ascii())),
+                }
+                continue;
+            }
+        };
+        fields.push(Field {
+            letter,
+            size,
+            alignment: if letter == b'c' { 1 } else { size.clamp(1, alignment) },
+            is_big_endian,
+        });
+    }
+    Ok(fields)
+}
+
+fn size(_: &Lua, format: String) -> Result<usize> {
+    fields(&format)?.iter().try_fold(0_usize, |at, field| match field.size {
+        0 => fail("the options 's' and 'c0' have no fixed size"),
+        size => Ok(at.next_multiple_of(field.alignment) + size),
+    })
+}
+
+fn pack(lua: &Lua, (format, mut values): (String, MultiValue)) -> Result<String> {
+    let mut out = Vec::new();
+    for Field { letter, size, alignment, is_big_endian } in fields(&format)? {
+        budget::check_with(out.len())?;
+        out.resize(out.len().next_multiple_of(alignment), 0);
+        let value = if letter == b'x' { Value::Integer(0) } else { values.pop_front().unwrap_or_default() };
+        if matches!(letter, b'c' | b's') {
+            let text: String = lua.unpack(value)?;
+            let text = text.as_bytes();
+            out.extend(
+                text.get(..if size == 0 { text.len() } else { size })
+                    .map_or_else(|| fail("string too short"), Ok)?,
+            );
+            out.extend((letter == b's').then_some(0));
+            continue;
+        }
+        let bits = match (letter, lua.unpack::<f64>(value)?) {
+            (b'f', number) => (number as f32).to_bits().into(),
+            (b'd', number) => number.to_bits().into(),
+            (_, number) => number as i128,
+        };
+        match is_big_endian {
+            true => out.extend(&bits.to_be_bytes()[16 - size..]),
+            false => out.extend(&bits.to_le_bytes()[..size]),
+        }
+    }
+    lua.create_string(out)
+}
+
+/// The values, and the position behind them.
+fn unpack(lua: &Lua, (format, data, from): (String, String, Option<u32>)) -> Result<MultiValue> {
+    let (data, mut values, mut at) =
+        (data.as_bytes(), MultiValue::new(), from.unwrap_or(1).max(1) as usize - 1);
+    for Field { letter, size, alignment, is_big_endian } in fields(&format)? {
+        at = at.next_multiple_of(alignment);
+        let rest = data.get(at..).unwrap_or_default();
+        let size = match (letter, size) {
+            (b's', _) => memchr::memchr(0, rest).unwrap_or(usize::MAX),
+            (b'c', 0) => lua.unpack(values.pop_back().unwrap_or_default())?,
+            _ => size,
+        };
+        let Some(bytes) = rest.get(..size) else { return fail("data string too short") };
+        at += size + usize::from(letter == b's');
+        let add = |sum: u128, byte: &u8| sum << 8 | u128::from(*byte);
+        let bits = || if is_big_endian { bytes.iter().fold(0, add) } else { bytes.iter().rfold(0, add) };
+        values.push_back(match letter {
+            b'x' => continue,
+            b'c' | b's' => Value::String(lua.create_string(bytes)?),
+            b'f' => Value::Number(f32::from_bits(bits() as u32).into()),
+            b'd' => Value::Number(f64::from_bits(bits() as u64)),
+            b'A'..=b'Z' => Value::Number(bits() as f64),
+            _ => Value::Number(((bits() << (128 - 8 * size)) as i128 >> (128 - 8 * size)) as f64),
+        });
+    }
+    values.push_back(Value::Number((at + 1) as f64));
+    Ok(values)
+}

@@ -1,0 +1,134 @@
+//! A Lua state with the sandbox, and the scripts that it has compiled.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mlua::{Function, Lua, LuaOptions, RegistryKey, Result, StdLib, Value};
+use quorate::codec::resp::write;
+use quorate::script::{Abort, Script};
+
+use super::{bit, budget, cause, cjson, cmsgpack, redis, strings, structs, values};
+
+/// A VM is replaced when it keeps more scripts or bytes. The collector runs when memory has doubled, so these bytes
+/// must be well below what a script may add.
+const MAX_SCRIPTS: usize = 4096;
+const MAX_KEPT: usize = budget::MEMORY / 2;
+
+pub(super) struct Vm {
+    scripts: BTreeMap<[u8; 20], RegistryKey>,
+    compile: Function,
+    run: Function,
+    lua: Lua,
+}
+
+impl Vm {
+    pub(super) fn new() -> Result<Box<Self>> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let native = lua.create_table_from([
+            ("bit", bit::library(&lua)?),
+            ("cjson", cjson::library(&lua)?),
+            ("cmsgpack", cmsgpack::library(&lua)?),
+            ("redis", redis::library(&lua)?),
+            ("string", strings::library(&lua)?),
+            ("struct", structs::library(&lua)?),
+        ])?;
+        native.set("check", lua.create_function(|_, ()| budget::check())?)?;
+        native.set("line", lua.create_function(|lua, ()| Ok(line(lua)))?)?;
+        native.set("note_string", lua.create_function(budget::note_string)?)?;
+        native.set("text_of", lua.create_function(text_of)?)?;
+        native.set("seed", crate::process::random_u128().unwrap_or_default() as i32)?;
+        let (compile, run) = lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(native)?;
+        budget::set_hook(&lua, false)?;
+        Ok(Box::new(Self { scripts: BTreeMap::new(), compile, run, lua }))
+    }
+
+    pub(super) fn is_bloated(&self) -> bool {
+        self.scripts.len() > MAX_SCRIPTS || self.lua.used_memory() > MAX_KEPT
+    }
+
+    /// Runs Lua code. The limit is off otherwise, because mlua then protects each of its operations.
+    fn limited<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.lua.set_memory_limit(self.lua.used_memory() + budget::MEMORY)?;
+        let result = work();
+        self.lua.set_memory_limit(0)?;
+        result
+    }
+
+    /// The function of a script, or `None` after its error was appended.
+    pub(super) fn compiled(&mut self, script: Script<'_>, out: &mut Vec<u8>) -> Result<Option<Function>> {
+        if let Some(known) = self.scripts.get(script.sha) {
+            return self.lua.registry_value(known);
+        }
+        let text = self.lua.create_string(script.body)?;
+        let (function, error): (Option<Function>, Option<mlua::String>) =
+            self.limited(|| self.compile.call((text, "@user_script")))?;
+        if let Some(function) = &function {
+            self.scripts.insert(*script.sha, self.lua.create_registry_value(function)?);
+        } else if let Some(error) = error {
+            write::error_bytes(out, &[b"ERR Error compiling script (new function): ", &error.as_bytes()]);
+        }
+        Ok(function)
+    }
+
+    /// Appends the reply of a script. Returns whether it could be compiled.
+    pub(super) fn run(
+        &mut self,
+        script: Script<'_>,
+        keys: &[Bytes],
+        arguments: &[Bytes],
+        out: &mut Vec<u8>,
+    ) -> Result<bool> {
+        let Some(function) = self.compiled(script, out)? else { return Ok(false) };
+        budget::relax(&self.lua)?;
+        let list = |words: &[Bytes]| {
+            let table = self.lua.create_table_with_capacity(words.len(), 0)?;
+            for (at, word) in words.iter().enumerate() {
+                if at % 256 == 255 {
+                    budget::check()?;
+                }
+                budget::note_string(&self.lua, word.len())?;
+                table.raw_push(self.lua.create_string(word)?)?;
+            }
+            Result::Ok(table)
+        };
+        let call = (function, list(keys)?, list(arguments)?);
+        match self.limited(|| self.run.call(call))? {
+            (true, value) => values::to_reply(&value, out)?,
+            (false, Value::Table(failure)) => {
+                // Lua forgets the caller of a tail call.
+                let unknown = if script.body.trim_ascii_end().contains(&b'\n') { "?" } else { "1" };
+                let (text, line): (mlua::String, Option<String>) = (failure.raw_get(1)?, failure.raw_get(2)?);
+                let place = format!(
+                    " script: {}, on @user_script:{}.",
+                    script.name(),
+                    line.as_deref().unwrap_or(unknown)
+                );
+                write::error_bytes(out, &[values::error_line(&text.as_bytes()), place.as_bytes()]);
+            }
+            // The handler of errors is not called without memory or stack.
+            (false, _) => budget::abort(Abort::Memory)?,
+        }
+        Ok(true)
+    }
+}
+
+/// The line at which the script is.
+fn line(lua: &Lua) -> Option<usize> {
+    let of = |frame: &mlua::Debug<'_>| {
+        frame.current_line().filter(|_| frame.source().source.as_deref() == Some("@user_script"))
+    };
+    (1..16).map_while(|level| lua.inspect_stack(level, of)).flatten().next()
+}
+
+/// An error of a Rust function as the string that scripts expect.
+fn text_of(lua: &Lua, error: Value) -> Result<Value> {
+    budget::check()?;
+    let Value::Error(error) = error else { return Ok(error) };
+    let text = match cause(&error) {
+        mlua::Error::MemoryError(_) => budget::abort(Abort::Memory)?,
+        mlua::Error::RuntimeError(text) => text.clone(),
+        other => other.to_string(),
+    };
+    lua.create_string(line(lua).map(|line| format!("user_script:{line}: ")).unwrap_or_default() + &text)
+        .map(Value::String)
+}

@@ -1,0 +1,282 @@
+//! SUBSCRIBE, UNSUBSCRIBE and their relatives, and the messages of a connection.
+//!
+//! A node may lag behind the log, so each change passes a barrier before it is confirmed:
+//!
+//! ```text
+//! SUBSCRIBE     listen ─► barrier ─► confirm               gets the messages behind the barrier's index
+//! UNSUBSCRIBE   barrier ─► stop ─► barrier ─► confirm      has got all messages before the first barrier
+//! ```
+//!
+//! After the last barrier, the leader counts the subscribers right.
+
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::vec::Vec;
+use core::cell::OnceCell;
+
+use bytes::Bytes;
+
+use super::acl::Subject;
+use super::command::Data;
+use super::command_stats::Row;
+use super::connection::Phase;
+use super::control::Verb;
+use super::queue::Stamp;
+use super::reply::{Reply, number};
+use super::then::Then;
+use super::{Action, Connection, Kind, Protocol, Step};
+use crate::codec::resp::write;
+use crate::pubsub::{Delivery, MAX_NAME, MAX_TOPIC_BYTES, Scope, Topic, counted};
+use crate::raft::LogIndex;
+use crate::replica::{Outcome, Request};
+use crate::time::{Micros, Now};
+
+/// A subscriber is closed if so many bytes wait for it, or the lower number for so long. As in Redis.
+const HARD_LIMIT: usize = 32 << 20;
+const SOFT_LIMIT: usize = 8 << 20;
+const SOFT_TIME: Micros = 60_000_000;
+
+/// A message on its way to many connections. It is encoded once for each version of the protocol.
+#[derive(Debug)]
+pub struct Push {
+    delivery: Delivery,
+    encoded: [OnceCell<Bytes>; 2],
+}
+
+impl Push {
+    /// For the [`Action::Deliver`](crate::node::Action::Deliver) of a node.
+    pub fn new(delivery: Delivery) -> Self {
+        Self { delivery, encoded: Default::default() }
+    }
+
+    fn encoded(&self, protocol: Protocol) -> &Bytes {
+        self.encoded[protocol as usize].get_or_init(|| {
+            let (Delivery { topic, message, .. }, mut out) = (&self.delivery, Vec::new());
+            let pattern = (topic.scope == Scope::Pattern).then_some(&topic.name);
+            begin(&mut out, protocol, 3 + usize::from(pattern.is_some()), topic.scope, "message");
+            pattern
+                .into_iter()
+                .chain([&message.channel.name, &message.payload])
+                .for_each(|text| write::bulk(&mut out, text));
+            out.into()
+        })
+    }
+}
+
+/// Appends the head and the first element of a push of `len` elements.
+fn begin(out: &mut Vec<u8>, protocol: Protocol, len: usize, scope: Scope, kind: &str) {
+    match protocol {
+        Protocol::Resp2 => write::array(out, len),
+        Protocol::Resp3 => write::push(out, len),
+    }
+    write::bulk(out, [["", "p", "s"][scope as usize], kind].concat().as_bytes());
+}
+
+/// The state of a connection that has subscriptions, or changes them.
+#[derive(Debug, Default)]
+pub(super) struct Subscriber {
+    /// By scope, each with the index behind which its messages begin.
+    topics: [BTreeMap<Bytes, LogIndex>; 3],
+    /// While a change is pending: the messages that have arrived, and their bytes.
+    held: Option<Vec<(Topic, LogIndex, Bytes)>>,
+    held_bytes: usize,
+    /// Since when more than the soft limit waits.
+    slow_since: Option<Micros>,
+}
+
+/// A pending SUBSCRIBE or UNSUBSCRIBE.
+#[derive(Debug)]
+pub(super) struct Change {
+    scope: Scope,
+    names: Vec<Bytes>,
+    listens: bool,
+    is_node_told: bool,
+}
+
+impl Subscriber {
+    fn wants(&self, topic: &Topic, index: LogIndex) -> bool {
+        self.topics[topic.scope as usize].get(&topic.name).is_some_and(|since| index > *since)
+    }
+
+    fn all(&self) -> impl Iterator<Item = Topic> {
+        Scope::ALL.into_iter().flat_map(|scope| {
+            self.topics[scope as usize].keys().cloned().map(move |name| Topic { scope, name })
+        })
+    }
+
+    fn release(&mut self, out: &mut Vec<u8>) {
+        self.held_bytes = 0;
+        let held = self.held.take().into_iter().flatten();
+        held.filter(|(topic, index, _)| self.wants(topic, *index))
+            .for_each(|(_, _, bytes)| out.extend_from_slice(&bytes));
+    }
+
+    /// Makes a change at `index`, and returns its confirmations with the messages that were held.
+    fn change(
+        &mut self,
+        Change { scope, names, listens, .. }: Change,
+        index: LogIndex,
+        protocol: Protocol,
+    ) -> Vec<u8> {
+        let (mut out, nothing) = (Vec::new(), names.is_empty().then_some(None));
+        if !listens {
+            self.release(&mut out);
+        }
+        for name in names.into_iter().map(Some).chain(nothing) {
+            begin(&mut out, protocol, 3, scope, if listens { "subscribe" } else { "unsubscribe" });
+            Reply::of(|out| match &name {
+                Some(name) => write::bulk(out, name),
+                None => write::null(out),
+            })
+            .render(protocol, &mut out);
+            match name {
+                Some(name) if listens => _ = self.topics[scope as usize].entry(name).or_insert(index),
+                Some(name) => _ = self.topics[scope as usize].remove(&name),
+                None => {}
+            }
+            let [channels, patterns, shards] = self.topics.each_ref().map(BTreeMap::len);
+            number(&mut out, if scope == Scope::Shard { shards } else { channels + patterns } as u64);
+        }
+        self.release(&mut out);
+        out
+    }
+}
+
+impl Connection {
+    /// Adds a message to the [output](Self::output), if the connection has subscribed to it. Returns `false` if
+    /// the client reads too slowly: then drop the connection without writing the rest.
+    #[must_use]
+    pub fn deliver(&mut self, now: Now, push: &Push) -> bool {
+        let Some(subscriber) = self.subscriber.as_mut().filter(|_| self.phase == Phase::Open) else {
+            return true;
+        };
+        let (Delivery { topic, index, .. }, bytes) = (&push.delivery, push.encoded(self.protocol));
+        if let Some(held) = &mut subscriber.held {
+            held.push((topic.clone(), *index, bytes.clone()));
+            subscriber.held_bytes += bytes.len();
+        } else if subscriber.wants(topic, *index) {
+            match self.queue.is_empty() {
+                true => self.output.share(bytes),
+                false => self.queue.answered(self.protocol, Stamp::default(), Reply::Encoded(bytes.clone())),
+            }
+        }
+        let waiting = self.output.len() + self.queue.reply_bytes() + subscriber.held_bytes;
+        // What this message adds says nothing about the client's speed.
+        let was_slow = waiting.saturating_sub(bytes.len()) > SOFT_LIMIT;
+        subscriber.slow_since = was_slow.then(|| subscriber.slow_since.unwrap_or(now.mono));
+        waiting <= HARD_LIMIT
+            && subscriber.slow_since.is_none_or(|since| now.mono.saturating_sub(since) < SOFT_TIME)
+    }
+
+    /// The numbers of its channels, patterns and shard channels.
+    pub(super) fn subscriptions(&self) -> [usize; 3] {
+        self.subscriber.as_ref().map_or([0; 3], |it| it.topics.each_ref().map(BTreeMap::len))
+    }
+
+    /// Begins a change. Returns an error, or `None` after the node was asked.
+    pub(super) fn subscribe(
+        &mut self,
+        scope: Scope,
+        listens: bool,
+        arguments: &[Bytes],
+        step: &mut Step<'_>,
+    ) -> Option<Reply> {
+        if !step.context.process.delivers {
+            return Some(Reply::error("ERR the driver of this server does not support the command"));
+        }
+        if arguments.len() > crate::kv::MAX_KEYS + 1 || arguments.iter().any(|name| name.len() > MAX_NAME) {
+            return Some(Reply::error(&format!(
+                "ERR at most {} channels of {MAX_NAME} bytes each in one command",
+                crate::kv::MAX_KEYS
+            )));
+        }
+        let bytes: usize = arguments.iter().skip(1).map(|name| counted(name)).sum();
+        if listens && step.context.process.topic_bytes + bytes > MAX_TOPIC_BYTES {
+            return Some(Reply::error(
+                "ERR the channels of one node may have names of 16 MiB together: use another node",
+            ));
+        }
+        let names = match (arguments, &self.subscriber) {
+            ([_], Some(subscriber)) => subscriber.topics[scope as usize].keys().cloned().collect(),
+            _ => arguments.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect(),
+        };
+        let then = Then::Subscribe(Box::new(Change { scope, names, listens, is_node_told: false }));
+        self.hold(Data { kind: Kind::Read, request: Request::Barrier, slot: 0, bytes: 0, then }, step);
+        None
+    }
+
+    /// The first barrier of a change leaves.
+    pub(super) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
+        self.subscriber.get_or_insert_default().held = Some(Vec::new());
+        if change.listens {
+            self.tell_node(change, step);
+        }
+    }
+
+    fn tell_node(&self, change: &mut Change, step: &mut Step<'_>) {
+        change.is_node_told = true;
+        for name in change.names.iter().cloned() {
+            step.out
+                .push(Action::Listen { topic: Topic { scope: change.scope, name }, listens: change.listens });
+        }
+    }
+
+    /// A barrier of the change `number` has ended. Without a leader the change is made all the same: clients do not
+    /// repeat it, and the node dismisses its subscribers if no leader comes.
+    pub(super) fn continue_change(&mut self, number: u64, outcome: &Outcome, step: &mut Step<'_>) {
+        let Some(Then::Subscribe(mut change)) = self.then.remove(&number) else { return };
+        if !change.is_node_told {
+            self.tell_node(&mut change, step);
+            self.then.insert(number, Then::Subscribe(change));
+            return self.send_request(number, Request::Barrier, step);
+        }
+        let index = match outcome {
+            Outcome::Applied(index) => *index,
+            _ => step.context.node.raft.map_or(0, |raft| raft.commit),
+        };
+        let reply = self.subscriber.get_or_insert_default().change(*change, index, self.protocol);
+        self.queue.answer(number, Reply::Encoded(reply.into()));
+        self.is_blocked = false;
+        self.subscriber.take_if(|it| it.topics.iter().all(BTreeMap::is_empty));
+        self.review_subscriptions();
+    }
+
+    /// Ends all subscriptions without a word, for RESET.
+    pub(super) fn forget_subscriptions(&mut self, step: &mut Step<'_>) {
+        for topic in self.subscriber.take().iter().flat_map(|it| it.all()) {
+            step.out.push(Action::Listen { topic, listens: false });
+        }
+    }
+
+    /// Closes a connection whose user has lost the right to one of its topics, if users have changed.
+    pub(super) fn review_subscriptions(&mut self) {
+        if !self.login.has_changed {
+            return;
+        }
+        // A pending change was judged by the old rules, and is reviewed when it is made.
+        self.login.has_changed = self.is_blocked || self.held.is_some();
+        let may_hear = |topic| self.login.user().is_some_and(|user| user.hears(&topic));
+        if !self.subscriber.iter().flat_map(|it| it.all()).all(may_hear) {
+            self.dismiss();
+        }
+    }
+
+    /// The reply of a subscriber to a command that RESP2 does not allow it, or answers in another form.
+    #[cold]
+    pub(super) fn reply_of_subscriber(&self, row: Row, arguments: &[Bytes]) -> Option<Reply> {
+        let subject = Subject::of(row, arguments)
+            .filter(|it| self.protocol == Protocol::Resp2 && it.arity_error(arguments.len()).is_none())?;
+        match subject.verb() {
+            Some(Verb::Ping) if arguments.len() <= 2 => Some(Reply::of(|out| {
+                write::request(out, &[&b"pong"[..], arguments.get(1).map_or(&[], |text| text)])
+            })),
+            Some(Verb::Subscribe(_) | Verb::Unsubscribe(_) | Verb::Ping | Verb::Quit | Verb::Reset) => None,
+            _ => Some(Reply::error(&format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
+                 this context",
+                subject.full_name()
+            ))),
+        }
+    }
+}

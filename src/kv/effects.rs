@@ -1,0 +1,169 @@
+//! What a script did, as an entry of the log, from cluster version 5 on.
+//!
+//! ```text
+//! effects = 0x42 · effect* · reply                 each with its length
+//! effect  = an encoded write
+//!         | 0x70 · scope u8 · channel · payload    PUBLISH
+//!         | 0x71 · stays u8 · text                 the text of a script
+//!         | 0x72                                   SCRIPT FLUSH
+//!         | 0x73                                   remove keys for maxmemory
+//! ```
+
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::{Bytes, BytesMut};
+
+use super::arguments::Call;
+use super::operation::Done;
+use super::packing::{Malformed, Packer, Unpacker};
+use super::sources::Sources;
+use super::store::KvStore;
+use super::{pipeline, table};
+use crate::pubsub::Scope;
+use crate::replica::{Context, EXPIRED_BY_ENTRY};
+use crate::time::Millis;
+
+pub(super) const OPCODE: u8 = 0x42;
+
+const PUBLISH: u8 = 0x70;
+const REMEMBER: u8 = 0x71;
+const FORGET: u8 = 0x72;
+const MAKE_ROOM: u8 = 0x73;
+
+pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
+    let mut fields =
+        Unpacker::new(packed).all_bytes().filter(|all| all.len() > 0).ok_or(Malformed::Arguments(OPCODE))?;
+    let (start, effects) = (out.len(), fields.len() - 1);
+    for effect in fields.by_ref().take(effects) {
+        perform(store, at, effect, out);
+        out.truncate(start);
+    }
+    out.extend_from_slice(fields.next().unwrap_or_default());
+    Ok(())
+}
+
+/// The one way by which an effect changes a store, be it the leader's fork or the state.
+fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
+    match effect {
+        [PUBLISH, scope, rest @ ..] => {
+            let mut from = Unpacker::new(rest);
+            if let Some((scope, channel)) = Scope::ALL.get(usize::from(*scope)).zip(from.field()) {
+                store.events.publish(*scope, channel, from.rest());
+            }
+        }
+        [REMEMBER, stays, text @ ..] => store.sources.remember(text, *stays != 0),
+        [FORGET] => store.sources = Sources::default(),
+        [MAKE_ROOM] => _ = store.make_room(),
+        write => {
+            store.bury_some(EXPIRED_BY_ENTRY);
+            table::write(store, at, write, false, out).unwrap_or_else(|malformed| malformed.reply(out));
+        }
+    }
+}
+
+/// About how many nanoseconds effects take.
+pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
+    let writes = pipeline::each(packed).filter_map(table::split);
+    writes.map(|(operation, arguments)| (operation.work)(store, arguments)).sum::<u64>() + packed.len() as u64
+}
+
+/// Effects that are being collected. One is reused, so that many entries share an allocation.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    list: Vec<Bytes>,
+    bytes: usize,
+    space: BytesMut,
+}
+
+impl Effects {
+    /// Their length in bytes.
+    pub(crate) fn len(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.list.clear();
+        self.bytes = 0;
+    }
+
+    fn push(&mut self, effect: Bytes) {
+        self.bytes += Packer::room(&effect);
+        self.list.push(effect);
+    }
+
+    /// Memory for encoding a command.
+    pub(crate) fn space(&mut self) -> &mut BytesMut {
+        if self.space.capacity() < 256 {
+            self.space.reserve(16 << 10);
+        }
+        &mut self.space
+    }
+
+    pub(crate) fn publish(&mut self, scope: Scope, channel: &[u8], payload: &[u8]) {
+        let to = Packer::new(self.space(), PUBLISH, 1 + Packer::room(channel) + payload.len());
+        let effect = to.byte(scope as u8).bytes(channel).raw(payload).finish();
+        self.push(effect);
+    }
+
+    /// Empties them into the command for the log.
+    pub(crate) fn finish(&mut self, reply: &[u8]) -> Bytes {
+        let room = mem::take(&mut self.bytes) + Packer::room(reply);
+        self.space();
+        let command = Packer::new(&mut self.space, OPCODE, room).all(&self.list).bytes(reply).finish();
+        self.list.clear();
+        command
+    }
+}
+
+/// A fork of the store that records what is done to it.
+pub(crate) struct Draft<'a> {
+    pub(super) store: &'a mut KvStore,
+    at: Context,
+    pub(crate) effects: &'a mut Effects,
+}
+
+impl<'a> Draft<'a> {
+    pub(crate) fn new(store: &'a mut KvStore, at: Context, effects: &'a mut Effects) -> Self {
+        Self { store, at, effects }
+    }
+
+    fn record(&mut self, effect: Bytes, out: &mut Vec<u8>) {
+        perform(self.store, self.at, &effect, out);
+        self.effects.push(effect);
+    }
+
+    /// Runs an encoded command, whatever `maxmemory` says, and appends its reply.
+    pub(crate) fn run(&mut self, call: Call, out: &mut Vec<u8>) {
+        match call {
+            Call::Write(command) => self.record(command, out),
+            Call::Read(query) => table::read(self.store, self.at, &query, false, out)
+                .unwrap_or_else(|malformed| malformed.reply(out)),
+        }
+    }
+
+    /// Whether the data is within `maxmemory`, after removing what may be removed.
+    pub(crate) fn has_room(&mut self) -> bool {
+        if self.store.bytes > self.store.max_bytes {
+            self.record(Bytes::from_static(&[MAKE_ROOM]), &mut Vec::new());
+        }
+        self.store.bytes <= self.store.max_bytes
+    }
+
+    pub(crate) fn sources(&self) -> &Sources {
+        &self.store.sources
+    }
+
+    pub(crate) fn remember(&mut self, text: &[u8], stays: bool) {
+        self.record([&[REMEMBER, stays.into()], text].concat().into(), &mut Vec::new());
+    }
+
+    pub(crate) fn forget_sources(&mut self) {
+        self.record(Bytes::from_static(&[FORGET]), &mut Vec::new());
+    }
+
+    /// The Unix time of the entry. It stands still while a script runs.
+    pub(crate) fn unix_ms(&self) -> Millis {
+        self.at.unix_ms.saturating_add_signed(self.store.time.offset)
+    }
+}

@@ -1,0 +1,117 @@
+//! What cluster version 5 adds to the store: the order by slot, draws by rank, texts of scripts, and forks.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::kv::{Call, Draft, Effects, KvStore, parse, sha_of, transaction};
+use crate::replica::{Context, MemoryLimit, Restorer, StateMachine, View};
+use crate::rng::Rng;
+
+const AT: Context = Context::at(9, 1_000);
+
+fn call(line: &str) -> Call {
+    parse(&line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect::<Vec<_>>()).unwrap()
+}
+
+fn apply(store: &mut KvStore, call: &Call) -> Vec<u8> {
+    let (Call::Write(command) | Call::Read(command), mut reply) = (call, Vec::new());
+    store.apply(AT, command, &mut reply);
+    reply
+}
+
+fn filled(cluster: u16, secret: u128) -> KvStore {
+    let mut store = KvStore::empty(7);
+    store.cluster_raised(cluster, secret);
+    (0..9_000).for_each(|n| drop(apply(&mut store, &call(&format!("SET k{n} v")))));
+    (0..6_000).for_each(|n| drop(apply(&mut store, &call(&format!("DEL k{n}")))));
+    store
+}
+
+fn restored(store: &KvStore) -> KvStore {
+    let (mut view, mut restorer, mut piece) = (store.view(), KvStore::restorer(), Vec::new());
+    while view.read(100, &mut piece) {
+        restorer.push(&core::mem::take(&mut piece)).unwrap();
+    }
+    restorer.finish().unwrap()
+}
+
+fn keys(store: &KvStore) -> Vec<Vec<u8>> {
+    store.tree.range(0).map(|(_, record)| record.key().into()).collect()
+}
+
+#[test]
+fn randomkey_in_exec_answers_alike_on_a_restored_node() {
+    let differing = |store: &mut KvStore| {
+        let mut other = restored(store);
+        let exec = |draw| transaction(&[], &[call("SET x 1"), call("RANDOMKEY").drawing(|| draw)]);
+        (0..1_000).map(exec).filter(|exec| apply(store, exec) != apply(&mut other, exec)).count()
+    };
+    let mut old = filled(4, 0);
+    assert!(differing(&mut old) > 900, "released versions keep their replies");
+    old.cluster_raised(5, 1);
+    assert_eq!((differing(&mut old), differing(&mut filled(5, 1))), (0, 0));
+    assert!((0..).map_while(|rank| old.tree.nth(rank)).map(|record| record.key()).eq(keys(&old)));
+}
+
+#[test]
+fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
+    let (new, mut old) = (keys(&restored(&filled(5, 1))), filled(4, 0));
+    assert!(new.is_sorted_by_key(|key| crate::slot::of_key(key)));
+    assert_ne!(filled(5, 1).keyed.place(b"k"), filled(5, 2).keyed.place(b"k"));
+    let before = (keys(&old), old.digest());
+    old.cluster_raised(5, 1);
+    assert!((keys(&restored(&old)), old.digest()) == before);
+}
+
+#[test]
+fn the_oldest_texts_of_eval_go_and_loaded_ones_stay() {
+    let mut store = filled(5, 1);
+    (0..400).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), n == 1));
+    let mut other = restored(&store);
+    for store in [&mut store, &mut other] {
+        (400..600).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), false));
+        assert!(
+            (0..600)
+                .filter(|n| store.sources.get(&sha_of(format!("{n}").as_bytes())).is_some())
+                .eq([1].into_iter().chain(100..600))
+        );
+    }
+    assert!(store.digest() == other.digest() && store.digest() != filled(5, 1).digest());
+}
+
+#[test]
+fn effects_change_the_state_as_their_script_changed_the_fork() {
+    let (mut store, mut rng, mut effects) = (KvStore::empty(7), Rng::new(3), Effects::default());
+    store.cluster_raised(5, 1);
+    store.limit_memory(MemoryLimit::new(2_000, true));
+    for at in (1..2_000).map(|n| Context::at(n, n)) {
+        store.expire(at, 0);
+        let (mut fork, before, mut reply) = (store.fork(), store.digest(), Vec::new());
+        let mut draft = Draft::new(&mut fork, at, &mut effects);
+        for _ in 0..rng.below(5) {
+            let (key, n) = (rng.below(50), 1 + rng.below(50));
+            match rng.below(9) {
+                0 => _ = draft.has_room(),
+                1 => draft.remember(&[n as u8], key < 9),
+                2 => draft.run(call(&format!("RENAME {key} {n}")), &mut Vec::new()),
+                _ => draft.run(call(&format!("SET {key} v PX {n}")), &mut Vec::new()),
+            }
+        }
+        assert_eq!(store.digest(), before);
+        store.apply(at, &effects.finish(b":7\r\n"), &mut reply);
+        assert_eq!(
+            (store.digest(), &store.deadlines, &reply[..]),
+            (fork.digest(), &fork.deadlines, &b":7\r\n"[..])
+        );
+    }
+    assert!(store.evicted > 100 && store.expired > 100);
+}
+
+#[test]
+fn effects_are_unknown_before_version_5() {
+    let reply = apply(&mut filled(4, 0), &Call::Write(Effects::default().finish(b":7\r\n")));
+    assert_eq!(String::from_utf8_lossy(&reply), "-ERR no command of this version has the opcode 0x42\r\n");
+}

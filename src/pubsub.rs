@@ -1,0 +1,125 @@
+//! Publish and subscribe: messages, topics, and how many clients listen.
+//!
+//! A message is part of a log entry. Each node delivers it to its own subscribers when it applies that
+//! entry, so all subscribers see one order. Subscriptions are not in the log: they end with their
+//! connection, and nodes only report their numbers to each other.
+
+use bytes::Bytes;
+
+use crate::cow_map::CowMap;
+use crate::glob;
+use crate::raft::LogIndex;
+
+/// The longest name of a channel or a pattern, in bytes: enough for the events of the longest key.
+pub const MAX_NAME: usize = 65 << 10;
+
+/// The most bytes of the topics that have subscribers on one node, each with 16 besides its name. A node sends all
+/// of them on each new connection to a peer.
+pub const MAX_TOPIC_BYTES: usize = 16 << 20;
+
+pub(crate) fn counted(name: &[u8]) -> usize {
+    name.len() + 16
+}
+
+/// What the name of a [`Topic`] means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Scope {
+    /// A channel of PUBLISH.
+    Channel,
+    /// A glob pattern of such channels.
+    Pattern,
+    /// A channel of SPUBLISH, which has names of its own.
+    Shard,
+}
+
+impl Scope {
+    /// In the order of their numbers, which logs and peers use.
+    pub(crate) const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
+}
+
+/// What a client can subscribe to.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Topic {
+    /// What the name means.
+    pub scope: Scope,
+    /// At most [`MAX_NAME`] bytes.
+    pub name: Bytes,
+}
+
+impl Topic {
+    /// A topic with a copy of `name`, which keeps no larger buffer alive.
+    pub fn new(scope: Scope, name: &[u8]) -> Self {
+        Self { scope, name: Bytes::copy_from_slice(name) }
+    }
+}
+
+/// A published message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Message {
+    /// Where it was published. Never a pattern.
+    pub channel: Topic,
+    /// Its bytes.
+    pub payload: Bytes,
+}
+
+/// A message for the subscribers of one topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Delivery {
+    /// The entry that published it.
+    pub index: LogIndex,
+    /// Its channel, or a pattern that matches it.
+    pub topic: Topic,
+    /// The message.
+    pub message: Message,
+}
+
+/// The number of subscribers of each topic. Cloning takes constant time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Audience([CowMap<Bytes, u64>; 3]);
+
+impl Audience {
+    /// Whether nobody listens.
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(CowMap::is_empty)
+    }
+
+    /// The subscribers of exactly this topic.
+    pub fn subscribers(&self, scope: Scope, name: &[u8]) -> u64 {
+        self.0[scope as usize].get(name).copied().unwrap_or(0)
+    }
+
+    /// The number of topics with subscribers.
+    pub fn topics(&self, scope: Scope) -> usize {
+        self.0[scope as usize].len()
+    }
+
+    /// Their names, in order.
+    pub fn names(&self, scope: Scope) -> impl Iterator<Item = &Bytes> {
+        self.0[scope as usize].iter().map(|(name, _)| name)
+    }
+
+    /// The topics that receive the messages of `channel`, with their subscribers.
+    pub fn reached_by(&self, channel: &Topic) -> impl Iterator<Item = (Topic, u64)> {
+        let direct = self.0[channel.scope as usize].get(&channel.name).map(|count| (channel.clone(), *count));
+        let patterns = self.0[Scope::Pattern as usize].iter().take_while(|_| channel.scope == Scope::Channel);
+        let patterns = patterns.filter(|(pattern, _)| matches(pattern, &channel.name));
+        direct.into_iter().chain(
+            patterns.map(|(name, count)| (Topic { scope: Scope::Pattern, name: name.clone() }, *count)),
+        )
+    }
+
+    /// One node has `after` subscribers of `topic` instead of `before`.
+    pub(crate) fn recount(&mut self, topic: &Topic, before: u64, after: u64) {
+        match self.subscribers(topic.scope, &topic.name).saturating_sub(before).saturating_add(after) {
+            0 => _ = self.0[topic.scope as usize].remove(&topic.name),
+            count => self.0[topic.scope as usize].insert(topic.name.clone(), count),
+        }
+    }
+}
+
+/// Whether `pattern` matches `channel`. One that needs quadratic time for long names does not.
+pub(crate) fn matches(pattern: &[u8], channel: &[u8]) -> bool {
+    let mut steps = 16_384 + 16 * (pattern.len() + channel.len()) as u64;
+    glob::matches(pattern, channel, &mut steps) == Some(true)
+}

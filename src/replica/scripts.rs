@@ -1,0 +1,355 @@
+//! Scripts: commands that only the leader runs. The log gets their effects.
+//!
+//! Term and index of an entry fix all entries before it (Log Matching, §5.3). So effects that are computed
+//! from the leader's whole log, committed or not, are right wherever their entry is applied. The leader
+//! forks its state, applies the rest of its log to the fork, and runs the script there. Three rules hold:
+//!
+//! 1. The fork follows the log itself, after the core has taken every earlier event. So it sees entries of
+//!    the core's own and no refused proposal, and the script knows its index and time.
+//! 2. A fork is dropped if what a script did to it does not enter the log.
+//! 3. A fork is dropped if the log does not continue it: in another term, or once the state has passed it.
+//!
+//! Scripts wait in a queue, because a step has time for only so many. Later writes wait behind them.
+
+use alloc::boxed::Box;
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::{fmt, mem};
+
+use bytes::Bytes;
+
+use super::apply::Machine;
+use super::pending::Waiter;
+use super::{Action, Actions, Context, Garbage, Life, Outcome, Refused, Replica, Request, StateMachine};
+use crate::pubsub::{Audience, Message};
+use crate::raft::{self, LogId, LogIndex, SCRIPTED, Stamp};
+use crate::time::{Micros, Now};
+
+/// A fork is replaced when the state is so many entries past its origin. The two share less with each write.
+const MAX_AGE: u64 = 2048;
+
+/// A fork of more work is dropped by the embedder, where that delays nothing. Roughly nanoseconds.
+const DROPPED_HERE: u64 = 1_000_000;
+
+/// The work of copying the shared memory that one entry changes.
+const COPYING: u64 = 2_000;
+
+/// Runs the [scripts](StateMachine::is_script) of a state machine. It need not be deterministic.
+pub trait Runner<S>: Send {
+    /// Runs `script` on `fork`, and appends its reply to `out`. A script that is a query changes nothing.
+    fn run(
+        &mut self,
+        fork: &mut S,
+        context: Context,
+        audience: &Audience,
+        script: &Bytes,
+        out: &mut Vec<u8>,
+    ) -> Ran;
+
+    /// The effects of a script that does not look at the state, which saves the fork.
+    fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
+        let _ = (audience, script);
+        None
+    }
+}
+
+/// What came of a script.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ran {
+    /// A command that changes the state as the script has changed the fork, and has the same reply.
+    pub effects: Bytes,
+    /// Whether the script was aborted. `effects` then only replies, and the fork is spoilt.
+    pub is_aborted: bool,
+    /// How long it took, roughly in nanoseconds.
+    pub work: u64,
+}
+
+/// The state as of the end of the leader's log.
+struct Ahead<S> {
+    machine: Machine<S>,
+    /// The index at which it was forked, and the work on it since.
+    origin: LogIndex,
+    work: u64,
+}
+
+pub(super) struct Scripts<S> {
+    runner: Option<Box<dyn Runner<S>>>,
+    audience: Audience,
+    /// Of the entries that were applied since the embedder took them.
+    pub(super) messages: Vec<(LogIndex, Message)>,
+    pub(super) queue: VecDeque<(Waiter, Request)>,
+    queued_bytes: usize,
+    ahead: Option<Box<Ahead<S>>>,
+    /// All writes pass the queue until this index is applied.
+    queues_until: LogIndex,
+    /// Replies of the fork, which nobody reads.
+    unread: Vec<u8>,
+}
+
+impl<S> Default for Scripts<S> {
+    fn default() -> Self {
+        Self {
+            runner: None,
+            audience: Audience::default(),
+            messages: Vec::new(),
+            queue: VecDeque::new(),
+            queued_bytes: 0,
+            ahead: None,
+            queues_until: 0,
+            unread: Vec::new(),
+        }
+    }
+}
+
+impl<S> fmt::Debug for Scripts<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scripts").field("queued", &self.queue.len()).finish_non_exhaustive()
+    }
+}
+
+fn command_of(request: &Request) -> &[u8] {
+    match request {
+        Request::Write(command) | Request::Once { command, .. } => command,
+        _ => &[],
+    }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Lets `runner` run scripts. Without one they are commands like any other.
+    pub fn run_scripts(&mut self, runner: Box<dyn Runner<S>>) {
+        self.scripts.runner = Some(runner);
+        // The first writes of a new cluster wait for its first commit. Its raise then finds an empty state.
+        self.scripts.queues_until = 2;
+    }
+
+    /// Sets who listens in the whole cluster. While anybody does, the caller must take the messages.
+    pub(crate) fn set_audience(&mut self, audience: Audience) {
+        self.machine.listen(!audience.is_empty());
+        // The subscribers of followers wait for the commit index.
+        self.raft.set_commit_delay(if audience.is_empty() { self.config.raft.commit_delay } else { 0 });
+        self.scripts.audience = audience;
+    }
+
+    pub(crate) fn take_messages(&mut self) -> Vec<(LogIndex, Message)> {
+        mem::take(&mut self.scripts.messages)
+    }
+
+    #[inline]
+    pub(super) fn must_queue(&self, request: &Request) -> bool {
+        !self.scripts.queue.is_empty()
+            || self.machine.applied.index < self.scripts.queues_until
+            || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
+    }
+
+    pub(super) fn enqueue(&mut self, waiter: Waiter, request: Request) {
+        self.scripts.queued_bytes += command_of(&request).len();
+        self.scripts.queue.push_back((waiter, request));
+    }
+
+    /// Whether a new leader has yet to apply what earlier ones have left.
+    fn is_catching_up(&self) -> bool {
+        self.life == Life::Running
+            && self.raft.next_entry().is_some_and(|(next, _)| next.term != self.machine.applied.term)
+    }
+
+    /// When the queue needs a step.
+    pub(super) fn wake_for_scripts(&self) -> Option<Micros> {
+        self.scripts.queue.front()?;
+        if self.is_catching_up() {
+            self.scripts.queue.iter().map(|(waiter, _)| waiter.deadline).min()
+        } else {
+            Some(self.mono)
+        }
+    }
+
+    /// Proposes what is queued, as far as the work of this step goes.
+    #[inline(never)]
+    pub(super) fn work_off_queue(&mut self, now: Now, core: &mut raft::Actions, out: &mut Actions<S>) {
+        if !planted!("script-overlooks-its-step") {
+            self.feed_core(now, core);
+        }
+        while !self.is_catching_up()
+            && let Some((waiter, mut request)) = self.scripts.queue.pop_front()
+        {
+            let bytes = command_of(&request).len();
+            let prepared = self.prepare(&waiter, &mut request, out);
+            if prepared == Ok(false) {
+                self.scripts.queue.push_front((waiter, request));
+                break;
+            }
+            self.scripts.queued_bytes -= bytes;
+            let proposed = prepared.and_then(|_| self.propose(waiter, request));
+            let before = self.raft.last_id();
+            self.feed_core(now, core);
+            if let Err(refused) = proposed {
+                self.replies.ended(waiter.tag, Outcome::Refused(refused));
+            }
+            if self.raft.last_id() == before {
+                if !planted!("fork-keeps-a-refused-script") {
+                    self.drop_fork(out);
+                }
+                self.refuse_queued(Refused::AfterRefusal, |later| later.client == waiter.client);
+            }
+        }
+        self.bound_queue();
+    }
+
+    fn feed_core(&mut self, now: Now, core: &mut raft::Actions) {
+        self.raft.feed(now, &mut self.inbox, core);
+        self.inbox.clear();
+    }
+
+    /// Refuses what is late with the rest of its pipeline, and the newest if too much waits.
+    fn bound_queue(&mut self) {
+        let (now, mut late) = (self.mono, alloc::collections::BTreeSet::new());
+        self.refuse_queued(Refused::Busy, |waiter| {
+            late.contains(&waiter.client) || (waiter.deadline <= now && late.insert(waiter.client))
+        });
+        let scripts = &mut self.scripts;
+        while (scripts.queue.len() > self.config.max_pending
+            || scripts.queued_bytes > self.config.raft.max_uncommitted_bytes)
+            && let Some((waiter, request)) = scripts.queue.pop_back()
+        {
+            scripts.queued_bytes -= command_of(&request).len();
+            self.replies.ended(waiter.tag, Outcome::Refused(Refused::Busy));
+        }
+    }
+
+    pub(super) fn refuse_queued(&mut self, refused: Refused, mut which: impl FnMut(&Waiter) -> bool) {
+        self.scripts.queue.retain(|(waiter, request)| {
+            let goes = which(waiter);
+            if goes {
+                self.scripts.queued_bytes -= command_of(request).len();
+                self.replies.ended(waiter.tag, Outcome::Refused(refused));
+            }
+            !goes
+        });
+    }
+
+    /// Replaces the script of a request by its effects. Returns `false` if this step has no time for that.
+    fn prepare(
+        &mut self,
+        waiter: &Waiter,
+        request: &mut Request,
+        out: &mut Actions<S>,
+    ) -> Result<bool, Refused> {
+        if self.life != Life::Running {
+            return Err(Refused::Stopping);
+        }
+        self.check_admission(waiter.deadline).map_err(|_| Refused::Busy)?;
+        let (once, script) = match request {
+            Request::Write(command) => (None, command),
+            Request::Once { session, seq, ack, command } => (Some((*session, *seq, *ack)), command),
+            _ => return Ok(true),
+        };
+        // A core that does not lead refuses it as it is.
+        let Some((id, stamp)) = self.raft.next_entry().filter(|_| S::is_script(script)) else {
+            return Ok(true);
+        };
+        if self.raft.transferring().is_some() {
+            return Err(Refused::Transferring);
+        }
+        if self.done.scripting >= self.config.step_work {
+            return Ok(false);
+        }
+        let runner = self.scripts.runner.as_mut().filter(|_| self.machine.version.cluster >= SCRIPTED);
+        let ran = match runner.and_then(|runner| runner.run_stateless(&self.scripts.audience, script)) {
+            Some(ran) => ran,
+            None if self.follow_log(id, out)? => {
+                self.run_ahead(id, stamp, once, script).ok_or(Refused::NotRaised)?
+            }
+            None => return Ok(false),
+        };
+        if ran.is_aborted && !planted!("fork-keeps-an-aborted-script") {
+            self.drop_fork(out);
+        }
+        self.done.scripting = self.done.scripting.saturating_add(ran.work);
+        *script = ran.effects;
+        Ok(true)
+    }
+
+    /// Brings the fork to the entry before `next`. Returns whether this step had the time.
+    fn follow_log(&mut self, next: LogId, out: &mut Actions<S>) -> Result<bool, Refused> {
+        let ahead = match &mut self.scripts.ahead {
+            Some(ahead) => ahead,
+            none => {
+                let machine = self.machine.fork().ok_or(Refused::NotRaised)?;
+                none.insert(Box::new(Ahead { origin: machine.applied.index, machine, work: 0 }))
+            }
+        };
+        for entry in self.raft.entries(ahead.machine.applied.index + 1, next.index - 1) {
+            if self.done.scripting >= self.config.step_work {
+                return Ok(false);
+            }
+            let work = ahead.machine.work(entry).saturating_add(COPYING);
+            (ahead.work, self.done.scripting) =
+                (ahead.work.saturating_add(work), self.done.scripting.saturating_add(work));
+            // The state meets the same fault, and halts.
+            ahead.machine.apply(entry, &mut self.scripts.unread).map_err(|_| Refused::Busy)?;
+            self.scripts.unread.clear();
+        }
+        if let Some(leftovers) = ahead.machine.state.take_garbage() {
+            out.push(Action::Discard(Garbage::Leftovers(leftovers)));
+        }
+        Ok(true)
+    }
+
+    /// Runs a script as the entry `id` of the fork. `None` if the cluster's version has no scripts.
+    fn run_ahead(
+        &mut self,
+        id: LogId,
+        stamp: Stamp,
+        once: Option<(u64, u64, u64)>,
+        script: &Bytes,
+    ) -> Option<Ran> {
+        let Scripts { runner, ahead, audience, unread, .. } = &mut self.scripts;
+        let (runner, ahead) =
+            (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.cluster >= SCRIPTED)?);
+        // If its session does not let it run here, it does not on any node, and the entry needs no command.
+        let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
+        ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {
+            ran = runner.run(fork, context, audience, script, out)
+        });
+        unread.clear();
+        ahead.work = ahead.work.saturating_add(ran.work);
+        Some(ran)
+    }
+
+    /// Drops a fork that the log does not continue, or that is old. Called after each step.
+    #[inline]
+    pub(super) fn tend_fork(&mut self, out: &mut Actions<S>) {
+        let Some(ahead) = &self.scripts.ahead else { return };
+        let (end, applied) = (ahead.machine.applied, self.machine.applied.index);
+        let mut is_continued =
+            applied < end.index && self.raft.next_entry().is_some_and(|(next, _)| next.term == end.term);
+        planted!("fork-outlives-its-log" => is_continued = true);
+        if !is_continued || applied >= ahead.origin + MAX_AGE {
+            self.drop_fork(out);
+        }
+    }
+
+    fn drop_fork(&mut self, out: &mut Actions<S>) {
+        let Some(mut ahead) = self.scripts.ahead.take() else { return };
+        self.scripts.unread.shrink_to(64 << 10);
+        let leftovers = ahead.machine.state.take_garbage();
+        if ahead.work > DROPPED_HERE || leftovers.is_some() {
+            out.push(Action::Discard(Garbage::Leftovers(Box::new((ahead, leftovers)))));
+        }
+    }
+
+    /// Answers a script that only reads. Returns `None` without a runner.
+    #[inline(never)]
+    pub(super) fn answer_script(&mut self, script: &Bytes) -> Option<()> {
+        let (runner, context) = (self.scripts.runner.as_mut()?, self.machine.context_of_query(self.wall));
+        let ran = runner.run(
+            &mut self.machine.state.fork_state()?,
+            context,
+            &self.scripts.audience,
+            script,
+            self.replies.space(),
+        );
+        self.done.reading_scripts = self.done.reading_scripts.saturating_add(ran.work);
+        self.done.reading = self.done.reading.saturating_add(ran.work);
+        Some(())
+    }
+}

@@ -1,0 +1,177 @@
+//! EVAL, EVALSHA, their forms that only read, and SCRIPT.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::calls::Calls;
+use super::{Abort, Interpreter, MAX_TEXT, Script, flags, messages};
+use crate::codec::resp::{parse_integer, write};
+use crate::kv::{CommandError, Draft, OOM, Sha, sha_of};
+
+const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+
+/// Why a command has no reply yet.
+enum Failure {
+    Error(String),
+    Aborted(Abort),
+}
+
+impl<T: ToString> From<T> for Failure {
+    fn from(text: T) -> Self {
+        Self::Error(text.to_string())
+    }
+}
+
+/// Runs a command that a client has sent, and appends its reply.
+pub(super) fn command(
+    interpreter: &mut dyn Interpreter,
+    calls: &mut Calls<'_>,
+    words: &[Bytes],
+    out: &mut Vec<u8>,
+) -> Result<(), Abort> {
+    let is = |name: &str| words.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()));
+    let (by_sha, only_reads) = (is("evalsha") || is("evalsha_ro"), is("eval_ro") || is("evalsha_ro"));
+    let done = match words {
+        [_, script, count, rest @ ..] if by_sha || only_reads || is("eval") => split_keys(count, rest)
+            .and_then(|(keys, arguments)| {
+                Eval { script, by_sha, only_reads, keys, arguments }.run(interpreter, calls, out)
+            }),
+        [_, subcommand, rest @ ..] if is("script") => {
+            script(interpreter, &mut calls.draft, subcommand, rest, out)
+        }
+        [_, subcommand, rest @ ..] if is("pubsub") => {
+            messages::inspect(subcommand, rest, calls.audience, out).map_err(Failure::from)
+        }
+        _ => messages::publish(words, calls.audience, calls.draft.effects, out)
+            .ok_or_else(|| CommandError::unknown(words).into()),
+    };
+    match done {
+        Ok(()) => {}
+        Err(Failure::Error(text)) => write::error(out, &text),
+        Err(Failure::Aborted(abort)) => return Err(abort),
+    }
+    Ok(())
+}
+
+fn split_keys<'a>(count: &[u8], rest: &'a [Bytes]) -> Result<(&'a [Bytes], &'a [Bytes]), Failure> {
+    let count = usize::try_from(parse_integer(count).ok_or(CommandError::NotInteger)?)
+        .or(Err("ERR Number of keys can't be negative"))?;
+    Ok(rest.split_at_checked(count).ok_or("ERR Number of keys can't be greater than number of args")?)
+}
+
+struct Eval<'a> {
+    script: &'a Bytes,
+    by_sha: bool,
+    only_reads: bool,
+    keys: &'a [Bytes],
+    arguments: &'a [Bytes],
+}
+
+impl Eval<'_> {
+    fn run(
+        self,
+        interpreter: &mut dyn Interpreter,
+        calls: &mut Calls<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Failure> {
+        let sha = if self.by_sha { unhex(self.script).ok_or(NO_SCRIPT)? } else { sha_of(self.script) };
+        let known = calls.draft.sources().get(&sha).cloned();
+        match known {
+            None if self.by_sha => return Err(NO_SCRIPT.into()),
+            None if !compiles(interpreter, &sha, self.script, out)? => return Ok(()),
+            None if !self.only_reads => calls.draft.remember(self.script, false),
+            None | Some(_) => {}
+        }
+        let (flags, body) = flags::split(known.as_ref().unwrap_or(self.script))?;
+        if flags.are_declared && !flags.no_writes {
+            if self.only_reads {
+                return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+            }
+            if !flags.allow_oom && !calls.draft.has_room() {
+                return Err(OOM.into());
+            }
+        }
+        (calls.may_write, calls.may_grow) = (!self.only_reads && !flags.no_writes, flags.are_declared);
+        interpreter
+            .run(Script { sha: &sha, body }, self.keys, self.arguments, calls, out)
+            .map_err(Failure::Aborted)
+    }
+}
+
+fn compiles(
+    interpreter: &mut dyn Interpreter,
+    sha: &Sha,
+    text: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<bool, Failure> {
+    if text.len() > MAX_TEXT {
+        return Err(format!("ERR a script has at most {MAX_TEXT} bytes: pass its data as arguments").into());
+    }
+    interpreter.compile(Script { sha, body: flags::split(text)?.1 }, out).map_err(Failure::Aborted)
+}
+
+fn script(
+    interpreter: &mut dyn Interpreter,
+    draft: &mut Draft<'_>,
+    subcommand: &[u8],
+    rest: &[Bytes],
+    out: &mut Vec<u8>,
+) -> Result<(), Failure> {
+    let is_mode = |mode: &Bytes| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
+    match (&subcommand.to_ascii_lowercase()[..], rest) {
+        (b"load", [text]) => {
+            let sha = sha_of(text);
+            if !draft.sources().stays(&sha) {
+                if !compiles(interpreter, &sha, text, out)? {
+                    return Ok(());
+                }
+                if !draft.sources().has_room_to_stay(text) {
+                    return Err(
+                        "ERR loaded scripts may take 16 MiB together: send SCRIPT FLUSH, or use EVAL".into(),
+                    );
+                }
+                draft.remember(text, true);
+            }
+            write::bulk(out, hex(&sha).as_bytes());
+        }
+        (b"exists", [_, ..]) => {
+            write::array(out, rest.len());
+            rest.iter().for_each(|name| {
+                write::integer(out, unhex(name).is_some_and(|sha| draft.sources().get(&sha).is_some()).into())
+            });
+        }
+        (b"flush", [] | [_]) if rest.iter().all(is_mode) => {
+            draft.forget_sources();
+            write::simple(out, "OK");
+        }
+        (b"flush", _) => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
+        // A script has ended, or was aborted, before the next command runs.
+        (b"kill", []) => return Err("NOTBUSY No scripts in execution right now.".into()),
+        (name, _) => {
+            return Err(format!(
+                "ERR wrong number of arguments for 'script|{}' command",
+                name.escape_ascii()
+            )
+            .into());
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn hex(sha: &Sha) -> String {
+    sha.iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}
+
+fn unhex(digits: &[u8]) -> Option<Sha> {
+    let (digits, mut sha) = (<&[u8; 40]>::try_from(digits).ok()?, [0; 20]);
+    for (byte, &[high, low]) in sha.iter_mut().zip(digits.as_chunks().0) {
+        *byte = (char::from(high).to_digit(16)? << 4 | char::from(low).to_digit(16)?) as u8;
+    }
+    Some(sha)
+}

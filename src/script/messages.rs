@@ -1,0 +1,68 @@
+//! PUBLISH, SPUBLISH and PUBSUB. Their numbers are sums over all nodes.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::codec::resp::write;
+use crate::kv::Effects;
+use crate::pubsub::{Audience, MAX_NAME, Scope, Topic, matches};
+
+/// Publishes a message, and appends the number of its receivers. `None` for any other command.
+pub(super) fn publish(
+    words: &[Bytes],
+    audience: &Audience,
+    effects: &mut Effects,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let [name, channel, payload] = words else { return None };
+    let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
+    let scope = if is("publish") { Scope::Channel } else { is("spublish").then_some(Scope::Shard)? };
+    if channel.len() > MAX_NAME {
+        write::error(out, &format!("ERR the name of a channel has at most {MAX_NAME} bytes"));
+        return Some(());
+    }
+    effects.publish(scope, channel, payload);
+    write::integer(
+        out,
+        audience.reached_by(&Topic { scope, name: channel.clone() }).map(|(_, count)| count as i64).sum(),
+    );
+    Some(())
+}
+
+/// Appends the reply to PUBSUB, or returns its error.
+pub(super) fn inspect(
+    subcommand: &[u8],
+    rest: &[Bytes],
+    audience: &Audience,
+    out: &mut Vec<u8>,
+) -> Result<(), String> {
+    let name = subcommand.to_ascii_lowercase();
+    let scope = if name.starts_with(b"shard") { Scope::Shard } else { Scope::Channel };
+    match (&name[..], rest) {
+        (b"channels" | b"shardchannels", [] | [_]) => {
+            let fits = |name: &&Bytes| {
+                rest.iter().all(|pattern| pattern.len() <= MAX_NAME && matches(pattern, name))
+            };
+            write::request(out, &audience.names(scope).filter(fits).collect::<Vec<_>>());
+        }
+        (b"numsub" | b"shardnumsub", names) => {
+            write::array(out, 2 * names.len());
+            for name in names {
+                write::bulk(out, name);
+                write::integer(out, audience.subscribers(scope, name) as i64);
+            }
+        }
+        (b"numpat", []) => write::integer(out, audience.topics(Scope::Pattern) as i64),
+        (b"numpat", _) => return Err("ERR wrong number of arguments for 'pubsub|numpat' command".into()),
+        _ => {
+            let shown = subcommand.get(..128).unwrap_or(subcommand).escape_ascii();
+            return Err(format!(
+                "ERR unknown subcommand or wrong number of arguments for '{shown}'. Try PUBSUB HELP."
+            ));
+        }
+    }
+    Ok(())
+}

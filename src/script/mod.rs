@@ -1,0 +1,209 @@
+//! Runs the scripts and messages of the key-value store: EVAL, SCRIPT, PUBLISH and PUBSUB.
+//!
+//! ```text
+//!  gateway ─► node ─► replica ─► Engine ─► Interpreter ─► Host ─► a fork of the store
+//!                        ▲          │      (the driver's Lua)           │
+//!                        └─ effects ┴───────────────────────────────────┘
+//! ```
+//!
+//! Only the leader runs a script, and the log gets its effects: see [`Runner`]. So an interpreter that
+//! hangs or fails cannot do so on every node and at every restart, and its habits are no part of any format.
+//! PUBLISH goes the same way, because its reply is a number that no state machine knows.
+
+mod calls;
+mod eval;
+mod flags;
+mod messages;
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use crate::codec::resp::write;
+use crate::gateway::{Caller, Settings};
+use crate::kv::{self, Draft, Effects, KvStore, scripted};
+use crate::pubsub::Audience;
+use crate::replica::{Context, Ran, Runner};
+use calls::Calls;
+
+/// The longest text of a script, in bytes.
+pub const MAX_TEXT: usize = 1 << 20;
+
+/// The most bytes of the writes, the messages and the reply of a script together.
+pub const MAX_EFFECTS: usize = 15 << 20;
+
+/// What any script takes besides its interpreter, in nanoseconds.
+const LEAST_WORK: u64 = 1_000;
+
+/// A script.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Script<'a> {
+    /// The SHA-1 of its text, by which an interpreter can keep what it has compiled.
+    pub sha: &'a [u8; 20],
+    /// Its text. A first line that begins with `#!` is empty here.
+    pub body: &'a [u8],
+}
+
+/// The SHA-1 of `text` in hexadecimal digits, as SCRIPT LOAD returns it.
+pub fn sha1hex(text: &[u8]) -> alloc::string::String {
+    eval::hex(&kv::sha_of(text))
+}
+
+impl Script<'_> {
+    /// Its SHA-1 in hexadecimal digits.
+    pub fn name(&self) -> alloc::string::String {
+        eval::hex(self.sha)
+    }
+}
+
+/// Why a script was ended. Nothing of it is done then, and nothing of its transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Abort {
+    /// It ran for too long.
+    Time,
+    /// It needed too much memory.
+    Memory,
+    /// It exceeded [`MAX_EFFECTS`].
+    Size,
+}
+
+/// A language for scripts. It must bound time and memory: the node does nothing else meanwhile.
+pub trait Interpreter: Send {
+    /// A request begins. All its scripts share one limit of time.
+    fn begin(&mut self);
+
+    /// The nanoseconds since then.
+    fn spent(&self) -> u64;
+
+    /// Checks the time between the commands of a transaction.
+    ///
+    /// # Errors
+    ///
+    /// It is over.
+    fn check_time(&mut self) -> Result<(), Abort> {
+        Ok(())
+    }
+
+    /// Compiles a script. If its text is wrong, appends the error in RESP3 and returns `false`.
+    ///
+    /// # Errors
+    ///
+    /// A limit was reached.
+    fn compile(&mut self, script: Script<'_>, out: &mut Vec<u8>) -> Result<bool, Abort>;
+
+    /// Runs a script, which another node may have compiled, and appends one reply in RESP3. If that is an
+    /// error, what the script did before stays done.
+    ///
+    /// # Errors
+    ///
+    /// A limit was reached.
+    fn run(
+        &mut self,
+        script: Script<'_>,
+        keys: &[Bytes],
+        arguments: &[Bytes],
+        host: &mut dyn Host,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Abort>;
+}
+
+/// What a running script can do.
+pub trait Host {
+    /// Runs a command with the rights of the script's user, and appends its reply in RESP3.
+    ///
+    /// # Errors
+    ///
+    /// The script must end.
+    fn call(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort>;
+
+    /// Whether the user has the rights for a command. `None` if there is no such command.
+    fn may_call(&self, words: &[Bytes]) -> Option<bool>;
+}
+
+/// The [`Runner`] of the key-value store, for [`Node::run_scripts`](crate::node::Node::run_scripts).
+#[derive(Debug)]
+pub struct Engine<I> {
+    interpreter: I,
+    caller: Caller,
+    effects: Effects,
+}
+
+impl<I: Interpreter> Engine<I> {
+    /// An engine whose scripts keep the limits that `settings` has for keys and values.
+    pub fn new(interpreter: I, settings: Settings) -> Self {
+        Self { interpreter, caller: Caller::new(settings), effects: Effects::default() }
+    }
+}
+
+impl<I: Interpreter> Runner<KvStore> for Engine<I> {
+    fn run(
+        &mut self,
+        fork: &mut KvStore,
+        context: Context,
+        audience: &Audience,
+        script: &Bytes,
+        out: &mut Vec<u8>,
+    ) -> Ran {
+        let ((rules, script), start) = (scripted::unrestrict(script), out.len());
+        self.caller.assume(rules);
+        self.interpreter.begin();
+        let mut calls =
+            Calls::new(Draft::new(fork, context, &mut self.effects), &self.caller, audience, context);
+        let ended = match scripted::words(&script) {
+            Some(words) => eval::command(&mut self.interpreter, &mut calls, &words, out),
+            None => transaction(&mut self.interpreter, &mut calls, &script, out),
+        };
+        let abort =
+            ended.err().or((self.effects.len() + out.len() - start > MAX_EFFECTS).then_some(Abort::Size));
+        if let Some(abort) = abort {
+            let what = match abort {
+                Abort::Time => "takes too long",
+                Abort::Memory => "needs too much memory",
+                Abort::Size => "writes and returns too much for one entry of the log",
+            };
+            self.effects.clear();
+            out.truncate(start);
+            write::error(
+                out,
+                &alloc::format!("ERR the script {what}, and nothing of it was done: divide its work"),
+            );
+        }
+        Ran {
+            effects: self.effects.finish(&out[start..]),
+            is_aborted: abort.is_some(),
+            work: LEAST_WORK.saturating_add(self.interpreter.spent()),
+        }
+    }
+
+    fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
+        let (words, mut reply) = (scripted::words(&scripted::unrestrict(script).1)?, Vec::new());
+        messages::publish(&words, audience, &mut self.effects, &mut reply)?;
+        let matching = 20 * audience.topics(crate::pubsub::Scope::Pattern) as u64;
+        Some(Ran { effects: self.effects.finish(&reply), is_aborted: false, work: LEAST_WORK + matching })
+    }
+}
+
+/// EXEC with scripts among its commands.
+fn transaction(
+    interpreter: &mut dyn Interpreter,
+    calls: &mut Calls<'_>,
+    packed: &Bytes,
+    out: &mut Vec<u8>,
+) -> Result<(), Abort> {
+    let start = out.len();
+    let Some(commands) = calls.draft.open_transaction(packed, out) else { return Ok(()) };
+    write::array(out, commands.len());
+    for command in commands {
+        let last = out.len();
+        match scripted::words(&command) {
+            Some(words) => eval::command(interpreter, calls, &words, out)?,
+            None => calls.draft.run(scripted::call_of(command), out),
+        }
+        kv::limit_reply(out, start, last);
+        // Scripts may have made values longer than the cost of the transaction has foreseen.
+        interpreter.check_time()?;
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! The hash slots of Redis Cluster: CRC16 of the key, or of its hash tag, modulo 16,384.
+
+/// The number of slots.
+pub(crate) const SLOTS: u16 = 16384;
+
+/// CRC16/XMODEM (polynomial 0x1021, not reflected, initial value 0) of each byte, followed by 0 to 7 zeros.
+/// Above its 16 bits, each table has a bit of its own for `{`.
+static TABLES: [[u32; 256]; 8] = {
+    let (mut tables, mut byte) = ([[0; 256]; 8], 0);
+    while byte < 256 {
+        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
+        while bit < 64 {
+            crc = if crc & 0x8000 != 0 { (crc << 1) ^ 0x1021 } else { crc << 1 };
+            tables[bit / 8][byte] = crc as u32 | ((byte as u8 == b'{') as u32) << (16 + bit / 8);
+            bit += 1;
+        }
+        byte += 1;
+    }
+    tables
+};
+
+/// The checksum, and whether there is a `{`. Eight bytes at a time: the store asks for each key that it touches.
+#[inline(always)]
+fn scan(bytes: &[u8]) -> (u16, bool) {
+    let of = |zeros: usize, byte: u8| TABLES[zeros][usize::from(byte)];
+    let ((words, rest), mut crc, mut braces) = (bytes.as_chunks::<8>(), 0, 0);
+    for word in words {
+        let own = (0..8).fold(0, |sum, at| sum ^ of(7 - at, word[at]));
+        (crc, braces) = (own ^ of(7, (crc >> 8) as u8) ^ of(6, crc as u8), braces | own);
+    }
+    for &byte in rest {
+        (crc, braces) = ((crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte), braces | of(0, byte));
+    }
+    (crc as u16, braces >> 16 != 0)
+}
+
+#[inline(never)]
+fn crc16(bytes: &[u8]) -> u16 {
+    scan(bytes).0
+}
+
+/// The slot of a key. If the text between the first `{` and the next `}` is not empty, only that
+/// text counts.
+#[inline]
+pub(crate) fn of_key(key: &[u8]) -> u16 {
+    let (whole, has_brace) = scan(key);
+    (if has_brace { hash_tag(key).map_or(whole, crc16) } else { whole }) % SLOTS
+}
+
+fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    let open = key.iter().position(|&b| b == b'{')?;
+    let tag = key.get(open + 1..)?;
+    let close = tag.iter().position(|&b| b == b'}')?;
+    tag.get(..close).filter(|tag| !tag.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_are_those_of_redis() {
+        assert_eq!(crc16(b"123456789"), 0x31c3);
+        for (key, slot) in [
+            (&b"foo"[..], 12182),
+            (b"{foo}a", 12182),
+            (b"x{foo}", 12182),
+            (b"foo{}{bar}", 8363),
+            (b"", 0),
+            (b"{foo", of_key(b"{foo")),
+        ] {
+            assert_eq!(of_key(key), slot, "{}", key.escape_ascii());
+        }
+        assert_ne!(of_key(b"{foo"), 12182);
+    }
+
+    #[test]
+    fn a_tag_is_found_at_any_position() {
+        for at in 0..20 {
+            assert_eq!(of_key(&[&b"x".repeat(at)[..], b"{123456789}{{"].concat()), 0x31c3);
+        }
+    }
+}
