@@ -227,14 +227,15 @@ const fn refused_code(refused: Refused) -> u64 {
     match refused {
         // Kind 5 carries it, with the leader.
         Refused::NotLeader(_) | Refused::NoLeader => 0,
-        // The sender has applied the raise, and the leader will soon.
-        Refused::Busy | Refused::NotRaised => 1,
+        Refused::Busy => 1,
         Refused::TooLarge => 2,
         Refused::DiskFull => 3,
         Refused::AfterRefusal => 4,
         Refused::Stopping => 5,
         Refused::TimedOut => 6,
         Refused::Transferring => 7,
+        // Only for scripts, which no build sends that lacks this code.
+        Refused::NotRaised => 8,
         // Kind 7 stands for them.
         Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_) => u64::MAX,
     }
@@ -250,6 +251,7 @@ const fn refused(code: u64) -> Option<Refused> {
         5 => Refused::Stopping,
         6 => Refused::TimedOut,
         7 => Refused::Transferring,
+        8 => Refused::NotRaised,
         _ => return None,
     })
 }

@@ -432,6 +432,8 @@ impl<S: StateMachine> Node<S> {
     ) {
         let origin = Origin { from: From::Peer { link, connection, id }, epoch, write: write_len(&request) };
         match self.check_request(&request) {
+            // The sender has applied the raise, and this leader will soon.
+            Some(Refused::NotRaised) => self.peer_refused(origin, Refused::Busy),
             Some(refused) => self.peer_refused(origin, refused),
             None if self.requests.refuses(&origin) => self.peer_refused(origin, Refused::AfterRefusal),
             None => {
