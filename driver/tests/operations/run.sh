@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What operators do, with real processes and clients. Needs a release build and Debian's redis-server.
+# What operators and scripts do, with real processes and clients. Needs a release build and Debian's redis-server.
 #
 # run.sh [PYTEST FLAGS]         the quick tests, for .ci/run
 # run.sh all [PYTEST FLAGS]     also the long ones, for .ci/release. Needs root; installs what they use
