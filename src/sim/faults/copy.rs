@@ -31,6 +31,15 @@ pub(super) struct Copy {
     of: DiskId,
 }
 
+/// Whether all peers that a copy knows have left the cluster. Nobody can refuse it, and it serves nothing.
+fn is_stranded<S: StateMachine>(copy: NodeId, cluster: &Cluster<S>) -> bool {
+    cluster.status(copy).zip(cluster.committed_configuration()).is_some_and(|(status, current)| {
+        let knows_a_member =
+            status.members.keys().any(|id| *id != status.id && current.members.contains_key(id));
+        !knows_a_member && status.raft.is_some_and(|raft| raft.leader.is_none())
+    })
+}
+
 impl Nemesis {
     /// A copy of a directory is started: beside the original, which is well, or in another place after its end. In that case
     /// somebody starts the original again later.
@@ -94,7 +103,7 @@ impl Nemesis {
             let is_refused = !cluster.is_up(name);
             // An original that was refused may have been replaced since: then it has another disk.
             let goes_on = cluster.is_up(original) && cluster.machine(original).config.fresh_disk == of;
-            if !is_refused && goes_on {
+            if !is_refused && goes_on && !is_stranded(name, cluster) {
                 let what = "copy: it goes on beside its original, and nobody refuses it";
                 return Err(cluster.violation(original, format!("{what}: {:?}", cluster.status(name))));
             }
