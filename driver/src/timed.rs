@@ -120,6 +120,13 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.note(query, start);
     }
 
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        let start = self.start();
+        let shared = self.state.query_or_share(context, query, out);
+        self.note(query, start);
+        shared
+    }
+
     fn next_deadline(&self) -> Option<Millis> {
         self.state.next_deadline()
     }

@@ -14,6 +14,8 @@ pub(super) struct Output {
     /// What precedes the buffer, once a long message was shared, and its length.
     pieces: VecDeque<Bytes>,
     in_pieces: usize,
+    /// Whether all that waits is one piece with a long reply.
+    is_alone: bool,
     buffer: Vec<u8>,
     written: usize,
 }
@@ -21,24 +23,38 @@ pub(super) struct Output {
 impl Output {
     /// The buffer to append to.
     pub(super) fn end(&mut self) -> &mut Vec<u8> {
+        if self.is_alone {
+            self.gather();
+        }
         &mut self.buffer
     }
 
-    /// Appends `bytes`. If they are long and nothing waits, their memory becomes the buffer.
+    /// Moves a long reply into the buffer: drivers may rely on getting all replies in one slice.
+    #[cold]
+    fn gather(&mut self) {
+        (self.is_alone, self.in_pieces) = (false, 0);
+        if let Some(reply) = self.pieces.pop_front() {
+            self.buffer = reply.into();
+        }
+    }
+
+    /// Appends `bytes`. If they are long and nothing waits, they are not copied.
     #[inline]
     pub(super) fn push(&mut self, bytes: Bytes) {
-        if bytes.len() > KEEP && self.buffer.is_empty() {
-            self.buffer = bytes.into();
+        if bytes.len() > KEEP && self.len() == 0 {
+            (self.is_alone, self.in_pieces) = (true, bytes.len());
+            self.pieces.push_back(bytes);
         } else {
-            self.buffer.extend_from_slice(&bytes);
+            self.end().extend_from_slice(&bytes);
         }
     }
 
     /// Appends bytes that many connections get. Long ones are not copied.
     pub(super) fn share(&mut self, bytes: &Bytes) {
         if bytes.len() <= KEEP {
-            return self.buffer.extend_from_slice(bytes);
+            return self.end().extend_from_slice(bytes);
         }
+        self.is_alone = false;
         let before =
             Bytes::from(core::mem::take(&mut self.buffer)).slice(core::mem::take(&mut self.written)..);
         self.in_pieces += before.len() + bytes.len();
@@ -79,7 +95,7 @@ impl Output {
 
     /// Removes and returns all bytes.
     pub(super) fn take(&mut self) -> Vec<u8> {
-        let mut taken = core::mem::take(&mut self.buffer);
+        let mut taken = core::mem::take(self.end());
         taken.drain(..core::mem::take(&mut self.written));
         if core::mem::take(&mut self.in_pieces) > 0 {
             taken.splice(..0, self.pieces.drain(..).flatten());
@@ -127,7 +143,7 @@ mod tests {
         let long = |byte| Bytes::from(alloc::vec![byte; 2 * KEEP]);
         let (mut output, first) = (Output::default(), long(1));
         let address = first.as_ptr();
-        output.push(first);
+        output.push(first.clone());
         assert_eq!(output.waiting().as_ptr(), address);
         output.written(3);
         output.push(long(2));

@@ -8,9 +8,11 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
+use super::operation::{Operation, whole};
 use super::packing::READ;
 use super::snapshot::{KvRestorer, KvView};
 use super::store::{Keyed, KvStore};
+use super::values::Get;
 use super::words::Words;
 use super::{Classes, effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
@@ -82,6 +84,16 @@ impl StateMachine for KvStore {
             _ => table::read(self, context, query, false, out),
         };
         done.unwrap_or_else(|malformed| malformed.reply(out));
+    }
+
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        if let Some((&Get::OPCODE, arguments)) = query.split_first()
+            && let Ok(key) = whole::<Get>(arguments)
+        {
+            return Get::run_or_share(self, key, out);
+        }
+        self.query(context, query, out);
+        None
     }
 
     fn work(&self, command: &[u8]) -> u64 {

@@ -19,7 +19,7 @@ const MAX_EVICTIONS: usize = 64;
 
 /// The bytes that a record counts.
 pub(super) fn counted(record: &Record) -> u64 {
-    record.bytes().len() as u64 + (PER_KEY - HEADER as u64)
+    record.len() as u64 + (PER_KEY - HEADER as u64)
 }
 
 impl KvStore {

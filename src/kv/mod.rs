@@ -51,6 +51,7 @@ mod keyspace;
 mod lcs;
 mod lifetime;
 mod limits;
+mod long_record;
 mod machine;
 mod many;
 mod memory;

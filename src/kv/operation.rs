@@ -70,7 +70,7 @@ pub(super) trait Read: Operation {
 }
 
 /// Reads all arguments. Nothing of a command runs unless all of it can be read.
-fn whole<T: Operation + ?Sized>(arguments: &[u8]) -> Result<T::Arguments<'_>, Malformed> {
+pub(super) fn whole<T: Operation + ?Sized>(arguments: &[u8]) -> Result<T::Arguments<'_>, Malformed> {
     let mut from = Unpacker::new(arguments);
     let arguments = T::unpack(&mut from).filter(|_| from.rest().is_empty());
     arguments.ok_or(Malformed::Arguments(T::OPCODE))

@@ -11,7 +11,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use bytes::Bytes;
+
 use super::limits::{MAX_KEY, MAX_VALUE};
+use super::long_record::LongRecord;
 use crate::checksum;
 
 /// Bytes before the key.
@@ -24,7 +27,7 @@ pub(super) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_VALUE;
 /// is not copied for every piece.
 const GROWING_FROM: usize = 256;
 
-/// From this many bytes on a new record is written straight into its own vector, for one copy less.
+/// From this many bytes on a new record is a [`LongRecord`], and GET shares a value instead of copying it.
 const LARGE: usize = 4096;
 
 /// The digest covers a record in blocks of so many bytes, so that a change at the end of a long value costs two blocks.
@@ -39,27 +42,7 @@ pub(super) enum Record {
     /// Exactly its bytes; the second pointer-sized word is their length.
     Exact(Arc<[u8]>),
     /// Long, or appended to: with room to grow.
-    Growing(Arc<Growing>),
-}
-
-/// The bytes of a long record.
-#[derive(Clone)]
-pub(super) struct Growing {
-    bytes: Vec<u8>,
-    /// Its whole digest, or 0 if that has to be computed. Who overwrites a long value need not read it for that.
-    digest: u128,
-}
-
-impl Growing {
-    fn record(bytes: Vec<u8>) -> Record {
-        Record::Growing(Arc::new(Self { bytes, digest: 0 }))
-    }
-
-    /// To be changed.
-    fn bytes_mut(&mut self) -> &mut Vec<u8> {
-        self.digest = 0;
-        &mut self.bytes
-    }
+    Long(Arc<LongRecord>),
 }
 
 /// What a record holds besides its key and value.
@@ -74,15 +57,17 @@ pub(super) struct Meta {
 impl Record {
     /// A record of a key and a value within their limits. `scratch` is overwritten.
     pub(super) fn new(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
-        let len = HEADER + key.len() + value.len();
-        if len >= LARGE {
-            let mut bytes = Vec::with_capacity(len);
-            write(&mut bytes, meta, key, value);
-            return Growing::record(bytes);
-        }
         scratch.clear();
-        write(scratch, meta, key, value);
+        write_head(scratch, meta, key);
+        if scratch.len() + value.len() >= LARGE {
+            return Self::long(scratch, value, 0);
+        }
+        scratch.extend_from_slice(value);
         Self::Exact(Arc::from(scratch.as_slice()))
+    }
+
+    fn long(head: &[u8], value: &[u8], spare: usize) -> Self {
+        Self::Long(Arc::new(LongRecord::new(head, value, spare)))
     }
 
     /// A record of bytes from outside; `None` when they are not a record.
@@ -90,31 +75,56 @@ impl Record {
         let value = bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_VALUE);
         value.filter(|_| key_len(bytes) <= MAX_KEY)?;
         if bytes.len() >= LARGE {
-            return Some(Growing::record(bytes.to_vec()));
+            let (head, value) = bytes.split_at_checked(HEADER + key_len(bytes))?;
+            return Some(Self::long(head, value, 0));
         }
         Some(Self::Exact(Arc::from(bytes)))
     }
 
-    /// All of it, as a snapshot has it.
-    pub(super) fn bytes(&self) -> &[u8] {
+    /// All of it, as a snapshot has it, in two pieces.
+    pub(super) fn pieces(&self) -> [&[u8]; 2] {
+        match self {
+            Self::Exact(bytes) => [bytes, &[]],
+            Self::Long(long) => [long.head(), long.value()],
+        }
+    }
+
+    /// The length of both pieces.
+    pub(super) fn len(&self) -> usize {
+        let [front, back] = self.pieces();
+        front.len() + back.len()
+    }
+
+    /// The first piece, which has header and key.
+    fn front(&self) -> &[u8] {
         match self {
             Self::Exact(bytes) => bytes,
-            Self::Growing(long) => &long.bytes,
+            Self::Long(long) => long.head(),
         }
     }
 
     pub(super) fn key(&self) -> &[u8] {
-        let bytes = self.bytes();
+        let bytes = self.front();
         bytes.get(HEADER..HEADER + key_len(bytes)).unwrap_or_default()
     }
 
     pub(super) fn value(&self) -> &[u8] {
-        let bytes = self.bytes();
-        bytes.get(HEADER + key_len(bytes)..).unwrap_or_default()
+        match self {
+            Self::Exact(bytes) => bytes.get(HEADER + key_len(bytes)..).unwrap_or_default(),
+            Self::Long(long) => long.value(),
+        }
+    }
+
+    /// The value as a bulk string, if sharing it is cheaper than copying it.
+    pub(super) fn shared_reply(&self) -> Option<Bytes> {
+        match self {
+            Self::Long(long) if long.value().len() >= LARGE => Some(long.reply()),
+            Self::Long(_) | Self::Exact(_) => None,
+        }
     }
 
     pub(super) fn meta(&self) -> Meta {
-        let word = |at: usize| self.bytes().get(at..).and_then(|b| b.first_chunk()).copied();
+        let word = |at: usize| self.front().get(at..).and_then(|b| b.first_chunk()).copied();
         Meta {
             version: u64::from_le_bytes(word(0).unwrap_or_default()),
             deadline: u64::from_le_bytes(word(8).unwrap_or_default()),
@@ -124,89 +134,62 @@ impl Record {
     /// Reads as much of it as a write of a short record does, to have it near.
     pub(super) fn touch(&self) -> u8 {
         const LINE: usize = 64;
-        self.bytes().iter().step_by(LINE).take(4).fold(0, |sum, byte| sum ^ byte)
+        self.front().iter().step_by(LINE).take(4).fold(0, |sum, byte| sum ^ byte)
     }
 
     /// Replaces the value: in place when nobody shares the record and the length stays.
     pub(super) fn set_value(&mut self, meta: Meta, value: &[u8], scratch: &mut Vec<u8>) {
-        if self.value().len() == value.len()
-            && let Some(bytes) = self.unshared()
-        {
-            let at = HEADER + key_len(bytes);
-            if let Some(place) = bytes.get_mut(at..).filter(|place| place.len() == value.len()) {
-                place.copy_from_slice(value);
+        match self.unshared() {
+            Some((head, old)) if old.len() == value.len() => {
+                old.copy_from_slice(value);
+                write_meta(head, meta);
             }
-            write_meta(bytes, meta);
-            return;
+            Some(_) | None => *self = Self::new(meta, self.key(), value, scratch),
         }
-        *self = Self::new(meta, self.key(), value, scratch);
     }
 
     /// Replaces version and deadline: in place when nobody shares the record.
     pub(super) fn set_meta(&mut self, meta: Meta) {
-        if self.unshared().is_none() {
-            *self = match self {
-                Self::Exact(bytes) => Self::Exact(Arc::from(&bytes[..])),
-                Self::Growing(long) => Growing::record(long.bytes.clone()),
-            };
-        }
-        if let Some(bytes) = self.unshared() {
-            write_meta(bytes, meta);
-        }
+        write_meta(self.owned().0, meta);
     }
 
     /// Adds `tail` to the value, whose length with it must be within its limit.
     pub(super) fn append(&mut self, meta: Meta, tail: &[u8], scratch: &mut Vec<u8>) {
-        let len = self.bytes().len() + tail.len();
+        let len = self.len() + tail.len();
+        if matches!(self, Self::Exact(_)) && len >= GROWING_FROM {
+            let head = self.front().get(..self.value_start()).unwrap_or_default();
+            *self = Self::long(head, self.value(), tail.len() + len / 4);
+        }
         match self {
-            Self::Growing(long) => {
-                let bytes = Arc::make_mut(long).bytes_mut();
-                if bytes.capacity() < len {
-                    // A quarter more bounds the waste, and doubling is not needed for a constant cost per byte.
-                    bytes.reserve_exact(tail.len() + len / 4);
-                }
-                bytes.extend_from_slice(tail);
-                write_meta(bytes, meta);
-            }
-            Self::Exact(bytes) if len >= GROWING_FROM => {
-                let mut longer = Vec::with_capacity(len + len / 4);
-                longer.extend_from_slice(bytes);
-                longer.extend_from_slice(tail);
-                write_meta(&mut longer, meta);
-                *self = Growing::record(longer);
-            }
+            Self::Long(long) => Arc::make_mut(long).append(tail),
             Self::Exact(bytes) => {
                 scratch.clear();
                 scratch.extend_from_slice(bytes);
                 scratch.extend_from_slice(tail);
-                write_meta(scratch, meta);
-                *self = Self::Exact(Arc::from(scratch.as_slice()));
+                *bytes = Arc::from(scratch.as_slice());
             }
         }
+        self.set_meta(meta);
     }
 
     /// Puts `part` into the value from byte `at` on; what is missing before it becomes zeros. The length with it must be
     /// within its limit.
     pub(super) fn patch(&mut self, meta: Meta, at: usize, part: &[u8], scratch: &mut Vec<u8>) {
-        let start = self.value_start() + at;
-        let end = start + part.len();
-        let missing = end.saturating_sub(self.bytes().len());
+        let end = at + part.len();
+        let missing = end.saturating_sub(self.value().len());
         if missing > 0 {
             self.append(meta, &alloc::vec![0; missing], scratch);
         }
-        let bytes = match self {
-            Self::Exact(bytes) => Arc::make_mut(bytes),
-            Self::Growing(long) => Arc::make_mut(long).bytes_mut(),
-        };
-        if let Some(place) = bytes.get_mut(start..end) {
+        let (head, value) = self.owned();
+        if let Some(place) = value.get_mut(at..end) {
             place.copy_from_slice(part);
         }
-        write_meta(bytes, meta);
+        write_meta(head, meta);
     }
 
-    /// Where in [`bytes`](Self::bytes) the value begins.
+    /// Where in its [`pieces`](Self::pieces) the value begins.
     pub(super) fn value_start(&self) -> usize {
-        HEADER + key_len(self.bytes())
+        HEADER + key_len(self.front())
     }
 
     /// The part of the record's digest that a change of these bytes of the record may change: its first block, which has
@@ -215,42 +198,66 @@ impl Record {
     /// The digest of a record is the wrapping sum of its blocks' hashes, each keyed by `seed`, the key's own hash and
     /// the block's number.
     pub(super) fn digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
-        let bytes = self.bytes();
-        let (head, _) = bytes.split_at(bytes.len().min(DIGEST_BLOCK));
+        if let Self::Exact(bytes) = self
+            && bytes.len() <= DIGEST_BLOCK
+        {
+            return checksum::wide(bytes, seed ^ key_hash);
+        }
         let first = (changed.start / DIGEST_BLOCK).max(1);
-        let end = changed.end.div_ceil(DIGEST_BLOCK).saturating_mul(DIGEST_BLOCK).min(bytes.len());
-        let part = |number: usize, block: &[u8]| {
+        let end = changed.end.min(self.len()).div_ceil(DIGEST_BLOCK);
+        let hash = |number: usize| {
             let key = seed ^ key_hash.wrapping_add((number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-            checksum::wide(block, key)
+            match self.range(number * DIGEST_BLOCK..(number + 1) * DIGEST_BLOCK) {
+                [block, []] | [[], block] => checksum::wide(block, key),
+                both => checksum::wide(&both.concat(), key),
+            }
         };
-        let rest = bytes.get(first * DIGEST_BLOCK..end).unwrap_or_default().chunks(DIGEST_BLOCK);
-        rest.zip(first..).fold(part(0, head), |sum, (block, number)| sum.wrapping_add(part(number, block)))
+        (first..end).fold(hash(0), |sum, number| sum.wrapping_add(hash(number)))
+    }
+
+    /// These bytes of its [`pieces`](Self::pieces), as far as they exist.
+    pub(super) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
+        let [front, back] = self.pieces();
+        let in_back = start.saturating_sub(front.len())..end.saturating_sub(front.len()).min(back.len());
+        [front.get(start..end.min(front.len())).unwrap_or_default(), back.get(in_back).unwrap_or_default()]
     }
 
     /// The whole digest, if it was [noted](Self::note_digest) since the record was changed.
     pub(super) fn noted_digest(&self) -> Option<u128> {
         match self {
-            Self::Growing(long) if long.digest != 0 => Some(long.digest),
-            Self::Growing(_) | Self::Exact(_) => None,
+            Self::Long(long) if long.digest != 0 => Some(long.digest),
+            Self::Long(_) | Self::Exact(_) => None,
         }
     }
 
     /// Notes the whole digest of a long record that nobody shares.
     pub(super) fn note_digest(&mut self, digest: u128) {
-        if let Self::Growing(long) = self
+        if let Self::Long(long) = self
             && let Some(long) = Arc::get_mut(long)
         {
             long.digest = digest;
         }
     }
 
-    /// The bytes, if nobody shares them.
-    fn unshared(&mut self) -> Option<&mut [u8]> {
+    /// Header with key, and value, if nobody shares them.
+    fn unshared(&mut self) -> Option<(&mut [u8], &mut [u8])> {
         match self {
-            Self::Exact(bytes) => Arc::get_mut(bytes),
-            Self::Growing(long) => Arc::get_mut(long).map(|long| long.bytes_mut().as_mut_slice()),
+            Self::Exact(bytes) => Arc::get_mut(bytes).map(parts_mut),
+            Self::Long(long) => Arc::get_mut(long).map(LongRecord::parts_mut),
         }
     }
+
+    /// The same, of a copy if they are shared.
+    fn owned(&mut self) -> (&mut [u8], &mut [u8]) {
+        match self {
+            Self::Exact(bytes) => parts_mut(Arc::make_mut(bytes)),
+            Self::Long(long) => Arc::make_mut(long).parts_mut(),
+        }
+    }
+}
+
+fn parts_mut(record: &mut [u8]) -> (&mut [u8], &mut [u8]) {
+    record.split_at_mut_checked(HEADER + key_len(record)).unwrap_or_default()
 }
 
 fn key_len(record: &[u8]) -> usize {
@@ -258,12 +265,11 @@ fn key_len(record: &[u8]) -> usize {
     word.map_or(0, |word| u32::from_le_bytes(word) as usize)
 }
 
-fn write(out: &mut Vec<u8>, meta: Meta, key: &[u8], value: &[u8]) {
+fn write_head(out: &mut Vec<u8>, meta: Meta, key: &[u8]) {
     out.extend_from_slice(&meta.version.to_le_bytes());
     out.extend_from_slice(&meta.deadline.to_le_bytes());
     out.extend_from_slice(&(key.len() as u32).to_le_bytes());
     out.extend_from_slice(key);
-    out.extend_from_slice(value);
 }
 
 fn write_meta(record: &mut [u8], meta: Meta) {
@@ -294,22 +300,22 @@ mod tests {
             let (key, value) = (alloc::vec![b'k'; key], alloc::vec![b'v'; value]);
             let record = Record::new(meta(7), &key, &value, &mut Vec::new());
             assert_eq!((record.key(), record.value(), record.meta()), (&key[..], &value[..], meta(7)));
-            let again = Record::from_bytes(record.bytes()).unwrap();
-            assert_eq!(again.bytes(), record.bytes());
+            let again = Record::from_bytes(&record.pieces().concat()).unwrap();
+            assert_eq!(again.pieces().concat(), record.pieces().concat());
         }
     }
 
     #[test]
     fn bytes_that_are_no_record_are_refused() {
-        let good = Record::new(meta(1), b"key", b"", &mut Vec::new()).bytes().to_vec();
+        let good = Record::new(meta(1), b"key", b"", &mut Vec::new()).pieces().concat();
         assert!(Record::from_bytes(&good).is_some());
         assert!(Record::from_bytes(&good[..good.len() - 1]).is_none());
         assert!(Record::from_bytes(&good[..HEADER - 1]).is_none());
         assert!(Record::from_bytes(&[]).is_none());
         let long_key = Record::new(meta(1), &alloc::vec![0; MAX_KEY + 1], b"", &mut Vec::new());
-        assert!(Record::from_bytes(long_key.bytes()).is_none());
+        assert!(Record::from_bytes(&long_key.pieces().concat()).is_none());
         let long_value = Record::new(meta(1), b"", &alloc::vec![0; MAX_VALUE + 1], &mut Vec::new());
-        assert!(Record::from_bytes(long_value.bytes()).is_none());
+        assert!(Record::from_bytes(&long_value.pieces().concat()).is_none());
     }
 
     #[test]
@@ -328,9 +334,9 @@ mod tests {
     fn a_value_of_the_same_length_stays_where_it_is() {
         for len in [1, 10, 5000] {
             let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
-            let place = record.bytes().as_ptr();
+            let place = record.front().as_ptr();
             record.set_value(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
-            assert_eq!(record.bytes().as_ptr(), place);
+            assert_eq!(record.front().as_ptr(), place);
             assert_eq!((record.key(), record.meta()), (&b"k"[..], meta(2)));
         }
     }
@@ -340,9 +346,9 @@ mod tests {
         let mut record = Record::new(meta(1), b"k", b"", &mut Vec::new());
         let mut moved = 0;
         for i in 0..100_000_u32 {
-            let place = record.bytes().as_ptr();
+            let place = record.front().as_ptr();
             record.append(meta(1), &i.to_le_bytes(), &mut Vec::new());
-            moved += usize::from(i > 100 && place != record.bytes().as_ptr());
+            moved += usize::from(i > 100 && place != record.front().as_ptr());
         }
         assert_eq!(record.value().len(), 400_000);
         assert!(moved < 50, "{moved}");
@@ -377,12 +383,49 @@ mod tests {
     fn a_digest_from_somewhere_on_is_what_an_append_changes() {
         for len in [0, 1, 4000, 4075, 4076, 4096, 10_000, 12_267] {
             let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
-            let (whole, from) = (record.digest(5, 6, ALL), record.bytes().len());
+            let (whole, from) = (record.digest(5, 6, ALL), record.len());
             let before = record.digest(5, 6, from..usize::MAX);
             record.append(meta(2), b"tail", &mut Vec::new());
             let after = whole.wrapping_sub(before).wrapping_add(record.digest(5, 6, from..usize::MAX));
             assert_eq!(after, record.digest(5, 6, ALL), "{len}");
             assert_ne!(after, whole);
+        }
+    }
+
+    #[test]
+    fn the_digest_does_not_depend_on_where_the_pieces_meet() {
+        for key in [0, 16, DIGEST_BLOCK - HEADER - 1, DIGEST_BLOCK - HEADER, 1_500, 5_000] {
+            for value in [0, 1, 1_024, 5_000] {
+                let bytes = |len| (0..len).map(|i| (i % 251) as u8).collect::<Vec<_>>();
+                let whole =
+                    Record::new(meta(1), &bytes(key), &bytes(value), &mut Vec::new()).pieces().concat();
+                let long = Record::long(&whole[..HEADER + key], &whole[HEADER + key..], 0);
+                assert_eq!(
+                    long.digest(5, 6, ALL),
+                    Record::Exact(whole.into()).digest(5, 6, ALL),
+                    "{key} {value}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_shared_reply_is_the_value_at_the_time_of_the_read() {
+        let changes: [fn(&mut Record); 4] = [
+            |record| record.set_value(meta(2), &[b'b'; 9_999], &mut Vec::new()),
+            |record| record.append(meta(2), b"a fifth digit", &mut Vec::new()),
+            |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
+            |record| record.patch(meta(2), 100_000, b"part", &mut Vec::new()),
+        ];
+        let bulk =
+            |value: &[u8]| [alloc::format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
+        for change in changes {
+            let mut record = Record::new(meta(1), b"k", &[b'a'; 9_999], &mut Vec::new());
+            let before = record.shared_reply().unwrap();
+            assert_eq!(before[7..].as_ptr(), record.value().as_ptr());
+            change(&mut record);
+            assert_eq!(before, bulk(&[b'a'; 9_999]));
+            assert_eq!(record.shared_reply().unwrap(), bulk(record.value()));
         }
     }
 }

@@ -96,16 +96,16 @@ impl View for KvView {
             if self.written.is_none() && out.len() >= end {
                 return true;
             }
-            let bytes = record.bytes();
             let written = self.written.unwrap_or_else(|| {
-                out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
+                out.extend_from_slice(&(record.len() as u32).to_le_bytes());
                 0
             });
-            let rest = bytes.get(written..).unwrap_or_default();
-            let now = rest.len().min(end.saturating_sub(out.len()));
-            out.extend_from_slice(rest.get(..now).unwrap_or_default());
-            if now < rest.len() {
-                self.written = Some(written + now);
+            let to = written.saturating_add(end.saturating_sub(out.len()));
+            for piece in record.range(written..to).into_iter().filter(|piece| !piece.is_empty()) {
+                out.extend_from_slice(piece);
+            }
+            if to < record.len() {
+                self.written = Some(to);
                 return true;
             }
             self.written = None;

@@ -267,12 +267,12 @@ impl KvStore {
     pub(super) fn extend(&mut self, version: u64, key: &[u8], tail: &[u8]) {
         let place = self.keyed.place(key);
         let Some(record) = self.tree.get_mut(place, key) else { return };
-        let end = record.bytes().len();
+        let end = record.len();
         let before = self.keyed.digest(place, record, end..usize::MAX);
         let meta = Meta { version, ..record.meta() };
         record.append(meta, tail, &mut self.scratch);
         self.bytes += tail.len() as u64;
-        let end = if planted!("append-digests-from-its-end") { record.bytes().len() } else { end };
+        let end = if planted!("append-digests-from-its-end") { record.len() } else { end };
         let after = self.keyed.digest(place, record, end..usize::MAX);
         self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
     }
@@ -284,7 +284,7 @@ impl KvStore {
         let Some(record) = self.tree.get_mut(place, key) else { return };
         let start = record.value_start() + at;
         // Zeros that come between the old end and the part are a change, too.
-        let changed = start.min(record.bytes().len())..start + part.len();
+        let changed = start.min(record.len())..start + part.len();
         let before = self.keyed.digest(place, record, changed.clone());
         let meta = Meta { version, ..record.meta() };
         self.bytes -= counted(record);

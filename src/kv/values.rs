@@ -91,6 +91,18 @@ impl Operation for Get {
     }
 }
 
+impl Get {
+    /// Returns the reply if the value is long, and appends it otherwise.
+    pub(super) fn run_or_share(store: &KvStore, key: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        let record = store.look_up(key);
+        let shared = record.and_then(Record::shared_reply);
+        if shared.is_none() {
+            value_or_null(record, out);
+        }
+        shared
+    }
+}
+
 impl Read for Get {
     fn run(store: &KvStore, _: Context, key: &[u8], out: &mut Vec<u8>) {
         value_or_null(store.look_up(key), out);

@@ -289,10 +289,10 @@ impl<S: StateMachine> Machine<S> {
         self.read_time = self.read_time.max(time);
     }
 
-    /// Answers a query from the state as it is. `wall` is this node's clock.
-    pub(super) fn query(&mut self, query: &[u8], wall: Millis, out: &mut Vec<u8>) {
+    /// Answers a query from the state as it is, by [`StateMachine::query_or_share`]. `wall` is this node's clock.
+    pub(super) fn query(&mut self, query: &[u8], wall: Millis, out: &mut Vec<u8>) -> Option<Bytes> {
         let context = self.context_of_query(wall);
-        self.state.query(context, query, out);
+        self.state.query_or_share(context, query, out)
     }
 
     /// The context of a query. The state is told its time.

@@ -228,6 +228,13 @@ pub trait StateMachine: Sized + Send + 'static {
     /// the last applied entry.
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>);
 
+    /// Like [`query`](Self::query), but may return the whole reply instead of appending it. Implement it
+    /// if the state contains long replies as they are sent: they then reach the socket without a copy.
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        self.query(context, query, out);
+        None
+    }
+
     /// The estimated nanoseconds for applying `command` or answering it as a query, besides the
     /// cost of its bytes and its reply. The order of magnitude is enough. After [much
     /// work](super::Config::step_work), a step leaves the rest to the next one. Called before each

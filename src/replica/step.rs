@@ -476,8 +476,12 @@ impl<S: StateMachine> Replica<S> {
     fn answer(&mut self, tag: Tag, query: &Bytes, out: &mut Actions<S>) {
         self.done.reading = self.done.reading.saturating_add(self.machine.state.work(query));
         let start = self.replies.mark();
-        if !S::is_script(query) || self.answer_script(query).is_none() {
-            self.machine.query(query, self.wall, self.replies.space());
+        if (!S::is_script(query) || self.answer_script(query).is_none())
+            && let Some(shared) = self.machine.query(query, self.wall, self.replies.space())
+        {
+            self.done.read_bytes = self.done.read_bytes.saturating_add(shared.len());
+            self.replies.forget(start);
+            return self.replies.ended(tag, Outcome::Reply(shared));
         }
         let bytes = self.replies.mark().saturating_sub(start);
         self.done.read_bytes = self.done.read_bytes.saturating_add(bytes);
