@@ -135,7 +135,7 @@ impl Disk {
         self.0.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn path(&self, file: FileName) -> PathBuf {
+    pub(crate) fn path(&self, file: FileName) -> PathBuf {
         self.0.path.join(file.to_string())
     }
 
@@ -421,7 +421,7 @@ fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()
 }
 
 /// What the library calls an error of the operating system, other than that of a sync.
-fn classify(file: Option<FileName>, error: &io::Error) -> DiskError {
+pub(crate) fn classify(file: Option<FileName>, error: &io::Error) -> DiskError {
     match (error.kind(), file) {
         (io::ErrorKind::NotFound, Some(file)) => DiskError::NotFound(file),
         (io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, Some(file)) => DiskError::NoSpace(file),

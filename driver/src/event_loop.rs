@@ -8,6 +8,7 @@
 //!
 //! 1. **Sleep** until a socket is ready, a thread rings the bell, or the next deadline of the node,
 //!    a client or a link has come. If work is left from the last turn, the poll does not wait.
+//!    During a quick exchange, a leader polls for a moment first ([`Settings::busy_poll`]).
 //! 2. **Read.** Accept new connections, and read a limited number of bytes from each ready socket,
 //!    so that no node and no client can starve the others. A socket with more data stays in a list
 //!    for the next turn. Frames of other nodes become events immediately. Bytes of clients go to
@@ -79,7 +80,7 @@ use crate::alarm::Alarm;
 use crate::backups::Backups;
 use crate::bell::Bell;
 use crate::clients::Clients;
-use crate::clock::Clock;
+use crate::clock::{Clock, micros};
 use crate::handle::{Calls, Facts, Handle};
 use crate::http::{Gauges, Http};
 use crate::job_lane::JobLanes;
@@ -236,7 +237,9 @@ where
         let now = self.clock.mono();
         let time = if busy { 0 } else { self.sleep(now) };
         self.alarm.ask(now);
-        let polled = self.sleeper.wait(&mut self.poll, readiness, now, time);
+        // Followers on the leader's machine would take the processors from it and from the client.
+        let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
+        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time, limit);
         self.bell.get_up();
         match polled {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),

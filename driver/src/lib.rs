@@ -56,10 +56,12 @@ mod appetite;
 mod backups;
 mod bell;
 pub mod blocking_client;
+mod busy_poll;
 pub mod cli;
 mod clients;
 mod clock;
 mod connector;
+mod direct;
 #[doc(hidden)]
 pub mod directory_lock;
 #[doc(hidden)]

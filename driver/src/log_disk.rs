@@ -1,4 +1,5 @@
-//! The disk as the log's thread uses it: whole pages are written, and [let go of](crate::page_cache).
+//! The disk as the log's thread uses it: whole pages are written, [directly](crate::direct) or
+//! through the [page cache](crate::page_cache).
 //!
 //! What follows the newest record is not used yet, so it may be overwritten by zeros:
 //!
@@ -7,11 +8,12 @@
 //! * further where space was only reserved. The first sync of such bytes also has to note that they were
 //!   written, which takes as long as the sync itself. So it is done for many short records at once.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
-use quorate::storage::{DiskError, DiskOp, DiskResult, FileName};
+use quorate::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
+use crate::direct::Direct;
 use crate::disk::{Disk, ZERO_PIECE, ZEROS};
 use crate::page_cache::Trail;
 
@@ -22,6 +24,8 @@ const LONG_RECORD: u64 = 32 << 10;
 #[derive(Debug)]
 pub(crate) struct LogDisk {
     disk: Disk,
+    /// For the segment that is written, while its records fit into its whole pages and nothing fails.
+    direct: RefCell<Option<Direct>>,
     trail: Cell<Trail>,
     /// The length of the segment that is written.
     length: Cell<u64>,
@@ -31,31 +35,63 @@ pub(crate) struct LogDisk {
 
 impl LogDisk {
     pub(crate) fn new(disk: Disk) -> Self {
-        Self { disk, trail: Cell::default(), length: Cell::new(0), written: Cell::new(0) }
+        Self {
+            disk,
+            direct: RefCell::default(),
+            trail: Cell::default(),
+            length: Cell::new(0),
+            written: Cell::new(0),
+        }
     }
 
+    /// Performs an operation. A write to a segment may wait in memory until an operation of another kind, or
+    /// [`flush`](Self::flush).
     pub(crate) fn perform(&self, op: &DiskOp) -> DiskResult {
-        match op {
-            DiskOp::WriteAt { file: file @ FileName::Segment(_), offset, data } => {
-                let end = data.iter().fold(*offset, |end, piece| end + piece.len() as u64);
-                match self.zeros_behind(op, *file, *offset, end)? {
-                    [] => self.disk.perform(op),
-                    zeros => {
-                        let mut data = data.clone();
-                        data.push(Bytes::from_static(zeros));
-                        self.disk.perform(&DiskOp::WriteAt { file: *file, offset: *offset, data })
-                    }
-                }
-            }
-            DiskOp::Sync { file: FileName::Segment(_) } => {
-                let done = self.disk.perform(op)?;
-                let mut trail = self.trail.get();
-                trail.synced(&self.disk);
-                self.trail.set(trail);
-                Ok(done)
-            }
-            op => self.disk.perform(op),
+        if let DiskOp::WriteAt { file: file @ FileName::Segment(_), offset, data } = op {
+            return self.append(op, *file, *offset, data);
         }
+        self.flush()?;
+        let mut trail = self.trail.get();
+        let done = self.disk.perform(op)?;
+        match op {
+            DiskOp::Sync { file: FileName::Segment(_) } if self.direct.borrow().is_none() => {
+                trail.synced(&self.disk);
+            }
+            DiskOp::Sync { .. } | DiskOp::SyncDirectory | DiskOp::WriteAt { .. } => {}
+            // The segment's name may mean other bytes now.
+            _ => trail = Trail::default(),
+        }
+        self.trail.set(trail);
+        Ok(done)
+    }
+
+    /// Hands all writes to the system.
+    pub(crate) fn flush(&self) -> Result<(), DiskError> {
+        self.with_direct(Direct::flush).unwrap_or(Ok(()))
+    }
+
+    /// After an error, the rest of the segment goes through the page cache.
+    fn with_direct(
+        &self,
+        work: impl FnOnce(&mut Direct) -> Result<(), DiskError>,
+    ) -> Option<Result<(), DiskError>> {
+        let mut direct = self.direct.borrow_mut();
+        Some(work(direct.as_mut()?).inspect_err(|_| *direct = None))
+    }
+
+    fn append(&self, write: &DiskOp, file: FileName, offset: u64, data: &[Bytes]) -> DiskResult {
+        let end = data.iter().fold(offset, |end, piece| end + piece.len() as u64);
+        let zeros = self.zeros_behind(write, file, offset, end)?;
+        let padded = end + zeros.len() as u64;
+        if padded > self.length.get() || !padded.is_multiple_of(self.trail.get().page()) {
+            self.flush()?;
+            self.direct.take();
+        }
+        if let Some(written) = self.with_direct(|direct| direct.write(offset, data, zeros.len())) {
+            return written.map(|()| DiskReply::Done);
+        }
+        let data = data.iter().cloned().chain([Bytes::from_static(zeros)]).collect();
+        self.disk.perform(&DiskOp::WriteAt { file, offset, data })
     }
 
     /// The zeros to be written behind a record from `start` to `end`, as far as the file goes.
@@ -68,8 +104,13 @@ impl LogDisk {
     ) -> Result<&'static [u8], DiskError> {
         let mut trail = self.trail.get();
         if trail.file() != Some(file) {
+            self.flush()?;
             self.length.set(self.disk.length(file)?);
             self.written.set(self.disk.written(file)?);
+            self.direct.replace(match self.direct.take() {
+                Some(direct) => direct.reopen(file),
+                None => Direct::open(&self.disk, file),
+            });
         }
         trail.follow(write);
         self.trail.set(trail);
@@ -86,7 +127,6 @@ impl LogDisk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate::storage::DiskReply;
 
     const FILE: FileName = FileName::Segment(1);
 
@@ -143,5 +183,28 @@ mod tests {
             .collect();
         assert_eq!(ends, [2, 2, 4, 5]);
         assert_eq!(disk.length(FILE), Ok(5 * half));
+    }
+
+    #[test]
+    fn records_reach_their_files_across_segments_new_names_and_the_end_of_the_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, page) = (Disk::open(dir.path()).unwrap(), rustix::param::page_size());
+        let (next, spare) = (FileName::Segment(2), FileName::Spare(1));
+        for file in [FILE, next, spare] {
+            std::fs::write(disk.path(file), vec![0; page]).unwrap();
+        }
+        let log = LogDisk::new(disk.clone());
+        let write = |file, offset, record: &[u8]| {
+            let data = [Bytes::copy_from_slice(record)].into_iter().collect();
+            log.perform(&DiskOp::WriteAt { file, offset, data }).unwrap();
+        };
+        write(FILE, 0, b"first");
+        write(next, 0, b"replaced");
+        log.perform(&DiskOp::Rename { from: spare, to: next }).unwrap();
+        write(next, 0, b"new");
+        write(next, 3, &vec![b'y'; page]);
+        log.flush().unwrap();
+        assert!(std::fs::read(disk.path(FILE)).unwrap().starts_with(b"first\0"));
+        assert_eq!(std::fs::read(disk.path(next)).unwrap(), [b"new", &vec![b'y'; page][..]].concat());
     }
 }

@@ -268,11 +268,20 @@ fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Co
 /// What performs operations: a directory, or a test's idea of one.
 trait Perform {
     fn perform(&self, op: &DiskOp) -> DiskResult;
+
+    /// Finishes writes that no sync has followed.
+    fn flush(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
 }
 
 impl Perform for LogDisk {
     fn perform(&self, op: &DiskOp) -> DiskResult {
         Self::perform(self, op)
+    }
+
+    fn flush(&self) -> Result<(), DiskError> {
+        Self::flush(self)
     }
 }
 
@@ -372,7 +381,7 @@ impl<D: Perform> Writer<D> {
                 self.times.add(u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX));
             }
         }
-        Ok(())
+        self.disk.flush()
     }
 }
 

@@ -66,6 +66,12 @@ pub struct Settings {
     pub timeout: Option<Duration>,
     /// The kernel probes a client's connection after so much silence, in whole seconds.
     pub tcp_keepalive: Option<Duration>,
+    /// Send quick sequential writes to a majority at once, and to the other nodes in batches: see
+    /// [`raft::Raft::set_thrifty`].
+    pub thrifty: bool,
+    /// While events follow each other within this time, a leader polls for the next one instead of
+    /// sleeping. Zero for never.
+    pub busy_poll: Duration,
     /// A command that takes so long enters SLOWLOG.
     pub slowlog_threshold: Option<Duration>,
     /// The most entries of SLOWLOG, up to 10,000.
@@ -97,6 +103,8 @@ impl Default for Settings {
             listen_http: None,
             timeout: None,
             tcp_keepalive: Some(crate::listener::KEEPALIVE),
+            thrifty: true,
+            busy_poll: Duration::from_micros(50),
             slowlog_threshold: Some(Duration::from_micros(gateway::SlowLog::THRESHOLD)),
             slowlog_max_len: gateway::SlowLog::MAX,
             log_level: LogLevel::Info,

@@ -10,29 +10,49 @@ use std::time::Duration;
 use mio::{Events, Poll, Token};
 use quorate::time::Micros;
 
+use crate::busy_poll::BusyPoll;
+use crate::clock::Clock;
+
 /// The waits of one poll.
 #[derive(Debug)]
-pub(crate) struct Sleeper(Timer);
+pub(crate) struct Sleeper {
+    timer: Timer,
+    /// `None` with one processor, which whoever sends the next event may need.
+    busy: Option<BusyPoll>,
+}
 
 impl Sleeper {
     /// Events of `token` only end a sleep.
     pub(crate) fn new(poll: &Poll, token: Token) -> io::Result<Self> {
-        Timer::new(poll, token).map(Self)
+        let has_several = std::thread::available_parallelism().is_ok_and(|count| count.get() > 1);
+        Ok(Self { timer: Timer::new(poll, token)?, busy: has_several.then(BusyPoll::default) })
     }
 
     /// Waits for events, from `now` on for `time` microseconds, rounded up to milliseconds. It may return
-    /// early.
+    /// early. It may [poll](crate::busy_poll) for the first `limit` microseconds.
     pub(crate) fn wait(
         &mut self,
         poll: &mut Poll,
         events: &mut Events,
+        clock: &Clock,
         now: Micros,
         time: Micros,
+        limit: Micros,
     ) -> io::Result<()> {
         if time == 0 {
             return poll.poll(events, Some(Duration::ZERO));
         }
-        poll.poll(events, self.0.timeout(now, time.next_multiple_of(1_000))?)
+        let timeout = self.timer.timeout(now, time.next_multiple_of(1_000))?;
+        let Some(busy) = self.busy.as_mut().filter(|_| limit > 0) else { return poll.poll(events, timeout) };
+        events.clear();
+        while busy.pays() && events.is_empty() && clock.mono().saturating_sub(now) < limit.min(time) {
+            poll.poll(events, Some(Duration::ZERO))?;
+        }
+        if events.is_empty() {
+            poll.poll(events, timeout)?;
+        }
+        busy.count(clock.mono().saturating_sub(now), limit);
+        Ok(())
     }
 }
 
@@ -91,7 +111,6 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
 
     #[test]
     #[cfg(target_os = "linux")]
@@ -108,9 +127,9 @@ mod tests {
     fn every_wait_ends_without_an_event_of_a_socket() {
         let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
         let mut sleeper = Sleeper::new(&poll, Token(0)).unwrap();
-        for _ in 0..3 {
+        for _ in 0..20 {
             let now = clock.mono();
-            sleeper.wait(&mut poll, &mut Events::with_capacity(1), now, 700).unwrap();
+            sleeper.wait(&mut poll, &mut Events::with_capacity(1), &clock, now, 700, 1_000).unwrap();
             assert!(clock.mono() >= now + 700);
         }
     }

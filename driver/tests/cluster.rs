@@ -303,7 +303,8 @@ fn row_17_a_second_process_on_one_directory_is_refused() {
 
 #[test]
 fn row_02_a_corrupt_log_is_refused_and_the_others_go_on() {
-    let mut cluster = Cluster::start(3, &[]);
+    // Every node needs many records: damage to the last one looks like a torn tail.
+    let mut cluster = Cluster::start(3, &["--replication", "eager"]);
     let mut client = cluster.client();
     for n in 0..50 {
         client.write(&["SET", &format!("key-{n}"), "v"]).unwrap();

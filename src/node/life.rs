@@ -208,6 +208,7 @@ impl<S: StateMachine> Node<S> {
             self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: Some(version) }));
             return;
         }
+        replica.set_thrifty(self.is_thrifty);
         if let Some(runner) = self.runner.take() {
             replica.run_scripts(runner);
         }

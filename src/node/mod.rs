@@ -283,6 +283,7 @@ pub struct Node<S: StateMachine> {
     early: Option<EarlyLoad<ReplicaRestorer<S>>>,
     /// What [`Self::measure_log_by_restart`] was given.
     entry_cost: Option<u64>,
+    is_thrifty: bool,
     /// The result of recovery, while the snapshot is being loaded.
     loading: Option<(Recovered, Mend)>,
     /// What the replica starts from, while the directory is being repaired.
@@ -385,6 +386,7 @@ impl<S: StateMachine> Node<S> {
             forming: None,
             early: None,
             entry_cost: None,
+            is_thrifty: false,
             loading: None,
             mending: None,
             complete: false,
@@ -432,6 +434,15 @@ impl<S: StateMachine> Node<S> {
     /// longer: see [`Replica::measure_log_by_restart`]. Call this before the first step.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
+    }
+
+    /// Sends sequential writes to some peers in batches: see
+    /// [`Raft::set_thrifty`](crate::raft::Raft::set_thrifty).
+    pub fn set_thrifty(&mut self, is_thrifty: bool) {
+        self.is_thrifty = is_thrifty;
+        if let Some(member) = &mut self.member {
+            member.replica.set_thrifty(is_thrifty);
+        }
     }
 
     /// Lets `runner` run scripts: see [`Replica::run_scripts`]. Call this before the first step.

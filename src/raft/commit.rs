@@ -26,7 +26,10 @@ impl Raft {
         // It is safe only below an entry of this term.
         let mut is_of_this_term = self.log.term(index) == Some(self.hard.term);
         planted!("earlier-term-is-counted" => is_of_this_term = true);
-        if is_of_this_term {
+        if is_of_this_term && index > self.commit {
+            if self.is_thrifty {
+                self.note_majority(index);
+            }
             self.commit_to(index);
         }
     }

@@ -11,6 +11,7 @@ use super::quorum::Verdict;
 use super::reads::PendingReads;
 use super::role::{Asking, Leading, PendingReplies, State, Votes};
 use super::stamp::{Clock, Report};
+use super::thrift::Thrift;
 use super::{Action, Actions, EntryKind, HardState, LogId, Message, NodeId, Raft, Refusal, Term};
 use crate::time::{Micros, Millis};
 
@@ -203,6 +204,7 @@ impl Raft {
             beat_at: now.mono.saturating_add(self.config.heartbeat_interval),
             tell_at: None,
             widen_at: None,
+            thrift: Thrift::default(),
             clock: Clock::new(self.log.last_stamp(), now),
             stamp: None,
             clocks_at: 0,

@@ -22,6 +22,7 @@ use super::lease::Lease;
 use super::progress::{LONGEST_TRIP, Progress, Sending, Transfer};
 use super::queries::Queries;
 use super::role::{Asking, Incoming, Leading, PendingReplies, State, Votes};
+use super::thrift::Thrift;
 use super::transfer::Handover;
 use super::writes::Write;
 use super::{HardState, LogIndex, NodeId, Raft, SnapshotMeta};
@@ -35,6 +36,7 @@ impl Raft {
             config,
             disk: _,
             can_do: _,
+            is_thrifty: _,
             rng: _,
             now,
             hard: HardState { term, vote },
@@ -123,6 +125,7 @@ impl Raft {
                     beat_at,
                     tell_at,
                     widen_at,
+                    thrift,
                     clock: _,
                     stamp: _,
                     clocks_at: _,
@@ -143,6 +146,13 @@ impl Raft {
                 (round, left(*beat_at), tell_at.map(left), uncommitted, reads.named(names), first, settled)
                     .hash(hasher);
                 widen_at.map(left).hash(hasher);
+                if self.is_thrifty {
+                    let Thrift { last, is_committed, majority, until, held, rests_until } = thrift;
+                    let mut majority: Vec<_> = majority.iter().copied().map(names).collect();
+                    majority.sort_unstable();
+                    let held = held.map(|(first, ends)| (first, left(ends)));
+                    (last, is_committed, majority, left(*until), held, left(*rests_until)).hash(hasher);
+                }
                 // Of equally near peers the one with the lowest number is asked, whatever it is called.
                 self.nearest().map(|few| few.into_iter().map(names).collect::<Vec<_>>()).hash(hasher);
                 if let Some(Handover { to, deadline, told, transfer }) = handover {

@@ -92,6 +92,7 @@ mod stamp;
 mod step;
 #[cfg(test)]
 mod tests;
+mod thrift;
 mod transfer;
 mod version;
 mod writes;
@@ -251,6 +252,8 @@ pub struct Raft {
     life: u64,
     /// What this build and the embedder's state machine can do.
     can_do: Version,
+    /// See [`set_thrifty`](Self::set_thrifty).
+    is_thrifty: bool,
     /// Whether this incarnation was a member at some time.
     was_member: bool,
     /// It is not a member any more, and the last message of a leader said so.
@@ -392,6 +395,7 @@ impl Raft {
             disk,
             life,
             can_do: Version::new(CLUSTER_VERSION, Version::MAX_MACHINE),
+            is_thrifty: false,
             was_member,
             is_dismissed: false,
             queries: Queries::default(),
@@ -613,6 +617,9 @@ impl Raft {
     fn settle(&mut self, out: &mut Actions) {
         self.write(out);
         self.send_pending_replies(out);
+        if self.is_thrifty {
+            self.plan_thrift();
+        }
         self.replicate(out);
         self.hand_over(out);
         self.settle_reads(out);
@@ -652,7 +659,11 @@ impl Raft {
         let deadline = match &self.state {
             State::Leader(lead) if lead.peers.is_empty() && !lead.clock.is_steady() => return,
             State::Leader(lead) => {
-                [lead.tell_at, lead.widen_at].into_iter().flatten().fold(lead.beat_at, Micros::min)
+                let or_never = |at: Option<Micros>| at.unwrap_or(Micros::MAX);
+                lead.beat_at
+                    .min(or_never(lead.tell_at))
+                    .min(or_never(lead.widen_at))
+                    .min(or_never(lead.thrift.wake_at()))
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => self.election_at,
         };

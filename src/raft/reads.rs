@@ -120,6 +120,10 @@ impl PendingReads {
 impl Raft {
     /// A read at a leader.
     pub(super) fn on_read(&mut self, asker: Asker, out: &mut Actions) {
+        if let (Asker::Peer(..), State::Leader(lead)) = (&asker, &mut self.state) {
+            // The peer needs every entry for this read, and more of its reads are likely to follow.
+            lead.thrift.rest(self.now.mono.saturating_add(self.config.election_timeout));
+        }
         // Reads that came earlier in the batch may be answerable already, as they would be one by
         // one.
         if self.is_full_of_reads() {

@@ -232,6 +232,9 @@ impl Raft {
         };
         let mut waits = false;
         for (to, peer) in lead.peers.iter_mut() {
+            if lead.thrift.holds(to, peer) {
+                continue;
+            }
             source.feed(to, peer, out);
             waits |= source.may_tell(peer);
         }

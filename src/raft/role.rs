@@ -10,6 +10,7 @@ use super::peers::Peers;
 use super::quorum::{self, Verdict};
 use super::reads::PendingReads;
 use super::stamp::{self, Clock, Report};
+use super::thrift::Thrift;
 use super::transfer::Handover;
 use super::{
     Config, Configuration, LogIndex, NodeId, PersistId, Role, Round, SnapshotId, SnapshotMeta, Stamp,
@@ -87,6 +88,8 @@ pub(super) struct Leading {
     pub(super) tell_at: Option<Micros>,
     /// When to ask all peers to confirm reads, if the nearest ones do not answer first.
     pub(super) widen_at: Option<Micros>,
+    /// Entries that only a majority has been sent.
+    pub(super) thrift: Thrift,
     /// The source of stamps.
     pub(super) clock: Clock,
     /// The stamp for this time, until a peer's report changes it.

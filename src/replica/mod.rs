@@ -293,6 +293,11 @@ impl<S: StateMachine> Replica<S> {
         self.policy.measure_by_restart(entry_cost);
     }
 
+    /// See [`Raft::set_thrifty`].
+    pub fn set_thrifty(&mut self, is_thrifty: bool) {
+        self.raft.set_thrifty(is_thrifty);
+    }
+
     /// How often a snapshot has replaced the state, so that entries were skipped.
     pub(crate) fn switches(&self) -> u64 {
         self.switches

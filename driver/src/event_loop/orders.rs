@@ -149,6 +149,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             ));
         }
         self.clients.configure(max_clients, settings.timeout, settings.tcp_keepalive);
+        self.node.set_thrifty(settings.thrifty);
         self.process.slow_log.set_max_len(settings.slowlog_max_len);
         self.process.settings = settings.shown().into();
         self.settings = settings;

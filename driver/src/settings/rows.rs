@@ -276,6 +276,27 @@ pub(crate) const ROWS: &[Row] = &[
     )
     .by(Changes::Set),
     setting(
+        "replication",
+        "WORD",
+        |to, flag, value| {
+            if value != "thrifty" && value != "eager" {
+                return Err(Usage::flag(flag, format_args!("'{}' must be thrifty or eager", value.display())));
+            }
+            set(&mut to.settings.thrifty, Ok(value == "thrifty"))
+        },
+        |of| Shown::Text(if of.thrifty { "thrifty" } else { "eager" }),
+        "thrifty: quick sequential writes go to a majority at once, and to other nodes in batches; eager: to all at once",
+    )
+    .by(Changes::Set),
+    setting(
+        "busy-poll-us",
+        "N",
+        |to, flag, value| set(&mut to.settings.busy_poll, flags::number(flag, &value, 0..=1_000).map(Duration::from_micros)),
+        |of| Shown::Number(micros(of.busy_poll)),
+        "microseconds for which a leader polls before it sleeps, while events follow that quickly; 0 for never",
+    )
+    .by(Changes::Set),
+    setting(
         "slowlog-log-slower-than",
         "N",
         |to, flag, value| {

@@ -14,4 +14,5 @@ mod restarts;
 mod slow_disks;
 mod snapshots;
 mod text;
+mod thrift;
 mod traps;

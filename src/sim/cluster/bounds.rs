@@ -17,6 +17,15 @@ impl<S: StateMachine> Cluster<S> {
         self.entry_cost = Some(entry_cost);
     }
 
+    /// Gives a new node what a server sets beside its configuration.
+    pub(super) fn set_up(&self, node: &mut crate::node::Node<S>) {
+        node.set_thrifty(true);
+        (self.equip)(node);
+        if let Some(cost) = self.entry_cost {
+            node.measure_log_by_restart(cost);
+        }
+    }
+
     /// After a step: no more sessions than there may be, and no more of a leader's own entries that wait to be committed.
     pub(super) fn check_bounds(&self, node: NodeId, status: &Status) -> Result<(), String> {
         let Some(machine) = self.machines.get(&node) else { return Ok(()) };

@@ -326,10 +326,7 @@ impl<S: StateMachine> Cluster<S> {
         let mut actions = crate::node::Actions::new();
         let started = Node::new(machine.config.clone(), machine.clock.read(now), &mut actions);
         let mut started = started.map_err(|error| self.violation(node, std::format!("settings: {error}")))?;
-        (self.equip)(&mut started);
-        if let Some(cost) = self.entry_cost {
-            started.measure_log_by_restart(cost);
-        }
+        self.set_up(&mut started);
         let life = self.machine(node).lives;
         self.machine(node).process = Some(machine::Process::new(started));
         self.trace.event(now, node, || What::Start { life });

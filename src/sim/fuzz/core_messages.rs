@@ -73,7 +73,8 @@ impl Bench {
         };
         let configuration = recovered.entries.first().map(|entry| entry.data.clone()).unwrap_or_default();
         let now = Now::new(0, 1_700_000_000_000);
-        let raft = Raft::new(config, recovered, now).expect("the settings are valid");
+        let mut raft = Raft::new(config, recovered, now).expect("the settings are valid");
+        raft.set_thrifty(true);
         Self {
             raft,
             now,

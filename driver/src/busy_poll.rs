@@ -1,0 +1,67 @@
+//! When the event loop polls for its next event instead of sleeping.
+//!
+//! For a client nearby that sends one read after the other, falling asleep and waking up cost more than
+//! the reads. So after many short waits in a row, a leader polls for a moment before it sleeps. An idle
+//! node, and one that waits for disks or distant machines, never does.
+//!
+//! It does not yield the processor meanwhile: on a busy machine it would not get it back in time.
+
+use quorate::time::Micros;
+
+/// A short wait earns one credit, up to this many. The loop polls while it has half of them.
+const MOST: u32 = 32;
+
+/// What any other wait costs. So in the long run at most one wait in nine is polled for in vain.
+const MISS: u32 = 8;
+
+/// Learns from past waits whether polling pays.
+#[derive(Debug, Default)]
+pub(crate) struct BusyPoll {
+    credit: u32,
+}
+
+impl BusyPoll {
+    /// Whether the next wait is likely to be short.
+    pub(crate) fn pays(&self) -> bool {
+        self.credit >= MOST / 2
+    }
+
+    /// A wait has taken `waited`, and polling may take `limit`. A sleep includes its wake-up, so it counts as
+    /// short up to twice the limit.
+    pub(crate) fn count(&mut self, waited: Micros, limit: Micros) {
+        let is_short = waited < if self.pays() { limit } else { limit.saturating_mul(2) };
+        self.credit = if is_short { MOST.min(self.credit + 1) } else { self.credit.saturating_sub(MISS) };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of 900 waits, which repeat this pattern, are polled for.
+    fn polled(policy: &mut BusyPoll, waits: &[Micros]) -> usize {
+        let mut count = 0;
+        for &waited in waits.iter().cycle().take(900) {
+            count += usize::from(policy.pays());
+            policy.count(waited, 50);
+        }
+        count
+    }
+
+    #[test]
+    fn a_quick_exchange_is_polled_for_until_it_ends() {
+        let mut policy = BusyPoll::default();
+        assert_eq!(polled(&mut policy, &[20]), 900 - 16);
+        assert_eq!(polled(&mut policy, &[30_000]), 3);
+    }
+
+    #[test]
+    fn writes_that_wait_for_a_disk_are_not_polled_for() {
+        assert_eq!(polled(&mut BusyPoll::default(), &[300, 20, 20]), 0);
+    }
+
+    #[test]
+    fn polling_that_keeps_the_sender_from_the_processor_stays_rare() {
+        assert_eq!(polled(&mut BusyPoll::default(), &[70]), 99);
+    }
+}

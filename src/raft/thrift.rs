@@ -1,0 +1,111 @@
+//! Thrifty replication: quick sequential writes go to a majority at once, and to the other peers in
+//! batches. Moraru et al., "There Is More Consensus in Egalitarian Parliaments" (2013), use the term.
+//!
+//! A client that waits for each reply costs every peer a message, a wake-up and a sync for each write,
+//! although only the first majority counts. So the leader notes which peers committed the last entry
+//! together with its own disk, and holds the next entries back from the others. To them this is a slow
+//! network, so safety does not depend on any rule here.
+//!
+//! All peers get all entries again, and the fastest form the next majority, as soon as
+//!
+//! * no entry has followed for [`Config::commit_delay`](super::Config::commit_delay): the client has
+//!   finished, or one of the majority is slow;
+//! * an entry is appended before the last one is committed: concurrent writes share their costs anyway;
+//! * the oldest held entry has waited for half a heartbeat interval, or the held entries fill an append;
+//! * a peer serves reads, or leadership is transferred.
+
+use super::progress::{Progress, Sending};
+use super::quorum::Few;
+use super::role::State;
+use super::{LogIndex, NodeId, Raft};
+use crate::time::Micros;
+
+/// What a leader holds back, and from whom.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Thrift {
+    /// The last entry at the end of the last step.
+    pub(super) last: LogIndex,
+    /// Whether `majority` and the leader's own disk have committed it.
+    pub(super) is_committed: bool,
+    pub(super) majority: Few,
+    /// The next entry follows quickly if it is appended before this time.
+    pub(super) until: Micros,
+    /// The first held entry, and the time from which no other joins it.
+    pub(super) held: Option<(LogIndex, Micros)>,
+    /// Nothing is held before this time.
+    pub(super) rests_until: Micros,
+}
+
+impl Thrift {
+    /// Whether a peer gets nothing now. One that lacks earlier entries is never kept waiting.
+    #[inline]
+    pub(super) fn holds(&self, id: NodeId, peer: &Progress) -> bool {
+        self.held.is_some_and(|(first, _)| peer.next == first)
+            && matches!(peer.sending, Sending::Replicate(_))
+            && !self.majority.contains(&id)
+    }
+
+    /// When the held entries leave, unless another one follows.
+    #[inline]
+    pub(super) fn wake_at(&self) -> Option<Micros> {
+        self.held.map(|_| self.until)
+    }
+
+    /// Releases the held entries, and holds none before `until`.
+    pub(super) fn rest(&mut self, until: Micros) {
+        (self.held, self.rests_until) = (None, until);
+    }
+}
+
+impl Raft {
+    /// Lets a leader send quick sequential writes only to the fastest majority at once. The other peers
+    /// get them in batches, late by at most half a heartbeat interval plus
+    /// [`Config::commit_delay`](super::Config::commit_delay). If one of that majority fails or stalls, one
+    /// write takes `commit_delay` longer. Without effect if that is 0.
+    ///
+    /// Off by default. It may change at any time: the next step sends what was held.
+    pub fn set_thrifty(&mut self, is_thrifty: bool) {
+        self.is_thrifty = is_thrifty;
+        if let State::Leader(lead) = &mut self.state {
+            lead.thrift = Thrift::default();
+        }
+    }
+
+    /// Notes who has just committed the entries up to `index`.
+    #[inline(never)]
+    pub(super) fn note_majority(&mut self, index: LogIndex) {
+        let State::Leader(lead) = &mut self.state else { return };
+        if index == lead.thrift.last && self.writes.persisted() >= index {
+            lead.thrift.is_committed = true;
+            lead.thrift.majority.clear();
+            for (id, _) in lead.peers.iter().filter(|(_, peer)| peer.matched >= index) {
+                lead.thrift.majority.push(id);
+            }
+        }
+    }
+
+    /// Decides whether entries are held back in this step.
+    #[inline(never)]
+    pub(super) fn plan_thrift(&mut self) {
+        let State::Leader(lead) = &mut self.state else { return };
+        let (thrift, config) = (&mut lead.thrift, &self.config);
+        let (now, last) = (self.now.mono, self.log.last().index);
+        let may_hold = (thrift.rests_until..thrift.until).contains(&now) && lead.handover.is_none();
+        if last == thrift.last {
+            thrift.held = thrift.held.filter(|_| may_hold);
+            return;
+        }
+        let (first, ends) =
+            thrift.held.unwrap_or((thrift.last + 1, now.saturating_add(config.heartbeat_interval / 2)));
+        // Compaction must not take what a peer has never been offered.
+        let most = config.max_append_bytes.min(config.trailing_bytes);
+        let holds = may_hold
+            && thrift.is_committed
+            && thrift.majority.len() < lead.peers.len()
+            && now < ends
+            && self.log.bytes_between(first, last) <= most;
+        thrift.held = holds.then_some((first, ends));
+        (thrift.last, thrift.is_committed) = (last, false);
+        thrift.until = now.saturating_add(config.commit_delay);
+    }
+}
