@@ -7,6 +7,7 @@ mod course;
 mod fuzz;
 mod membership;
 mod pipelines;
+mod subscribers;
 mod transactions;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

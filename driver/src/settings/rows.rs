@@ -279,10 +279,12 @@ pub(crate) const ROWS: &[Row] = &[
         "replication",
         "WORD",
         |to, flag, value| {
-            if value != "thrifty" && value != "eager" {
-                return Err(Usage::flag(flag, format_args!("'{}' must be thrifty or eager", value.display())));
-            }
-            set(&mut to.settings.thrifty, Ok(value == "thrifty"))
+            let thrifty = match flags::text(flag, value)?.to_ascii_lowercase().as_str() {
+                "thrifty" => true,
+                "eager" => false,
+                other => return Err(Usage::flag(flag, format_args!("'{other}' must be thrifty or eager"))),
+            };
+            set(&mut to.settings.thrifty, Ok(thrifty))
         },
         |of| Shown::Text(if of.thrifty { "thrifty" } else { "eager" }),
         "thrifty: quick sequential writes go to a majority at once, and to other nodes in batches; eager: to all at once",

@@ -182,3 +182,16 @@ fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long()
         crate::sim::planted::not_felt_by("waiting-write-passes-a-refusal", &[("it", scenario)]).is_empty()
     );
 }
+
+#[test]
+fn a_follower_whose_disk_is_full_dismisses_its_subscribers() {
+    let mut world = World::running(3);
+    let follower = world.follower();
+    let topic = crate::pubsub::Topic::new(crate::pubsub::Scope::Channel, b"news");
+    world.tell(follower, Event::Listen { connection: 7, topic, listens: true });
+    world.run_for(5_000_000);
+    assert!(world.machines[&follower].dismissed.is_empty());
+    world.tell(follower, Event::DiskRoom(false));
+    world.run_for(5_000_000);
+    assert_eq!(world.machines[&follower].dismissed, [7]);
+}

@@ -122,6 +122,7 @@ pub(super) struct Machine {
     pub(super) halted: Option<Fault>,
     pub(super) stopped: bool,
     pub(super) notes: Vec<String>,
+    pub(super) dismissed: Vec<u64>,
     /// The log lane does not move while this is set.
     pub(super) disk_stalls: bool,
     /// Nor do jobs while this is set.
@@ -413,7 +414,8 @@ impl World {
                     self.machine(id).replies.entry(request).or_default().push(outcome);
                 }
                 Action::WakeAt(at) => self.machine(id).wake = Some(at),
-                Action::Deliver { .. } | Action::Dismiss { .. } => unreachable!("nobody subscribes"),
+                Action::Deliver { .. } => unreachable!("nobody publishes"),
+                Action::Dismiss { connection } => self.machine(id).dismissed.push(connection),
                 Action::Note(note) | Action::Warn(note) => self.machine(id).notes.push(note.0),
                 Action::Stopped => self.machine(id).stopped = true,
                 Action::Halt(fault) => self.machine(id).halted = Some(fault),
@@ -520,6 +522,7 @@ impl Machine {
             halted: None,
             stopped: false,
             notes: Vec::new(),
+            dismissed: Vec::new(),
             disk_stalls: false,
             jobs_stall: false,
             jobs_from_the_end: false,

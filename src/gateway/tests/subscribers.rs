@@ -1,0 +1,27 @@
+//! Subscribers that read too slowly.
+
+use super::*;
+use crate::gateway::Push;
+use crate::pubsub::{Delivery, Message, Scope, Topic};
+
+/// Delivers so many bytes, so many seconds later. Returns whether the connection stays.
+fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
+    h.now.mono += seconds * 1_000_000;
+    let topic = Topic::new(Scope::Channel, b"news");
+    let message = Message { channel: topic.clone(), payload: alloc::vec![0; bytes].into() };
+    h.connection.deliver(h.now, &Push::new(Delivery { index: 100, topic, message }))
+}
+
+#[test]
+fn a_subscriber_is_closed_when_8_mib_have_waited_for_a_minute() {
+    for catches_up in [false, true] {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        assert!(h.say("SUBSCRIBE news\r\n").ends_with(":1\r\n"));
+        assert!(deliver(&mut h, 0, 8 << 20) && deliver(&mut h, 0, 1) && deliver(&mut h, 59, 1));
+        if catches_up {
+            h.output();
+        }
+        assert_eq!(deliver(&mut h, 1, 1), catches_up);
+    }
+}
