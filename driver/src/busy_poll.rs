@@ -2,7 +2,7 @@
 //!
 //! For a client nearby that sends one read after the other, falling asleep and waking up cost more than
 //! the reads. So after many short waits in a row, a leader polls for a moment before it sleeps. An idle
-//! node, and one that waits for disks or distant machines, never does.
+//! node never does, nor one with many busy clients, nor one that waits for disks or distant machines.
 //!
 //! It does not yield the processor meanwhile: on a busy machine it would not get it back in time.
 
@@ -13,6 +13,9 @@ const MOST: u32 = 32;
 
 /// What any other wait costs. So in the long run at most one wait in nine is polled for in vain.
 const MISS: u32 = 8;
+
+/// More events at once than a message and a timer mean concurrent clients, who share the wake-ups anyway.
+const FEW: usize = 2;
 
 /// Learns from past waits whether polling pays.
 #[derive(Debug, Default)]
@@ -26,11 +29,15 @@ impl BusyPoll {
         self.credit >= MOST / 2
     }
 
-    /// A wait has taken `waited`, and polling may take `limit`. A sleep includes its wake-up, so it counts as
-    /// short up to twice the limit.
-    pub(crate) fn count(&mut self, waited: Micros, limit: Micros) {
+    /// A wait for so many `events` has taken `waited`, and polling may take `limit`. A sleep includes its
+    /// wake-up, so it counts as short up to twice the limit.
+    pub(crate) fn count(&mut self, events: usize, waited: Micros, limit: Micros) {
         let is_short = waited < if self.pays() { limit } else { limit.saturating_mul(2) };
-        self.credit = if is_short { MOST.min(self.credit + 1) } else { self.credit.saturating_sub(MISS) };
+        self.credit = if is_short && events <= FEW {
+            MOST.min(self.credit + 1)
+        } else {
+            self.credit.saturating_sub(MISS)
+        };
     }
 }
 
@@ -43,7 +50,7 @@ mod tests {
         let mut count = 0;
         for &waited in waits.iter().cycle().take(900) {
             count += usize::from(policy.pays());
-            policy.count(waited, 50);
+            policy.count(1, waited, 50);
         }
         count
     }
@@ -63,5 +70,12 @@ mod tests {
     #[test]
     fn polling_that_keeps_the_sender_from_the_processor_stays_rare() {
         assert_eq!(polled(&mut BusyPoll::default(), &[70]), 99);
+    }
+
+    #[test]
+    fn concurrent_clients_end_the_polling() {
+        let mut policy = BusyPoll { credit: MOST };
+        (0..3).for_each(|_| policy.count(FEW + 1, 0, 50));
+        assert!(!policy.pays());
     }
 }

@@ -51,7 +51,7 @@ impl Sleeper {
         if events.is_empty() {
             poll.poll(events, timeout)?;
         }
-        busy.count(clock.mono().saturating_sub(now), limit);
+        busy.count(events.iter().count(), clock.mono().saturating_sub(now), limit);
         Ok(())
     }
 }
