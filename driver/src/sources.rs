@@ -172,8 +172,10 @@ mod tests {
                 row.set(&mut Chosen::default(), value.into()).is_ok()
                     && row.default().as_deref() != Some(value)
             };
-            let value =
-                ["17", "70000", "yes", "moved", "debug", "json", "accept"].into_iter().find(takes).unwrap();
+            let value = ["17", "70000", "yes", "moved", "debug", "json", "accept", "eager"]
+                .into_iter()
+                .find(takes)
+                .unwrap();
             let capitals = row.name.to_uppercase().replace('-', "_");
             let mut all = [
                 file(&format!("\u{feff}{capitals} = '{value}'\r\n")).unwrap(),
