@@ -51,6 +51,12 @@ impl Direct {
         Some(Self { disk: disk.clone(), name, file, page, buffer, start: 0, len: 0, due: 0 })
     }
 
+    /// One whose every write finds the disk full.
+    #[cfg(all(test, target_os = "linux"))]
+    pub(crate) fn without_space(disk: &Disk, name: FileName) -> Self {
+        Self::of(disk, name, File::options().write(true).open("/dev/full").unwrap()).unwrap()
+    }
+
     /// Goes on with another segment, after a [flush](Self::flush). New memory would stall a write.
     pub(crate) fn reopen(self, name: FileName) -> Option<Self> {
         Some(Self { file: open(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
@@ -185,8 +191,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn a_write_that_finds_no_space_is_a_full_disk() {
         let dir = tempfile::tempdir().unwrap();
-        let full = File::options().write(true).open("/dev/full").unwrap();
-        let mut direct = Direct::of(&Disk::open(dir.path()).unwrap(), FILE, full).unwrap();
+        let mut direct = Direct::without_space(&Disk::open(dir.path()).unwrap(), FILE);
         direct.write(0, &[Bytes::from_static(b"record")], direct.page - 6).unwrap();
         assert_eq!(direct.flush(), Err(DiskError::NoSpace(FILE)));
     }

@@ -80,8 +80,9 @@ impl LogDisk {
     }
 
     fn append(&self, write: &DiskOp, file: FileName, offset: u64, data: &[Bytes]) -> DiskResult {
+        self.follow(write, file)?;
         let end = data.iter().fold(offset, |end, piece| end + piece.len() as u64);
-        let zeros = self.zeros_behind(write, file, offset, end)?;
+        let zeros = self.zeros_behind(offset, end);
         let padded = end + zeros.len() as u64;
         if padded > self.length.get() || !padded.is_multiple_of(self.trail.get().page()) {
             self.flush()?;
@@ -94,14 +95,8 @@ impl LogDisk {
         self.disk.perform(&DiskOp::WriteAt { file, offset, data })
     }
 
-    /// The zeros to be written behind a record from `start` to `end`, as far as the file goes.
-    fn zeros_behind(
-        &self,
-        write: &DiskOp,
-        file: FileName,
-        start: u64,
-        end: u64,
-    ) -> Result<&'static [u8], DiskError> {
+    /// Notes a write to `file`, and switches to that segment if the last write went to another.
+    fn follow(&self, write: &DiskOp, file: FileName) -> Result<(), DiskError> {
         let mut trail = self.trail.get();
         if trail.file() != Some(file) {
             self.flush()?;
@@ -114,13 +109,19 @@ impl LogDisk {
         }
         trail.follow(write);
         self.trail.set(trail);
+        Ok(())
+    }
+
+    /// The zeros to be written behind a record from `start` to `end`, as far as the file goes.
+    fn zeros_behind(&self, start: u64, end: u64) -> &'static [u8] {
         let is_new = end > self.written.get();
-        let unit = if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { trail.page() };
+        let unit =
+            if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { self.trail.get().page() };
         let whole = end.next_multiple_of(unit).min(self.length.get()).max(end);
         if is_new {
             self.written.set(whole);
         }
-        Ok(usize::try_from(whole - end).ok().and_then(|len| ZEROS.get(..len)).unwrap_or_default())
+        usize::try_from(whole - end).ok().and_then(|len| ZEROS.get(..len)).unwrap_or_default()
     }
 }
 
@@ -206,5 +207,24 @@ mod tests {
         log.flush().unwrap();
         assert!(std::fs::read(disk.path(FILE)).unwrap().starts_with(b"first\0"));
         assert_eq!(std::fs::read(disk.path(next)).unwrap(), [b"new", &vec![b'y'; page][..]].concat());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn after_a_failed_direct_write_the_record_is_repeated_through_the_page_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, page) = (Disk::open(dir.path()).unwrap(), rustix::param::page_size());
+        std::fs::write(disk.path(FILE), vec![0; page]).unwrap();
+        let log = LogDisk::new(disk.clone());
+        let commit = |offset, record: &'static [u8]| {
+            let data = [Bytes::from_static(record)].into_iter().collect();
+            log.perform(&DiskOp::WriteAt { file: FILE, offset, data })?;
+            log.perform(&DiskOp::Sync { file: FILE }).map(drop)
+        };
+        commit(0, b"first").unwrap();
+        log.direct.replace(Some(Direct::without_space(&disk, FILE)));
+        assert_eq!(commit(5, b"second"), Err(DiskError::NoSpace(FILE)));
+        assert_eq!(commit(5, b"second"), Ok(()));
+        assert!(std::fs::read(disk.path(FILE)).unwrap().starts_with(b"firstsecond\0"));
     }
 }

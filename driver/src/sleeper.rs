@@ -24,8 +24,11 @@ pub(crate) struct Sleeper {
 impl Sleeper {
     /// Events of `token` only end a sleep.
     pub(crate) fn new(poll: &Poll, token: Token) -> io::Result<Self> {
-        let has_several = std::thread::available_parallelism().is_ok_and(|count| count.get() > 1);
-        Ok(Self { timer: Timer::new(poll, token)?, busy: has_several.then(BusyPoll::default) })
+        Self::with_processors(poll, token, std::thread::available_parallelism().map_or(1, usize::from))
+    }
+
+    fn with_processors(poll: &Poll, token: Token, processors: usize) -> io::Result<Self> {
+        Ok(Self { timer: Timer::new(poll, token)?, busy: (processors > 1).then(BusyPoll::default) })
     }
 
     /// Waits for events, from `now` on for `time` microseconds, rounded up to milliseconds. It may return
@@ -121,6 +124,23 @@ mod tests {
             timer.fires_at
         });
         assert_eq!(fires_at, [9_000, 9_000, 1_020, 6_020]);
+    }
+
+    #[test]
+    fn a_quick_exchange_is_polled_for_only_with_several_processors() {
+        let polls = [1, 2].map(|processors| {
+            let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
+            let mut sleeper = Sleeper::with_processors(&poll, Token(0), processors).unwrap();
+            let waker = mio::Waker::new(poll.registry(), Token(1)).unwrap();
+            // With this limit every wait is short, however busy the machine is.
+            let (mut events, limit) = (Events::with_capacity(2), Micros::MAX);
+            for _ in 0..40 {
+                waker.wake().unwrap();
+                sleeper.wait(&mut poll, &mut events, &clock, clock.mono(), 1_000, limit).unwrap();
+            }
+            sleeper.busy.is_some_and(|busy| busy.pays())
+        });
+        assert_eq!(polls, [false, true]);
     }
 
     #[test]
