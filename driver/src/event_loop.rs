@@ -120,7 +120,8 @@ const SLOW_SYNC: Micros = 200_000;
 /// A follower writes more than this on the log's thread, however quick the disk. Bytes.
 const SYNC_HERE_BYTES: usize = 1 << 20;
 
-/// Sending so many bytes takes longer than waking the log's thread.
+/// Sending so many bytes takes longer than waking the log's thread. Waking it afterwards costs single writes
+/// of 100 KiB a tenth of their rate.
 const LOG_FIRST_BYTES: usize = 32 << 10;
 
 /// Clients that send long commands are read from for so long in one turn: heartbeats wait meanwhile. Microseconds.

@@ -388,6 +388,8 @@ impl Peers {
     /// Writes what waits: one vectored write for each link, as long as the socket takes all of it.
     pub(crate) fn flush<S: StateMachine>(&mut self, events: &mut Vec<Event<S>>) {
         let mut dirty = self.dirty.take();
+        // Clients wait for the peers that are up to date, and those have the least to get.
+        dirty.sort_by_key(|name| self.links.get_mut(*name).map(|link| link.output_bytes));
         for name in dirty.drain(..) {
             let Some(link) = self.links.get_mut(name) else { continue };
             link.in_dirty = false;

@@ -19,6 +19,18 @@ const READ_SPACE: usize = 4096;
 /// A client that has sent as much at once is given as much space for the next read. What is longer says so itself.
 pub(super) const READ_SPACE_MOST: usize = 16 << 10;
 
+/// Only a long command makes a read bring more than this.
+const LONG_READ: usize = 4 * READ_SPACE_MOST;
+
+/// The space for the next read of a client whose reads have brought `recent` bytes.
+fn read_space(recent: usize) -> usize {
+    if recent <= LONG_READ {
+        return recent.clamp(READ_SPACE, READ_SPACE_MOST);
+    }
+    // Another long command is likely. With room for its beginning too, it takes one read and no copy.
+    (recent + READ_SPACE_MOST + READ_SPACE).min(READ_PER_TURN)
+}
+
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) stream: Stream,
@@ -76,7 +88,7 @@ impl Client {
     pub(super) fn read(&mut self, total: &mut u64) -> io::Result<()> {
         let mut left = READ_PER_TURN;
         while self.readable && left > 0 && !self.ended {
-            let space = self.connection.space(self.appetite.get().clamp(READ_SPACE, READ_SPACE_MOST));
+            let space = self.connection.space(read_space(self.appetite.get()));
             let room = space.len();
             match self.stream.read(space) {
                 Ok(0) => self.ended = true,
@@ -116,5 +128,16 @@ impl Client {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_client_with_long_commands_gets_space_for_a_whole_one() {
+        let kib = [0, 10, 64, 84, 8192].map(|recent| read_space(recent << 10) >> 10);
+        assert_eq!(kib, [4, 10, 16, 104, 128]);
     }
 }

@@ -74,14 +74,15 @@ impl Link {
         let mut more = true;
         while more && left > 0 {
             // Of a frame that has begun to arrive the length is known.
-            let expected = if self.decoder.unfinished() == 0 { self.appetite.get() } else { 0 };
+            let begun = self.decoder.unfinished();
+            let expected = if begun == 0 { self.appetite.get() } else { 0 };
             // A read that fills its space needs another one, to learn that nothing follows.
             let space = self.decoder.space(expected + READ_SPACE);
             let room = space.len();
             match self.stream.read(space) {
                 Ok(0) => return Err(End::Gone),
                 Ok(n) => {
-                    self.appetite.had(n);
+                    self.appetite.had_after(begun, n);
                     self.decoder.advance(n);
                     bytes += n;
                     left = left.saturating_sub(n);
