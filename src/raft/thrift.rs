@@ -11,7 +11,8 @@
 //! * no entry has followed for [`Config::commit_delay`](super::Config::commit_delay): the client has
 //!   finished, or one of the majority is slow;
 //! * an entry is appended before the last one is committed: concurrent writes share their costs anyway;
-//! * the oldest held entry has waited for half a heartbeat interval, or the held entries fill an append;
+//! * the oldest held entry has waited for half a heartbeat interval;
+//! * the held entries make a batch that is large enough, or fill an append;
 //! * a peer serves reads, or leadership is transferred.
 
 use super::progress::{Progress, Sending};
@@ -19,6 +20,13 @@ use super::quorum::Few;
 use super::role::State;
 use super::{LogIndex, NodeId, Raft};
 use crate::time::Micros;
+
+/// A batch with more bytes leaves. Sending and storing it delays the write that it travels with, so longer
+/// batches show in the slowest writes, and save little more.
+const BATCH_BYTES: usize = 64 << 10;
+
+/// A batch of long entries still waits for this many, which saves three of four wake-ups and syncs.
+const BATCH_ENTRIES: u64 = 4;
 
 /// What a leader holds back, and from whom.
 #[derive(Debug, Clone, Default)]
@@ -99,6 +107,7 @@ impl Raft {
             thrift.held.unwrap_or((thrift.last + 1, now.saturating_add(config.heartbeat_interval / 2)));
         // Compaction must not take what a peer has never been offered.
         let most = config.max_append_bytes.min(config.trailing_bytes);
+        let most = if last + 1 < first + BATCH_ENTRIES { most } else { most.min(BATCH_BYTES) };
         let holds = may_hold
             && thrift.is_committed
             && thrift.majority.len() < lead.peers.len()

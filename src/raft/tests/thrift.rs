@@ -107,6 +107,18 @@ fn no_more_is_held_than_compaction_keeps() {
 }
 
 #[test]
+fn a_batch_leaves_above_64_kib_if_it_has_four_entries() {
+    for (len, batch) in [(10 << 10, 7), (40 << 10, 4)] {
+        let mut one = leader(usual());
+        for _ in 1..batch {
+            assert_eq!(propose(&mut one, len), [(N3, 1)]);
+            commit(&mut one, N3);
+        }
+        assert_eq!(propose(&mut one, len), [(N2, batch), (N3, 1)]);
+    }
+}
+
+#[test]
 fn a_peer_that_serves_reads_gets_entries_at_once() {
     let mut one = holding(usual());
     let query = QueryId { life: 1, number: 1 };
