@@ -158,6 +158,28 @@ fn a_node_that_cannot_answer_reads_sends_them_on() {
     assert_eq!(world.node(follower).status().counters.forwarded, before);
 }
 
+/// A follower refuses entries only after it has failed to make a spare segment. A record that outgrows its
+/// segment comes without that warning, and thrifty replication makes such records of short entries.
+#[test]
+fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches_up() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.run_for(1_000_000);
+    let long = 2 * world.machine(follower).config.segment_bytes as usize;
+    world.machine(follower).disk.full = true;
+    let write = world.ask(leader, Request::Write(alloc::vec![b'x'; long].into()));
+    assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
+    world.run_for(1_000_000);
+    assert!(world.machine(follower).log_waits && world.node(follower).lane.full);
+    assert_eq!(world.query(follower, b"size"), world.query(leader, b"size"));
+
+    world.machine(follower).disk.full = false;
+    world.run_for(5_000_000);
+    // The next write needs this follower's disk.
+    world.crash(6 - leader - follower);
+    assert!(matches!(world.write_through(leader, b"next"), Outcome::Reply(_)));
+}
+
 #[test]
 fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long() {
     fn scenario() {

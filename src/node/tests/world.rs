@@ -125,7 +125,9 @@ pub(super) struct Machine {
     pub(super) dismissed: Vec<u64>,
     /// The log lane does not move while this is set.
     pub(super) disk_stalls: bool,
-    /// Nor do jobs while this is set.
+    /// A write of the log has found no space, and is repeated.
+    pub(super) log_waits: bool,
+    /// Jobs do not move while this is set.
     pub(super) jobs_stall: bool,
     /// The last job is done first.
     pub(super) jobs_from_the_end: bool,
@@ -221,7 +223,10 @@ impl World {
         let machine = self.machines.get_mut(&id).expect("it exists");
         assert!(machine.node.is_none(), "it runs already");
         let mut out = Actions::new();
-        machine.node = Some(Node::new(machine.config.clone(), now, &mut out).expect("the settings work"));
+        let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
+        // As in a server.
+        node.set_thrifty(true);
+        machine.node = Some(node);
         self.perform(id, out);
     }
 
@@ -432,11 +437,7 @@ impl World {
             machine.inbox.clear();
             return false;
         }
-        while let Some(batch) = machine.log.front().filter(|_| !machine.disk_stalls) {
-            let result = batch.ops.iter().cloned().try_for_each(|op| machine.disk.perform(op).map(drop));
-            machine.inbox.push(Event::DiskDone { batch: batch.id, result });
-            machine.log.pop_front();
-        }
+        machine.write_log();
         if !machine.jobs_stall
             && let Some(mut job) =
                 if machine.jobs_from_the_end { machine.jobs.pop_back() } else { machine.jobs.pop_front() }
@@ -524,6 +525,7 @@ impl Machine {
             notes: Vec::new(),
             dismissed: Vec::new(),
             disk_stalls: false,
+            log_waits: false,
             jobs_stall: false,
             jobs_from_the_end: false,
             jobs_done: Vec::new(),
@@ -531,6 +533,26 @@ impl Machine {
             jobs: VecDeque::new(),
             inbox: Vec::new(),
             wake: None,
+        }
+    }
+
+    /// Performs the batches of the log. Like the driver, it repeats a write that finds no space, and
+    /// notifies the node meanwhile.
+    fn write_log(&mut self) {
+        while let Some(batch) = self.log.front_mut().filter(|_| !self.disk_stalls) {
+            let mut result = Ok(());
+            while let (Ok(()), Some(op)) = (&result, batch.ops.first()) {
+                result = self.disk.perform(op.clone()).map(|_| drop(batch.ops.remove(0)));
+            }
+            let is_full = result.as_ref().is_err_and(DiskError::is_full);
+            if core::mem::replace(&mut self.log_waits, is_full) != is_full {
+                self.inbox.push(Event::DiskRoom(!is_full));
+            }
+            if is_full {
+                return;
+            }
+            self.inbox.push(Event::DiskDone { batch: batch.id, result });
+            self.log.pop_front();
         }
     }
 
