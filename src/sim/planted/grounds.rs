@@ -20,6 +20,10 @@ const SECOND: Micros = 1_000_000;
 /// So many seconds' faults befall a cluster in one.
 const HURRY: u64 = 8;
 
+/// Bugs that take hundreds of seeds, each with the ground that was made for it. They are sought only
+/// there, because the other grounds would take most of the time.
+pub(super) const RARE: &[(&str, &str)] = &[("recovery-keeps-the-suffix", "drops")];
+
 /// The runs that look for a bug. Random runs come first, since one or two of them find most bugs.
 /// For the core, all interleavings of a few nodes follow. Without a bug these are all runs, and
 /// they must find nothing.
@@ -41,6 +45,10 @@ pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
         Profile { name: "set-backs", run: &|seed| outcome(&set_backs(seed)) },
         Profile { name: "exhaustive", run: &exhaustive },
     ];
+    let home = bug.and_then(|bug| RARE.iter().find(|(name, _)| *name == bug.name));
+    if let Some(ground) = home.and_then(|(_, home)| all.iter().find(|ground| ground.name == *home)) {
+        return core::slice::from_ref(ground);
+    }
     let explores = bug.is_none_or(|bug| bug.room == Room::Raft);
     if explores { all } else { &all[..all.len() - 1] }
 }

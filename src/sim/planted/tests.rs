@@ -117,6 +117,14 @@ fn bugs_are_found_where_they_are_hunted() {
 }
 
 #[test]
+fn a_rare_bug_is_sought_only_on_its_own_ground() {
+    for (name, home) in grounds::RARE {
+        let names: Vec<_> = grounds(find(name)).iter().map(|ground| ground.name).collect();
+        assert_eq!(names, [*home], "{name}");
+    }
+}
+
+#[test]
 fn without_a_bug_nothing_is_found() {
     for ground in random() {
         for seed in 0..2 {
