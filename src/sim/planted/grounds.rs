@@ -20,9 +20,14 @@ const SECOND: Micros = 1_000_000;
 /// So many seconds' faults befall a cluster in one.
 const HURRY: u64 = 8;
 
-/// Bugs that take hundreds of seeds, each with the ground that was made for it. They are sought only
-/// there, because the other grounds would take most of the time.
-pub(super) const RARE: &[(&str, &str)] = &[("recovery-keeps-the-suffix", "drops")];
+/// Bugs that take many seeds, each with the ground that finds it. They are sought only there, because
+/// the other grounds would take most of the time.
+pub(super) const RARE: &[(&str, &str)] = &[
+    ("changes-overlap", "members"),
+    ("recovery-keeps-the-suffix", "drops"),
+    ("failed-handshake-is-not-redialled", "members"),
+    ("expired-write-runs-again", "any"),
+];
 
 /// The runs that look for a bug. Random runs come first, since one or two of them find most bugs.
 /// For the core, all interleavings of a few nodes follow. Without a bug these are all runs, and
