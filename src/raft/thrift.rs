@@ -25,7 +25,8 @@ use crate::time::Micros;
 /// batches show in the slowest writes, and save little more.
 const BATCH_BYTES: usize = 64 << 10;
 
-/// A batch of long entries still waits for this many, which saves three of four wake-ups and syncs.
+/// A batch of long entries still waits for this many, unless they fill an append. That saves three of four
+/// wake-ups and syncs.
 const BATCH_ENTRIES: u64 = 4;
 
 /// What a leader holds back, and from whom.

@@ -16,10 +16,10 @@ const READ_PER_TURN: usize = 128 << 10;
 /// Least space for one read.
 const READ_SPACE: usize = 4096;
 
-/// A client that has sent as much at once is given as much space for the next read. What is longer says so itself.
+/// Most space for one read of short commands. A long command announces its own length.
 pub(super) const READ_SPACE_MOST: usize = 16 << 10;
 
-/// Only a long command makes a read bring more than this.
+/// A read that brings more than this shows that the client has sent a long command.
 const LONG_READ: usize = 4 * READ_SPACE_MOST;
 
 /// The space for the next read of a client whose reads have brought `recent` bytes.

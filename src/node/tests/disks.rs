@@ -159,7 +159,7 @@ fn a_node_that_cannot_answer_reads_sends_them_on() {
 }
 
 /// A follower refuses entries only after it has failed to make a spare segment. A record that outgrows its
-/// segment comes without that warning, and thrifty replication makes such records of short entries.
+/// segment comes without that warning.
 #[test]
 fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches_up() {
     let mut world = World::running(3);
