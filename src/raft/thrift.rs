@@ -108,7 +108,8 @@ impl Raft {
             thrift.held.unwrap_or((thrift.last + 1, now.saturating_add(config.heartbeat_interval / 2)));
         // Compaction must not take what a peer has never been offered.
         let most = config.max_append_bytes.min(config.trailing_bytes);
-        let most = if last + 1 < first + BATCH_ENTRIES { most } else { most.min(BATCH_BYTES) };
+        let has_few = last.saturating_sub(first) < BATCH_ENTRIES - 1;
+        let most = if has_few { most } else { most.min(BATCH_BYTES) };
         let holds = may_hold
             && thrift.is_committed
             && thrift.majority.len() < lead.peers.len()
