@@ -147,10 +147,10 @@ impl Raft {
                     .hash(hasher);
                 widen_at.map(left).hash(hasher);
                 if self.is_thrifty {
-                    let Thrift { last, is_committed, majority, until, held, rests_until } = thrift;
+                    let Thrift { last, is_committed, majority, until, held, leaves_at, rests_until } = thrift;
                     let mut majority: Vec<_> = majority.iter().copied().map(names).collect();
                     majority.sort_unstable();
-                    let held = held.map(|(first, ends)| (first, left(ends)));
+                    let held = (held.map(|(first, ends)| (first, left(ends))), leaves_at.map(left));
                     (last, is_committed, majority, left(*until), held, left(*rests_until)).hash(hasher);
                 }
                 // Of equally near peers the one with the lowest number is asked, whatever it is called.

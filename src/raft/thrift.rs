@@ -6,13 +6,16 @@
 //! together with its own disk, and holds the next entries back from the others. To them this is a slow
 //! network, so safety does not depend on any rule here.
 //!
+//! A full batch leaves just after its last entry is committed, while the client is busy with its reply.
+//! Together with the next write, it would slow that one down.
+//!
 //! All peers get all entries again, and the fastest form the next majority, as soon as
 //!
 //! * no entry has followed for [`Config::commit_delay`](super::Config::commit_delay): the client has
 //!   finished, or one of the majority is slow;
 //! * an entry is appended before the last one is committed: concurrent writes share their costs anyway;
 //! * the oldest held entry has waited for half a heartbeat interval;
-//! * the held entries make a batch that is large enough, or fill an append;
+//! * the held entries fill an append, or another entry follows before a full batch has left;
 //! * a peer serves reads, or leadership is transferred.
 
 use super::progress::{Progress, Sending};
@@ -21,13 +24,8 @@ use super::role::State;
 use super::{LogIndex, NodeId, Raft};
 use crate::time::Micros;
 
-/// A batch with more bytes leaves. Sending and storing it delays the write that it travels with, so longer
-/// batches show in the slowest writes, and save little more.
+/// A batch with more bytes is full. A longer one outlasts the pause between two writes, and saves little more.
 const BATCH_BYTES: usize = 64 << 10;
-
-/// A batch of long entries still waits for this many, unless they fill an append. That saves three of four
-/// wake-ups and syncs.
-const BATCH_ENTRIES: u64 = 4;
 
 /// What a leader holds back, and from whom.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +39,8 @@ pub(super) struct Thrift {
     pub(super) until: Micros,
     /// The first held entry, and the time from which no other joins it.
     pub(super) held: Option<(LogIndex, Micros)>,
+    /// When a full batch leaves: in a later step than the reply to its last entry, which must not wait for it.
+    pub(super) leaves_at: Option<Micros>,
     /// Nothing is held before this time.
     pub(super) rests_until: Micros,
 }
@@ -54,10 +54,10 @@ impl Thrift {
             && !self.majority.contains(&id)
     }
 
-    /// When the held entries leave, unless another one follows.
+    /// When the held entries leave, unless another one joins them.
     #[inline]
     pub(super) fn wake_at(&self) -> Option<Micros> {
-        self.held.map(|_| self.until)
+        self.held.map(|_| self.leaves_at.unwrap_or(self.until))
     }
 
     /// Releases the held entries, and holds none before `until`.
@@ -80,6 +80,10 @@ impl Raft {
         }
     }
 
+    pub(crate) fn is_thrifty(&self) -> bool {
+        self.is_thrifty
+    }
+
     /// Notes who has just committed the entries up to `index`.
     #[inline(never)]
     pub(super) fn note_majority(&mut self, index: LogIndex) {
@@ -89,6 +93,9 @@ impl Raft {
             lead.thrift.majority.clear();
             for (id, _) in lead.peers.iter().filter(|(_, peer)| peer.matched >= index) {
                 lead.thrift.majority.push(id);
+            }
+            if lead.thrift.held.is_some_and(|(first, _)| self.log.bytes_between(first, index) > BATCH_BYTES) {
+                lead.thrift.leaves_at = Some(self.now.mono.saturating_add(1));
             }
         }
     }
@@ -101,6 +108,10 @@ impl Raft {
         let (now, last) = (self.now.mono, self.log.last().index);
         let may_hold = (thrift.rests_until..thrift.until).contains(&now) && lead.handover.is_none();
         if last == thrift.last {
+            if thrift.leaves_at.take_if(|at| *at <= now).is_some() {
+                // The time stays, so that the other peers still get their chance to be the fastest.
+                thrift.held = thrift.held.map(|(_, ends)| (last + 1, ends));
+            }
             thrift.held = thrift.held.filter(|_| may_hold);
             return;
         }
@@ -108,9 +119,9 @@ impl Raft {
             thrift.held.unwrap_or((thrift.last + 1, now.saturating_add(config.heartbeat_interval / 2)));
         // Compaction must not take what a peer has never been offered.
         let most = config.max_append_bytes.min(config.trailing_bytes);
-        let has_few = last.saturating_sub(first) < BATCH_ENTRIES - 1;
-        let most = if has_few { most } else { most.min(BATCH_BYTES) };
+        let is_full = thrift.leaves_at.take().is_some();
         let holds = may_hold
+            && !is_full
             && thrift.is_committed
             && thrift.majority.len() < lead.peers.len()
             && now < ends

@@ -107,15 +107,43 @@ fn no_more_is_held_than_compaction_keeps() {
 }
 
 #[test]
-fn a_batch_leaves_above_64_kib_if_it_has_four_entries() {
-    for (len, batch) in [(10 << 10, 7), (40 << 10, 4)] {
+fn a_batch_above_64_kib_leaves_in_the_step_after_its_commit() {
+    for (len, batch) in [(10 << 10, 7), (100 << 10, 1)] {
         let mut one = leader(usual());
-        for _ in 1..batch {
-            assert_eq!(propose(&mut one, len), [(N3, 1)]);
-            commit(&mut one, N3);
+        for _ in 0..2 {
+            for count in 1..=batch {
+                assert_eq!(propose(&mut one, len), [(N3, 1)]);
+                one.sync();
+                let matched = one.raft.status().last.index;
+                let out = one.hear(N3, Message::AppendAccepted { term: 1, matched });
+                assert_eq!(appends(&out), [], "the reply leaves first");
+                assert_eq!(out.contains(&Action::WakeAt(one.now + 1)), count == batch);
+            }
+            assert_eq!(appends(&one.pass(1)), [(N2, batch)]);
         }
-        assert_eq!(propose(&mut one, len), [(N2, batch), (N3, 1)]);
     }
+}
+
+#[test]
+fn a_write_that_overtakes_a_full_batch_leaves_with_it() {
+    let mut one = leader(usual());
+    propose(&mut one, 100 << 10);
+    commit(&mut one, N3);
+    assert_eq!(propose(&mut one, 1), [(N2, 2), (N3, 1)]);
+    commit(&mut one, N3);
+    assert_eq!(propose(&mut one, 1), [(N3, 1)]);
+}
+
+#[test]
+fn between_full_batches_the_majority_is_chosen_again() {
+    let mut one = leader(usual());
+    for _ in 0..25 {
+        assert_eq!(propose(&mut one, 100 << 10), [(N3, 1)]);
+        commit(&mut one, N3);
+        one.pass(1);
+        accept(&mut one, N2);
+    }
+    assert_eq!(propose(&mut one, 100 << 10), [(N2, 1), (N3, 1)]);
 }
 
 #[test]
