@@ -411,8 +411,7 @@ fn row_07_a_follower_whose_disk_is_full_waits_for_room() {
         }
         world.run_for(2_000_000);
         assert!(world.machines[&full].halted.is_none() && last(&world, full) < last(&world, leader));
-        // Only a record that is longer than a segment reaches the full disk.
-        assert!(is_thrifty || !world.machine(full).log_waits);
+        assert!(!world.machine(full).log_waits, "no write reaches the full disk");
         assert_eq!(world.node(full).leader, Some(NodeId(leader)), "and it follows");
         world.machine(full).disk.full = false;
         run_until_alike(&mut world, full, leader);
