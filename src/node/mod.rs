@@ -437,7 +437,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Sends sequential writes to some peers in batches: see
-    /// [`Raft::set_thrifty`](crate::raft::Raft::set_thrifty).
+    /// [`Replica::set_thrifty`].
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
         self.is_thrifty = is_thrifty;
         if let Some(member) = &mut self.member {

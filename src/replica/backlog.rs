@@ -17,6 +17,8 @@ pub(super) struct Backlog {
     len: usize,
     /// How many waited at the end of the last step, or are committed on the disk at the start.
     stood: usize,
+    /// Whether they wait for the next `Wake`.
+    pub(super) is_postponed: bool,
 }
 
 impl Backlog {

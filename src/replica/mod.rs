@@ -293,7 +293,8 @@ impl<S: StateMachine> Replica<S> {
         self.policy.measure_by_restart(entry_cost);
     }
 
-    /// See [`Raft::set_thrifty`].
+    /// See [`Raft::set_thrifty`]. As a follower, a thrifty replica also stores before it applies: committed
+    /// entries of 32 KiB or more wait for an [`Event::Wake`], which it asks for at once.
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
         self.raft.set_thrifty(is_thrifty);
     }

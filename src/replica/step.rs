@@ -13,12 +13,17 @@ use super::{
     Action, Actions, Done, Event, Garbage, Life, Outcome, Refused, Replica, ReplicaRestorer, Request,
     Restored, StateMachine, Tag,
 };
-use crate::raft::{self, Entry, EntryKind, Fault, LogId, Refusal, SnapshotId, SnapshotMeta, TransferFailed};
+use crate::raft::{
+    self, Entries, Entry, EntryKind, Fault, LogId, Refusal, SnapshotId, SnapshotMeta, TransferFailed,
+};
 use crate::replica::apply::{Effect, Machine};
 use crate::time::{Micros, Now};
 
 /// So many commands the state machine is told of before they are applied, or queries before they are answered.
 const AHEAD: usize = 32;
+
+/// Applying entries of this many bytes takes longer than a step of its own.
+const LONG_RUN: usize = 32 << 10;
 
 impl<S: StateMachine> Replica<S> {
     /// Steps a batch of events and adds the actions to `out`.
@@ -48,7 +53,9 @@ impl<S: StateMachine> Replica<S> {
             self.inbox.push(raft::Event::Wake);
         }
         // What earlier steps had no time for goes on when the core has had its say: others wait for its messages.
-        let fault = self.step_core(now, out).or_else(|| self.apply_backlog(out).err());
+        let fault = self.step_core(now, out);
+        self.backlog.is_postponed &= !woken;
+        let fault = fault.or_else(|| self.apply_backlog(out).err());
         self.backlog.stand();
         if fault.is_some() {
             self.life = Life::Halted;
@@ -284,6 +291,7 @@ impl<S: StateMachine> Replica<S> {
             raft::Action::Persist(persist) => out.push(Action::Persist(persist)),
             raft::Action::Send { to, message } => out.push(Action::Send { to, message }),
             raft::Action::Apply(entries) => {
+                self.backlog.is_postponed |= self.may_postpone(&entries);
                 self.backlog.push(entries);
                 self.apply_backlog(out)?;
             }
@@ -372,7 +380,16 @@ impl<S: StateMachine> Replica<S> {
     /// are to notice that it is slow, and send no more than it can take. What was committed before it was started does not
     /// count: it is there to vote, to store entries and to send requests on while it applies that.
     fn may_apply(&self) -> bool {
-        self.done.applying < self.config.step_work || self.backlog.has_outgrown(self.config.max_pending)
+        (self.done.applying < self.config.step_work && !self.backlog.is_postponed)
+            || self.backlog.has_outgrown(self.config.max_pending)
+    }
+
+    /// Whether these committed entries wait for the next `Wake`. A follower mostly learns of them with
+    /// newer entries, and the leader waits until it has stored those.
+    fn may_postpone(&self, entries: &Entries) -> bool {
+        self.raft.is_thrifty()
+            && self.leader.is_some_and(|leader| leader != self.config.raft.id)
+            && entries.packed_len() >= LONG_RUN
     }
 
     /// Applies the next entry and answers who waited for it.

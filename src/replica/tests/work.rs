@@ -57,6 +57,25 @@ fn what_is_left_is_gone_on_with_at_once_and_one_costly_command_is_a_step_of_its_
 }
 
 #[test]
+fn only_a_thrifty_follower_leaves_long_entries_to_the_next_wake() {
+    let long = 32 << 10;
+    for (is_thrifty, leader, len, waits) in
+        [(true, 2, long, true), (false, 2, long, false), (true, 1, long, false), (true, 2, long / 2, false)]
+    {
+        let mut replica: Replica<Tape> = replica(config(1));
+        replica.set_thrifty(is_thrifty);
+        replica.leader = Some(raft::NodeId(leader));
+        perform(&mut replica, apply([entry(1, 1, &vec![b'x'; len])]));
+        // Such as the step in which its disk reports, and it acknowledges.
+        assert_eq!(asks_for_the_next(&step(&mut replica, vec![])), waits);
+        assert_eq!(replica.state().items().len(), usize::from(!waits));
+        step(&mut replica, vec![Event::Wake]);
+        perform(&mut replica, apply([entry(1, 2, b"short")]));
+        assert_eq!(replica.state().items().len(), 2);
+    }
+}
+
+#[test]
 fn a_read_waits_for_what_is_left_and_sees_it() {
     let mut replica = sparing();
     let ask = Event::Request { tag: 1, client: 1, deadline: 9_000_000, request: read() };
