@@ -235,6 +235,9 @@ where
         self.bell.lie_down();
         self.take_from_threads();
         let busy = !self.events.is_empty() || self.peers.has_work() || self.clients.has_work();
+        if !busy {
+            self.peers.prepare();
+        }
         let now = self.clock.mono();
         let time = if busy { 0 } else { self.sleep(now) };
         self.alarm.ask(now);

@@ -402,6 +402,11 @@ impl Peers {
         self.dirty.give_back(dirty);
     }
 
+    /// Uses idle time to get ready for long frames.
+    pub(crate) fn prepare(&mut self) {
+        self.links.values_mut().for_each(Link::prepare);
+    }
+
     /// Ends what has taken too long.
     pub(crate) fn expire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         if self.retire_at.is_some_and(|at| at <= now) {
@@ -465,6 +470,7 @@ mod tests {
     use bytes::Bytes;
     use mio::{Events, Poll};
     use quorate::codec::frame::FrameError;
+    use std::net::Shutdown;
     use std::time::{Duration, Instant};
 
     const LISTENER: Token = Token(1);
@@ -578,6 +584,40 @@ mod tests {
         turn_until(&mut client, &mut server, 0, |_, s| s.frames().len() == payloads.len());
         assert!(server.frames().iter().zip(&payloads).all(|(got, sent)| got == sent));
         assert!(client.closed().is_none() && server.closed().is_none());
+    }
+
+    #[test]
+    fn space_is_prepared_only_after_a_long_frame() {
+        for (len, is_prepared) in [(100, false), (100 << 10, true)] {
+            let (mut client, ours, mut server, theirs) = connected(PeerLimits::new(1 << 20));
+            client.peers.send(ours, frame(vec![1; len]), &mut client.events);
+            turn_until(&mut client, &mut server, 0, |_, s| s.frames().len() == 1);
+            server.peers.prepare();
+            let space = server.peers.links.get_mut(theirs).unwrap().decoder.space(1).len();
+            assert_eq!(space > 100 << 10, is_prepared, "{space}");
+        }
+    }
+
+    #[test]
+    fn the_link_with_the_least_output_is_written_first() {
+        let (mut client, long, _server, _) = connected(PeerLimits::new(1 << 20));
+        let (mut other, address) = Side::listening(PeerLimits::new(1 << 20));
+        client.events.clear();
+        client.peers.dial(0, NodeId(8), address, &mut client.events);
+        turn_until(&mut client, &mut other, 0, |c, _| c.opened().is_some());
+        let short = client.opened().unwrap();
+        client.events.clear();
+        // Each write fails, so the links end in the order of their writes.
+        for (link, len) in [(long, 200), (short, 100)] {
+            client.peers.links.get_mut(link).unwrap().stream.socket.shutdown(Shutdown::Write).unwrap();
+            client.peers.send(link, frame(vec![0; len]), &mut client.events);
+        }
+        client.peers.flush(&mut client.events);
+        assert!(matches!(
+            client.events[..],
+            [Event::LinkClosed { link: first, .. }, Event::LinkClosed { link: second, .. }]
+                if [first, second] == [short, long]
+        ));
     }
 
     #[test]

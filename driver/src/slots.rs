@@ -55,6 +55,10 @@ impl<T> Slots<T> {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
         self.slab.iter().map(|(_, (name, value))| (*name, value))
     }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.slab.iter_mut().map(|(_, (_, value))| value)
+    }
 }
 
 fn place(name: u64) -> usize {

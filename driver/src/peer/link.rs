@@ -19,6 +19,9 @@ const READ_PER_TURN: usize = 1 << 20;
 /// Least space for one read.
 const READ_SPACE: usize = 4096;
 
+/// Clearing space for this many bytes delays a write measurably.
+const LONG_FRAME: usize = 32 << 10;
+
 /// Most slices of one vectored write.
 const MAX_SLICES: usize = 64;
 
@@ -107,6 +110,13 @@ impl Link {
             events.push(Event::LinkProgress { link: name });
         }
         Ok(more)
+    }
+
+    /// If a long frame is likely to come next, allocates and clears its space now, when nobody waits for that.
+    pub(super) fn prepare(&mut self) {
+        if self.appetite.get() >= LONG_FRAME && self.decoder.unfinished() == 0 {
+            self.decoder.space(self.appetite.get() + READ_SPACE);
+        }
     }
 
     pub(super) fn write(&mut self) -> io::Result<()> {
