@@ -117,7 +117,7 @@ fn a_batch_above_64_kib_leaves_in_the_step_after_its_commit() {
                 let matched = one.raft.status().last.index;
                 let out = one.hear(N3, Message::AppendAccepted { term: 1, matched });
                 assert_eq!(appends(&out), [], "the reply leaves first");
-                assert_eq!(out.contains(&Action::WakeAt(one.now + 1)), count == batch);
+                assert_eq!(one.pass(0) == [Action::WakeAt(one.now + 1)], count == batch);
             }
             assert_eq!(appends(&one.pass(1)), [(N2, batch)]);
         }
