@@ -7,7 +7,7 @@
 //! network, so safety does not depend on any rule here.
 //!
 //! A full batch leaves just after its last entry is committed, while the client is busy with its reply.
-//! Together with the next write, it would slow that one down.
+//! A batch that leaves with the next write shows in the slowest writes.
 //!
 //! All peers get all entries again, and the fastest form the next majority, as soon as
 //!
@@ -24,7 +24,7 @@ use super::role::State;
 use super::{LogIndex, NodeId, Raft};
 use crate::time::Micros;
 
-/// A batch with more bytes is full. A longer one outlasts the pause between two writes, and saves little more.
+/// A batch with more bytes is full. Longer batches delay the writes that follow them, and save little more.
 const BATCH_BYTES: usize = 64 << 10;
 
 /// What a leader holds back, and from whom.
@@ -109,7 +109,7 @@ impl Raft {
         let may_hold = (thrift.rests_until..thrift.until).contains(&now) && lead.handover.is_none();
         if last == thrift.last {
             if thrift.leaves_at.take_if(|at| *at <= now).is_some() {
-                // The time stays, so that the other peers still get their chance to be the fastest.
+                // Keep `ends`: at that time all peers get an entry at once, and a faster one joins the majority.
                 thrift.held = thrift.held.map(|(_, ends)| (last + 1, ends));
             }
             thrift.held = thrift.held.filter(|_| may_hold);

@@ -22,7 +22,7 @@ use crate::time::{Micros, Now};
 /// So many commands the state machine is told of before they are applied, or queries before they are answered.
 const AHEAD: usize = 32;
 
-/// Applying entries of this many bytes takes longer than a step of its own.
+/// A thrifty follower postpones a run of this many bytes. Shorter runs are not worth another step.
 const LONG_RUN: usize = 32 << 10;
 
 impl<S: StateMachine> Replica<S> {

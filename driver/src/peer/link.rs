@@ -19,7 +19,7 @@ const READ_PER_TURN: usize = 1 << 20;
 /// Least space for one read.
 const READ_SPACE: usize = 4096;
 
-/// Clearing space for this many bytes delays a write measurably.
+/// Space is prepared in idle time for frames of this many bytes or more.
 const LONG_FRAME: usize = 32 << 10;
 
 /// Most slices of one vectored write.

@@ -66,7 +66,7 @@ fn only_a_thrifty_follower_leaves_long_entries_to_the_next_wake() {
         replica.set_thrifty(is_thrifty);
         replica.leader = Some(raft::NodeId(leader));
         perform(&mut replica, apply([entry(1, 1, &vec![b'x'; len])]));
-        // Such as the step in which its disk reports, and it acknowledges.
+        // A step without `Wake`, like the one that acknowledges an append, does not apply them.
         assert_eq!(asks_for_the_next(&step(&mut replica, vec![])), waits);
         assert_eq!(replica.state().items().len(), usize::from(!waits));
         step(&mut replica, vec![Event::Wake]);
