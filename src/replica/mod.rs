@@ -44,6 +44,7 @@ pub mod testing;
 mod tests;
 mod tick;
 mod unix_time;
+mod work;
 
 pub use action::{Action, Actions, Garbage};
 pub(crate) use apply::EXPIRED_BY_ENTRY;

@@ -7,23 +7,15 @@ use core::mem;
 use bytes::Bytes;
 
 use super::envelope::{Envelope, wrap_in_place};
-use super::pending::{Applied, Waiter};
+use super::pending::Waiter;
 use super::session::Limits;
 use super::{
     Action, Actions, Done, Event, Garbage, Life, Outcome, Refused, Replica, ReplicaRestorer, Request,
-    Restored, StateMachine, Tag,
+    Restored, StateMachine,
 };
-use crate::raft::{
-    self, Entries, Entry, EntryKind, Fault, LogId, Refusal, SnapshotId, SnapshotMeta, TransferFailed,
-};
-use crate::replica::apply::{Effect, Machine};
+use crate::raft::{self, Fault, Refusal, SnapshotId, SnapshotMeta, TransferFailed};
+use crate::replica::apply::Machine;
 use crate::time::{Micros, Now};
-
-/// So many commands the state machine is told of before they are applied, or queries before they are answered.
-const AHEAD: usize = 32;
-
-/// A thrifty follower postpones a run of this many bytes. Shorter runs are not worth another step.
-const LONG_RUN: usize = 32 << 10;
 
 impl<S: StateMachine> Replica<S> {
     /// Steps a batch of events and adds the actions to `out`.
@@ -356,155 +348,6 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Applies committed entries, as far as this step's work goes, and answers who waited for them.
-    fn apply_backlog(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
-        while self.may_apply()
-            && let Some((run, first)) = self.backlog.first_run()
-        {
-            for (at, entry) in run.iter().enumerate().skip(first) {
-                if !self.may_apply() {
-                    break;
-                }
-                if (at - first) % AHEAD == 0 {
-                    self.machine.prefetch(run.iter().skip(at).take(AHEAD));
-                }
-                self.backlog.take_one();
-                self.apply(entry, out)?;
-            }
-        }
-        self.answer_reads(out);
-        Ok(())
-    }
-
-    /// Whether this step has work left for another entry. A node that falls far behind does no other work first: its peers
-    /// are to notice that it is slow, and send no more than it can take. What was committed before it was started does not
-    /// count: it is there to vote, to store entries and to send requests on while it applies that.
-    fn may_apply(&self) -> bool {
-        (self.done.applying < self.config.step_work && !self.backlog.is_postponed)
-            || self.backlog.has_outgrown(self.config.max_pending)
-    }
-
-    /// Whether these committed entries wait for the next `Wake`. A follower mostly learns of them with
-    /// newer entries, and the leader waits until it has stored those.
-    fn may_postpone(&self, entries: &Entries) -> bool {
-        self.raft.is_thrifty()
-            && self.leader.is_some_and(|leader| leader != self.config.raft.id)
-            && entries.packed_len() >= LONG_RUN
-    }
-
-    /// Applies the next entry and answers who waited for it.
-    fn apply(&mut self, entry: &Entry, out: &mut Actions<S>) -> Result<(), Fault> {
-        self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
-        let start = self.replies.mark();
-        let effect = self.machine.apply(entry, self.replies.space())?;
-        if self.machine.is_heard {
-            self.scripts
-                .messages
-                .extend(self.machine.state.take_published().into_iter().map(|it| (entry.id.index, it)));
-        }
-        self.policy.applied(entry.packed_len());
-        if matches!(entry.kind, EntryKind::Version | EntryKind::Clock) {
-            self.settle_offset();
-        }
-        self.resolve(entry.id, start, effect, out);
-        Ok(())
-    }
-
-    /// Tells the core what Unix time is by the applied log.
-    #[cold]
-    pub(super) fn settle_offset(&mut self) {
-        if let Some(offset) = self.machine.offset() {
-            self.raft.settle_offset(self.machine.applied.index, offset);
-        }
-    }
-
-    /// Queries are judged by the latest time whose index is applied.
-    fn see_time(&mut self) {
-        let applied = self.machine.applied.index;
-        while let Some(at) = self.read_times.front().copied().filter(|at| at.index <= applied) {
-            self.read_times.pop_front();
-            self.machine.see_time(at.time);
-        }
-        let at = self.raft.read_time();
-        if at.index <= applied {
-            self.machine.see_time(at.time);
-        }
-    }
-
-    /// Answers who waited at the position of an applied entry. Its reply, if it wrote one, begins at `start`.
-    fn resolve(&mut self, id: LogId, start: usize, effect: Effect, out: &mut Actions<S>) {
-        let mut own = None;
-        while let Some(applied) = self.pending.applied(id.index, id.term) {
-            match applied {
-                Applied::Own(tag) => own = Some(tag),
-                Applied::Replaced(tag) => {
-                    let refused = self.refused(Refusal::NotLeader(self.leader));
-                    self.replies.ended(tag, Outcome::Refused(refused));
-                }
-                Applied::Passed(tag) => self.replies.ended(tag, Outcome::Undetermined),
-            }
-        }
-        match (own, effect) {
-            (Some(tag), Effect::Written) => self.replies.written(tag, start, out),
-            (Some(tag), Effect::Outcome(outcome)) => self.replies.ended(tag, outcome),
-            (Some(tag), Effect::Nothing) => self.replies.ended(tag, Outcome::Undetermined),
-            (None, _) => self.replies.forget(start),
-        }
-    }
-
-    /// Whether this step has work and bytes left for another query.
-    fn may_answer(&self) -> bool {
-        self.done.read_bytes < self.config.read_reply_bytes && self.done.reading < self.config.step_work
-    }
-
-    /// Answers the reads whose index is applied, as far as this step's work and bytes go. A later state serves the others
-    /// as well.
-    fn answer_reads(&mut self, out: &mut Actions<S>) {
-        let applied = self.machine.applied.index;
-        if !self.pending.has_answerable(applied) {
-            return;
-        }
-        self.see_time();
-        let mut untold = 0;
-        while self.may_answer()
-            && let Some(index) = self.pending.next_read_index()
-            && let Some((waiter, query)) = self.pending.answerable(applied)
-        {
-            let Some(query) = query else {
-                self.replies.ended(waiter.tag, Outcome::Applied(if index == 0 { applied } else { index }));
-                continue;
-            };
-            if untold == 0 {
-                untold = AHEAD;
-                // One alone waits for its memory anyway.
-                if self.pending.has_answerable(applied) {
-                    let ahead = self.pending.queries(applied).take(AHEAD - 1);
-                    self.machine.state.prefetch(core::iter::once(&query[..]).chain(ahead));
-                }
-            }
-            untold -= 1;
-            self.answer(waiter.tag, &query, out);
-            if !self.may_answer() {
-                self.pending.give_way(waiter.client, applied);
-            }
-        }
-    }
-
-    fn answer(&mut self, tag: Tag, query: &Bytes, out: &mut Actions<S>) {
-        self.done.reading = self.done.reading.saturating_add(self.machine.state.work(query));
-        let start = self.replies.mark();
-        if (!S::is_script(query) || self.answer_script(query).is_none())
-            && let Some(shared) = self.machine.query(query, self.wall, self.replies.space())
-        {
-            self.done.read_bytes = self.done.read_bytes.saturating_add(shared.len());
-            self.replies.forget(start);
-            return self.replies.ended(tag, Outcome::Reply(shared));
-        }
-        let bytes = self.replies.mark().saturating_sub(start);
-        self.done.read_bytes = self.done.read_bytes.saturating_add(bytes);
-        self.replies.written(tag, start, out);
-    }
-
     /// Replaces the running state by a leader's.
     fn switch(&mut self, snapshot: &SnapshotMeta, out: &mut Actions<S>) -> Result<(), Fault> {
         let restored = self.aside.remove(&snapshot.id);
@@ -583,7 +426,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Why the core refused, in a client's terms.
-    fn refused(&self, reason: Refusal) -> Refused {
+    pub(super) fn refused(&self, reason: Refusal) -> Refused {
         match reason {
             // Who leads and yet refuses is no one to be sent to.
             Refusal::NotLeader(Some(leader)) if leader != self.config.raft.id => Refused::NotLeader(leader),
