@@ -6,8 +6,9 @@
 //! together with its own disk, and holds the next entries back from the others. To them this is a slow
 //! network, so safety does not depend on any rule here.
 //!
-//! A full batch leaves just after its last entry is committed, while the client is busy with its reply.
-//! A batch that leaves with the next write shows in the slowest writes.
+//! A full batch leaves between two writes, because one that leaves with the next write delays it. That is
+//! as soon as the leader's disk has its last entry, while the leader only waits for a peer. If that
+//! commits the entry, the reply leaves first.
 //!
 //! All peers get all entries again, and the fastest form the next majority, as soon as
 //!
@@ -18,6 +19,7 @@
 //! * the held entries fill an append, or another entry follows before a full batch has left;
 //! * a peer serves reads, or leadership is transferred.
 
+use super::log::Log;
 use super::progress::{Progress, Sending};
 use super::quorum::Few;
 use super::role::State;
@@ -52,6 +54,12 @@ impl Thrift {
         self.held.is_some_and(|(first, _)| peer.next == first)
             && matches!(peer.sending, Sending::Replicate(_))
             && !self.majority.contains(&id)
+    }
+
+    /// Whether the held entries are enough for a batch.
+    fn is_full(&self, log: &Log) -> bool {
+        let is_enough = |first| first <= self.last && log.bytes_between(first, self.last) > BATCH_BYTES;
+        self.held.is_some_and(|(first, _)| is_enough(first))
     }
 
     /// When the held entries leave, unless another one joins them.
@@ -94,7 +102,7 @@ impl Raft {
             for (id, _) in lead.peers.iter().filter(|(_, peer)| peer.matched >= index) {
                 lead.thrift.majority.push(id);
             }
-            if lead.thrift.held.is_some_and(|(first, _)| self.log.bytes_between(first, index) > BATCH_BYTES) {
+            if lead.thrift.is_full(&self.log) {
                 lead.thrift.leaves_at = Some(self.now.mono.saturating_add(1));
             }
         }
@@ -108,7 +116,9 @@ impl Raft {
         let (now, last) = (self.now.mono, self.log.last().index);
         let may_hold = (thrift.rests_until..thrift.until).contains(&now) && lead.handover.is_none();
         if last == thrift.last {
-            if thrift.leaves_at.take_if(|at| *at <= now).is_some() {
+            let awaits_peer = !thrift.is_committed && self.writes.persisted() >= last;
+            let is_due = thrift.leaves_at.take_if(|at| *at <= now).is_some();
+            if is_due || (awaits_peer && thrift.is_full(&self.log)) {
                 // Keep `ends`: at that time all peers get an entry at once, and a faster one joins the majority.
                 thrift.held = thrift.held.map(|(_, ends)| (last + 1, ends));
             }

@@ -107,16 +107,29 @@ fn no_more_is_held_than_compaction_keeps() {
 }
 
 #[test]
-fn a_batch_above_64_kib_leaves_in_the_step_after_its_commit() {
+fn a_batch_above_64_kib_leaves_while_the_leader_waits_for_a_peer() {
     for (len, batch) in [(10 << 10, 7), (100 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
             for count in 1..=batch {
                 assert_eq!(propose(&mut one, len), [(N3, 1)]);
-                one.sync();
-                let matched = one.raft.status().last.index;
-                let out = one.hear(N3, Message::AppendAccepted { term: 1, matched });
-                assert_eq!(appends(&out), [], "the reply leaves first");
+                assert_eq!(appends(&one.sync()), Vec::from_iter((count == batch).then_some((N2, batch))));
+                accept(&mut one, N3);
+                assert_eq!(appends(&one.pass(1)), []);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_batch_that_the_leaders_disk_commits_leaves_after_the_reply() {
+    for (len, batch) in [(10 << 10, 7), (100 << 10, 1)] {
+        let mut one = leader(usual());
+        for _ in 0..2 {
+            for count in 1..=batch {
+                assert_eq!(propose(&mut one, len), [(N3, 1)]);
+                accept(&mut one, N3);
+                assert_eq!(appends(&one.sync()), [], "the reply leaves first");
                 assert_eq!(one.pass(0) == [Action::WakeAt(one.now + 1)], count == batch);
             }
             assert_eq!(appends(&one.pass(1)), [(N2, batch)]);
@@ -128,7 +141,8 @@ fn a_batch_above_64_kib_leaves_in_the_step_after_its_commit() {
 fn a_write_that_overtakes_a_full_batch_leaves_with_it() {
     let mut one = leader(usual());
     propose(&mut one, 100 << 10);
-    commit(&mut one, N3);
+    accept(&mut one, N3);
+    one.sync();
     assert_eq!(propose(&mut one, 1), [(N2, 2), (N3, 1)]);
     commit(&mut one, N3);
     assert_eq!(propose(&mut one, 1), [(N3, 1)]);
