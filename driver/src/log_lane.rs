@@ -28,8 +28,9 @@ use crate::log_disk::LogDisk;
 /// Most batches of one group: a report must not wait for an endless stream of later batches.
 const MAX_GROUP: usize = 1024;
 
-/// A disk is quick while its syncs take less than this on average. Microseconds.
-const QUICK: u64 = 1_000;
+/// A disk is quick while its syncs take less than this on average. Beyond that, two wake-ups of threads
+/// add little to a sync. Microseconds.
+const QUICK: u64 = 2_000;
 
 /// What is assumed of a disk before it has shown how quick it is. Microseconds.
 const ASSUMED: u64 = 4 * QUICK;
