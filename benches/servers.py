@@ -92,10 +92,20 @@ def age(server, size):
         patiently(lambda: load(port_of(server), keys_of(size), size))
 
 
+def frees_space(pid):
+    """Whether a node still has a removed file open."""
+    try:
+        return any(os.readlink(entry.path).endswith(" (deleted)") for entry in os.scandir(f"/proc/{pid}/fd"))
+    except FileNotFoundError:
+        # A descriptor was closed meanwhile: look again.
+        return os.path.exists(f"/proc/{pid}/fd")
+
+
 def await_snapshots(servers):
-    """A snapshot that one cell has begun must not slow down another server's."""
+    """A snapshot that one cell has begun, and the removal of the log before it, must not slow down another server's."""
     clusters = [server for server in servers if isinstance(server, Cluster)]
     wait(60, "the snapshots", lambda: all(c.info(i).get("rdb_bgsave_in_progress") != "1" for c in clusters for i in c.ids))
+    wait(120, "removed files", lambda: not any(frees_space(c.processes[i].pid) for c in clusters for i in c.ids))
 
 
 def processor_seconds(server):

@@ -8,6 +8,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -31,6 +32,9 @@ const ZERO_SYNC: u64 = 4 << 20;
 /// tells its disk what is free, 140 MB held up other files' syncs for 60 to 90 ms; in pieces for 4.
 const FREE_PIECE: u64 = 4 << 20;
 
+/// With less free space than this, removed files give theirs back at once. Bytes.
+const PLENTY: u64 = 1 << 30;
+
 /// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
 const MAX_SLICES: usize = 1024;
 
@@ -38,7 +42,11 @@ pub(crate) static ZEROS: [u8; ZERO_PIECE] = [0; ZERO_PIECE];
 
 /// A data directory, locked until all clones are dropped.
 #[derive(Debug, Clone)]
-pub struct Disk(Arc<Shared>);
+pub struct Disk {
+    shared: Arc<Shared>,
+    /// Takes removed files, and frees their space later.
+    reclaimer: Option<SyncSender<File>>,
+}
 
 #[derive(Debug)]
 struct Shared {
@@ -72,18 +80,23 @@ impl Disk {
     fn locked(path: &Path, lock: Option<DirectoryLock>, writable: bool) -> io::Result<Self> {
         let (path, directory) = (path.to_owned(), File::open(path)?);
         let open = Mutex::new(BTreeMap::new());
-        Ok(Self(Arc::new(Shared { path, directory, open, writable, lock })))
+        Ok(Self { shared: Arc::new(Shared { path, directory, open, writable, lock }), reclaimer: None })
+    }
+
+    /// The same directory, which leaves the space of the files that it removes to `reclaimer`.
+    pub(crate) fn reclaimed_by(&self, reclaimer: SyncSender<File>) -> Self {
+        Self { shared: Arc::clone(&self.shared), reclaimer: Some(reclaimer) }
     }
 
     /// Whether nodes are prevented from using the directory. False only if it was opened for
     /// reading and has no lock file.
     pub fn is_locked(&self) -> bool {
-        self.0.lock.is_some()
+        self.shared.lock.is_some()
     }
 
     /// Waits until nobody else uses the directory through this value, so that it can be locked again.
     pub(crate) fn wait_until_alone(&self) {
-        while Arc::strong_count(&self.0) > 1 {
+        while Arc::strong_count(&self.shared) > 1 {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
     }
@@ -91,7 +104,7 @@ impl Disk {
     /// Performs one operation.
     pub fn perform(&self, op: &DiskOp) -> DiskResult {
         let done = |()| DiskReply::Done;
-        if !self.0.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
+        if !self.shared.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
             return Err(DiskError::Io(None, rustix::io::Errno::ROFS.raw_os_error()));
         }
         match op {
@@ -124,7 +137,9 @@ impl Disk {
                 self.rename(*from, *to).map(done).map_err(|e| classify(Some(*from), &e))
             }
             DiskOp::Remove { file } => self.remove(*file).map(done).map_err(|e| classify(Some(*file), &e)),
-            DiskOp::SyncDirectory => self.0.directory.sync_all().map(done).map_err(|e| classify(None, &e)),
+            DiskOp::SyncDirectory => {
+                self.shared.directory.sync_all().map(done).map_err(|e| classify(None, &e))
+            }
             // A kind of operation that a newer library knows and this driver does not: never taken for done.
             _ => Err(DiskError::Io(None, rustix::io::Errno::NOSYS.raw_os_error())),
         }
@@ -132,11 +147,11 @@ impl Disk {
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<FileName, Arc<File>>> {
         // Each critical section leaves the table whole, whatever panicked elsewhere.
-        self.0.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn path(&self, file: FileName) -> PathBuf {
-        self.0.path.join(file.to_string())
+        self.shared.path.join(file.to_string())
     }
 
     /// The open file of that name.
@@ -145,14 +160,14 @@ impl Disk {
         if let Some(file) = open.get(&name) {
             return Ok(Arc::clone(file));
         }
-        let file = Arc::new(OpenOptions::new().read(true).write(self.0.writable).open(self.path(name))?);
+        let file = Arc::new(OpenOptions::new().read(true).write(self.shared.writable).open(self.path(name))?);
         keep(&mut open, name, &file);
         Ok(file)
     }
 
     fn list(&self) -> io::Result<Vec<(FileName, u64)>> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(&self.0.path)? {
+        for entry in fs::read_dir(&self.shared.path)? {
             let entry = entry?;
             let Some(name) = entry.file_name().to_str().and_then(FileName::parse) else { continue };
             match entry.metadata() {
@@ -287,7 +302,7 @@ impl Disk {
                 keep(&mut open, to, &file);
             }
         }
-        give_up(replaced.ok());
+        self.give_up(replaced.ok());
         Ok(())
     }
 
@@ -299,27 +314,34 @@ impl Disk {
             open.remove(&name);
             fs::remove_file(self.path(name))
         };
-        give_up(handle.ok());
+        self.give_up(handle.ok());
         match removed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
         }
     }
-}
 
-/// Closes a file that has lost its name, which may be slow: not to be done under the lock.
-fn give_up(file: Option<Arc<File>>) {
-    // Whoever else has it closes it.
-    if let Some(file) = file.and_then(Arc::into_inner) {
-        // What fails here is made up for by the closing.
-        let _ = free(&file);
+    /// Frees the space of a file that has lost its name. That may be slow, so the lock must not be held.
+    fn give_up(&self, file: Option<Arc<File>>) {
+        // Whoever else has it open closes it. Under another name, as in a backup, it lives on.
+        let Some(file) = file.and_then(Arc::into_inner) else { return };
+        let Some(metadata) = file.metadata().ok().filter(|it| it.nlink() == 0) else { return };
+        let may_wait = metadata.len() > FREE_PIECE && !is_nearly_full(&file);
+        let left = match &self.reclaimer {
+            Some(reclaimer) if may_wait => match reclaimer.try_send(file) {
+                Ok(()) => return,
+                Err(TrySendError::Full(file) | TrySendError::Disconnected(file)) => file,
+            },
+            _ => file,
+        };
+        // After an error, closing the file frees the rest.
+        let _ = cut_off(&left, 0);
     }
 }
 
-/// Gives back the space of a file that has no name.
-fn free(file: &File) -> Result<(), Failed> {
-    // Under another one, as in somebody's backup, it lives on.
-    if file.metadata()?.nlink() > 0 { Ok(()) } else { cut_off(file, 0) }
+/// Whether the file system of `file` may soon need all the space that it can get.
+pub(crate) fn is_nearly_full(file: &File) -> bool {
+    !rustix::fs::fstatvfs(file).is_ok_and(|it| it.f_bavail.saturating_mul(it.f_frsize) >= PLENTY)
 }
 
 /// Lets a file end at `len`, unless it ends before. What it gives back last is not made durable.
@@ -545,6 +567,25 @@ mod tests {
             assert!(!path.exists());
             assert_eq!(reader.metadata().unwrap().len(), if linked { len } else { 0 });
         }
+    }
+
+    /// Counterexample: with `discard`, the removal of old segments slowed writes to a seventh for seconds.
+    #[test]
+    fn a_long_file_is_left_to_the_reclaimer_while_that_has_room() {
+        let (dir, disk) = disk();
+        let (reclaimer, waiting) = std::sync::mpsc::sync_channel(1);
+        let disk = disk.reclaimed_by(reclaimer);
+        let lengths = [FREE_PIECE, FREE_PIECE + 1, FREE_PIECE + 2].map(|len| {
+            let path = dir.path().join(FILE.to_string());
+            let file = File::create(&path).unwrap();
+            file.set_len(len).unwrap();
+            disk.perform(&DiskOp::Remove { file: FILE }).unwrap();
+            assert!(!path.exists());
+            file.metadata().unwrap().len()
+        });
+        let kept = if is_nearly_full(&disk.shared.directory) { 0 } else { FREE_PIECE + 1 };
+        assert_eq!(lengths, [0, kept, 0]);
+        assert_eq!(waiting.try_iter().map(|file| file.metadata().unwrap().len()).sum::<u64>(), kept);
     }
 
     #[test]

@@ -2,37 +2,27 @@
 //! segments. They also free data that would take the event loop too long. Short jobs do not wait
 //! for long ones, and jobs that nothing waits for run last.
 
+mod pacer;
+mod reclaim;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::node::{Garbage, Job, Pace};
 use quorate::replica::StateMachine;
 use quorate::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 
+use self::pacer::Pacer;
 use crate::bell::Bell;
 use crate::disk::Disk;
 use crate::page_cache::Trail;
 
-/// How long a job that nobody waits for rests after each of its syncs, in multiples of the time that it worked since the last:
-/// it takes a tenth of a processor and of the disk at the most.
-const REST: u32 = 9;
-
-/// The longest rest.
-const MAX_REST: Duration = Duration::from_millis(200);
-
 /// What is no longer needed is dropped for so long at a time.
 const DROP: Duration = Duration::from_micros(500);
-
-/// The rest is taken in naps, to see early that somebody waits for the lane.
-const NAP: Duration = Duration::from_millis(5);
-
-/// After so long a rest in which nobody was served the job goes on without. Much longer than a disk under such jobs lets
-/// clients wait: with 5 ms, three nodes that saved on one disk took each other's stalls for peace, and a write took seconds.
-const PEACE: Duration = Duration::from_secs(1);
 
 /// Zeros that nobody waits for are written and made durable by so many.
 const ZEROS: u64 = 256 << 10;
@@ -70,6 +60,7 @@ impl<S: StateMachine> JobLanes<S> {
         Garbage<S>: Send,
     {
         let served = Arc::default();
+        let disk = disk.reclaimed_by(reclaim::start(&served)?);
         let start = |name| JobLane::start(name, disk.clone(), &served, Arc::clone(bell));
         Ok(Self { short: start("jobs")?, long: start("snapshots")?, served })
     }
@@ -178,25 +169,6 @@ impl<S: StateMachine> Drop for JobLane<S> {
     }
 }
 
-/// How long nobody has been served. Only rests count: while the lane works, clients may wait for the disk that it uses.
-#[derive(Debug, Default)]
-struct Quiet {
-    /// How often somebody had been when it was looked at last.
-    served: u64,
-    /// How long was rested since.
-    time: Duration,
-}
-
-impl Quiet {
-    /// Whether that is long enough, when somebody was served so often.
-    fn is_it(&mut self, served: u64) -> bool {
-        if served != self.served {
-            *self = Self { served, time: Duration::ZERO };
-        }
-        self.time >= PEACE
-    }
-}
-
 /// How long to wait for room on a full disk before the next try.
 const ROOM: Duration = Duration::from_millis(100);
 
@@ -238,16 +210,14 @@ impl<S: StateMachine> Lane<S> {
     /// Runs a job that nobody waits for, with rests while others are served.
     fn run_at_leisure(&self, job: &mut impl DiskJob) {
         let mut last = None;
-        let mut begun = Instant::now();
-        let mut quiet = Quiet::default();
+        let mut pacer = Pacer::new(&self.served);
         let mut trail = Trail::default();
         let mut perform = |op: &DiskOp| {
             let result = self.disk.perform(op);
             trail.follow(op);
             if matches!(op, DiskOp::Sync { .. }) {
                 trail.synced(&self.disk);
-                self.rest((begun.elapsed() * REST).min(MAX_REST), &mut quiet);
-                begun = Instant::now();
+                pacer.rest(|| self.is_in_a_hurry());
             }
             result
         };
@@ -257,6 +227,9 @@ impl<S: StateMachine> Lane<S> {
                     let reserve = |offset, len| self.disk.reserve(file, offset, len);
                     zero(file, offset, len, || self.is_in_a_hurry(), &mut perform, reserve)
                 }
+                DiskOp::Truncate { file, len } => {
+                    self.disk.length(file).and_then(|from| truncate(file, from, len, &mut perform))
+                }
                 op => perform(&op),
             });
         }
@@ -264,12 +237,10 @@ impl<S: StateMachine> Lane<S> {
 
     /// Drops what is no job, with rests while others are served.
     fn drop_at_leisure(&self, mut garbage: Garbage<S>) {
-        let mut begun = Instant::now();
-        let mut quiet = Quiet::default();
+        let mut pacer = Pacer::new(&self.served);
         while garbage.drop_some() {
-            if begun.elapsed() >= DROP {
-                self.rest((begun.elapsed() * REST).min(MAX_REST), &mut quiet);
-                begun = Instant::now();
+            if pacer.worked() >= DROP {
+                pacer.rest(|| self.is_in_a_hurry());
             }
         }
     }
@@ -277,21 +248,6 @@ impl<S: StateMachine> Lane<S> {
     /// Whether somebody waits for what is being done, or for what comes after it.
     fn is_in_a_hurry(&self) -> bool {
         self.news.waiting.load(Relaxed) > 0 || self.news.pressed.load(Relaxed)
-    }
-
-    /// Rests for so long, or until something waits behind the job, or it is pressed for, or nobody is there who would gain by
-    /// it.
-    fn rest(&self, time: Duration, quiet: &mut Quiet) {
-        let begun = Instant::now();
-        while !self.is_in_a_hurry() {
-            let left = time.saturating_sub(begun.elapsed());
-            if left.is_zero() || quiet.is_it(self.served.load(Relaxed)) {
-                break;
-            }
-            let nap = NAP.min(left);
-            thread::sleep(nap);
-            quiet.time += nap;
-        }
     }
 }
 
@@ -316,6 +272,20 @@ fn zero(
         offset += len;
     }
     Ok(DiskReply::Done)
+}
+
+/// Shortens a file in [pieces](reclaim), with a sync between them.
+fn truncate(
+    file: FileName,
+    from: u64,
+    to: u64,
+    mut perform: impl FnMut(&DiskOp) -> DiskResult,
+) -> DiskResult {
+    for len in reclaim::shrinking(from, to).filter(|&len| len > to) {
+        perform(&DiskOp::Truncate { file, len })?;
+        perform(&DiskOp::Sync { file })?;
+    }
+    perform(&DiskOp::Truncate { file, len: to })
 }
 
 /// Performs a job's operations, and those again that overwrite a file of the node for which a full disk had no room. `waits` tells of
@@ -377,28 +347,20 @@ mod tests {
     }
 
     #[test]
-    fn who_disturbs_nobody_does_not_rest() {
-        let dir = tempfile::tempdir().unwrap();
-        let (_submit, work) = channel();
-        let (report, _finished) = channel();
-        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
-        let news = Arc::new(News::default());
-        let disk = Disk::open(dir.path()).unwrap();
-        let served = Arc::default();
-        let lane: Lane<quorate::kv::KvStore> =
-            Lane { disk, work, news: Arc::clone(&news), served, report, bell };
-        const HOUR: Duration = Duration::from_secs(3600);
-        // One nap is missing.
-        let mut quiet = Quiet { served: 0, time: PEACE - NAP };
-        lane.rest(HOUR, &mut quiet);
-        assert!(quiet.is_it(0) && !quiet.is_it(1), "that is over as soon as somebody is");
-        // Neither does one that is waited for.
-        news.pressed.store(true, Relaxed);
-        lane.rest(HOUR, &mut quiet);
-        news.pressed.store(false, Relaxed);
-        news.waiting.fetch_add(1, Relaxed);
-        lane.rest(HOUR, &mut quiet);
-        assert_eq!(quiet.time, Duration::ZERO, "it has not rested");
+    fn a_file_that_nobody_waits_for_is_shortened_piece_by_piece() {
+        let file = FileName::Temporary(1);
+        let steps = |from| {
+            let mut ops = Vec::new();
+            let perform = |op: &DiskOp| {
+                ops.push(op.clone());
+                Ok(DiskReply::Done)
+            };
+            assert_eq!(truncate(file, from, 5, perform), Ok(DiskReply::Done));
+            ops
+        };
+        let cut = |len| DiskOp::Truncate { file, len };
+        assert_eq!(steps(2 * reclaim::PIECE), [cut(5 + reclaim::PIECE), DiskOp::Sync { file }, cut(5)]);
+        assert_eq!(steps(3), [cut(5)]);
     }
 
     #[test]
