@@ -106,6 +106,12 @@ fn a_cluster_under_load_moves_to_tls_and_to_new_cas_without_an_election() {
     assert_eq!(get(&mut nodes.client(), "n").unwrap(), Some(written.to_string()));
 }
 
+fn ping(client: &mut (impl Read + Write)) -> std::io::Result<[u8; 7]> {
+    let mut reply = [0; 7];
+    client.write_all(b"PING\r\n")?;
+    client.read_exact(&mut reply).map(|()| reply)
+}
+
 #[test]
 fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
     let limit = getrlimit(Resource::Nofile);
@@ -117,14 +123,16 @@ fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
     for _ in 0..2 {
         let mut all: Vec<_> =
             (0..2_000).map(|_| clients::open(&config, nodes.cluster.address(office.0))).collect();
+        // A write that fails here fails again below.
+        all.iter_mut().for_each(|client| drop(client.conn.write_tls(&mut client.sock)));
         for client in &mut all {
-            client.conn.write_tls(&mut client.sock).unwrap();
-        }
-        all.iter_mut().for_each(|client| client.write_all(b"PING\r\n").unwrap());
-        for client in &mut all {
-            let mut reply = [0; 7];
-            client.read_exact(&mut reply).unwrap();
-            assert_eq!(&reply, b"+PONG\r\n");
+            let reply = ping(client).or_else(|_| {
+                // On a busy machine, this one thread takes longer for all handshakes than the node waits.
+                let is_logged = || nodes.cluster.log(office.0).contains("handshake in time").then_some(());
+                nodes.cluster.wait_for("the reason", is_logged);
+                ping(&mut clients::open(&config, nodes.cluster.address(office.0)))
+            });
+            assert_eq!(&reply.unwrap(), b"+PONG\r\n");
         }
     }
     load.end(&nodes.cluster);
