@@ -3,6 +3,7 @@
 
 mod admission;
 mod client;
+mod together;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,6 +22,7 @@ pub(crate) use self::admission::Refused;
 use self::client::{Client, READ_SPACE_MOST};
 use crate::farewells::Farewells;
 use crate::listener::Listener;
+use crate::ring::Ring;
 use crate::slots::Slots;
 use crate::stderr::LogLevel;
 use crate::tls::{self, Doorway};
@@ -66,6 +68,9 @@ pub(crate) struct Clients {
     actions: gateway::Actions,
     /// Buffers to read into.
     spares: Vec<BytesMut>,
+    ring: Option<Ring>,
+    /// The clients of the ring's last use; kept for its space.
+    chosen: Vec<u64>,
     /// What connections have asked of the event loop.
     orders: Vec<(node::RequestId, Order)>,
     /// The connections above `max_clients`, oldest first.
@@ -108,6 +113,8 @@ impl Clients {
             timers: BTreeSet::new(),
             actions: gateway::Actions::new(),
             spares: Vec::new(),
+            ring: Ring::new(),
+            chosen: Vec::new(),
             orders: Vec::new(),
             reserve: BTreeSet::new(),
             timeout: None,
@@ -205,6 +212,7 @@ impl Clients {
         is_late: impl Fn() -> bool,
     ) {
         let mut ready = self.ready.take();
+        self.read_together(&ready, events);
         let mut ends = false;
         for name in ready.drain(..) {
             if ends {
@@ -213,29 +221,40 @@ impl Clients {
             }
             let Some(client) = self.clients.get_mut(name) else { continue };
             client.in_ready = false;
-            if !client.wants_input() {
+            if !client.readable || !client.wants_input() {
                 continue;
             }
             client.connection.lend(&mut self.spares);
             let read = client.read(&mut self.bytes_in);
             // Only who reads much needs to look at the clock.
             ends = client.appetite.get() >= READ_SPACE_MOST && is_late();
-            match read {
-                Ok(()) if client.fresh || client.ended => {
-                    if !mem::replace(&mut client.in_touched, true) {
-                        self.touched.push(name);
-                    }
-                }
-                Ok(()) => client.connection.give_back(&mut self.spares, MAX_SPARES),
-                Err(why) => {
-                    if tls::is_refusal(&why) {
-                        self.doorway.log(&format!("closed a client's connection: {why}"));
-                    }
-                    self.remove(name, events);
-                }
-            }
+            self.after_read(name, read, events);
         }
         self.ready.give_back(ready);
+    }
+
+    /// Queues a client that has new input for its step, and removes one whose read has failed.
+    fn after_read<S: StateMachine>(
+        &mut self,
+        name: u64,
+        read: io::Result<()>,
+        events: &mut Vec<node::Event<S>>,
+    ) {
+        let Some(client) = self.clients.get_mut(name) else { return };
+        match read {
+            Ok(()) if client.fresh || client.ended => {
+                if !mem::replace(&mut client.in_touched, true) {
+                    self.touched.push(name);
+                }
+            }
+            Ok(()) => client.connection.give_back(&mut self.spares, MAX_SPARES),
+            Err(why) => {
+                if tls::is_refusal(&why) {
+                    self.doorway.log(&format!("closed a client's connection: {why}"));
+                }
+                self.remove(name, events);
+            }
+        }
     }
 
     /// Has the connections look at what was read, and hands their requests to the node.
@@ -416,6 +435,7 @@ impl Clients {
     /// Writes what waits: one write for each client, as long as the socket takes all of it.
     pub(crate) fn flush<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         let mut dirty = self.dirty.take();
+        self.write_together(&dirty, events);
         for name in dirty.drain(..) {
             let Some(client) = self.clients.get_mut(name) else { continue };
             client.in_dirty = false;

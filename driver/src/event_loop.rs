@@ -22,9 +22,10 @@
 //! 5. **Perform** the actions: batches go to the log thread, jobs to the job threads, frames to the
 //!    queues of their links, and replies through the client connections to their output buffers.
 //! 6. **Flush**: one vectored write for each link, and one write for each client with output. The
-//!    rest waits until the socket is writable.
+//!    rest waits until the socket is writable. Many clients share one system call (`ring.rs`), for
+//!    their reads too.
 //! 7. **Sync**, on a follower with a fast disk: write and sync the log on this thread, and answer
-//!    the leader in the same turn. On a leader, or if syncs take more than a millisecond on
+//!    the leader in the same turn. On a leader, or if syncs take more than two milliseconds on
 //!    average, the log thread does this, so that a stalled disk is noticed.
 //!
 //! So a single write takes three turns of its leader: one for the request, one for the follower's
@@ -39,6 +40,7 @@
 //! | [`log`](crate::log_lane) | writes and syncs the log; all waiting batches share one sync | a stalled disk does not stall a leader |
 //! | [`jobs`](crate::job_lane) | loads the newest snapshot at the start; then creates spare segments, and reads and writes chunks of snapshots | recovery does not wait for the snapshot, nor the log for other files |
 //! | [`snapshots`](crate::job_lane) | recovery; loads snapshots, saves them at leisure, and frees large data | nothing waits for a snapshot |
+//! | `reclaim` | frees the space of removed files in small pieces | the log's syncs do not wait behind it |
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |

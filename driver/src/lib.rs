@@ -46,7 +46,8 @@
 //! # Versions
 //!
 //! Semantic versioning covers what this page lists, and the flags, commands and exit codes of the programs.
-#![forbid(unsafe_code)]
+// One call in `ring/queue.rs` is exempt.
+#![deny(unsafe_code)]
 // They panic when the reader has gone away, as in `quorate help | head -1`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -91,6 +92,7 @@ mod page_cache;
 pub mod peer;
 mod process;
 mod resolver;
+mod ring;
 mod scripts;
 mod server;
 mod settings;

@@ -37,6 +37,11 @@ impl<T> Slots<T> {
         Some(name)
     }
 
+    pub(crate) fn get(&self, name: u64) -> Option<&T> {
+        let (held, value) = self.slab.get(place(name))?;
+        (*held == name).then_some(value)
+    }
+
     pub(crate) fn get_mut(&mut self, name: u64) -> Option<&mut T> {
         let (held, value) = self.slab.get_mut(place(name))?;
         (*held == name).then_some(value)

@@ -5,7 +5,7 @@ mod support;
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -469,4 +469,53 @@ fn a_real_client_library_at_work() {
     assert_eq!(connection.del::<_, u64>(&["a", "b"]).unwrap(), 2);
     let error = redis::cmd("INCR").arg("text").arg("x").query::<u64>(&mut connection).unwrap_err();
     assert!(error.to_string().contains("wrong number of arguments"), "{error}");
+}
+
+/// The node is paused while they send, so it reads and writes them together, in more than one batch.
+#[test]
+fn clients_that_are_ready_at_once_get_their_own_replies() {
+    let cluster = Cluster::start(1, &[]);
+    ask(&mut cluster.connection(1), &["SET", "k", "v"]);
+    let exchange = |n: usize| {
+        // Below, around and above the 4 KiB of a first read.
+        let text = format!("{n:x<width$}", width = [3, 4000 + n, 9000][n % 3]);
+        let bulk = format!("${}\r\n{text}\r\n", text.len());
+        (format!("*2\r\n$4\r\nECHO\r\n{bulk}"), bulk)
+    };
+    let check = |client: &mut TcpStream, expected: &str| {
+        let mut reply = vec![0; expected.len()];
+        client.read_exact(&mut reply).unwrap();
+        assert_eq!(String::from_utf8(reply).unwrap(), expected);
+    };
+    let mut clients: Vec<_> = (0..150).map(|_| TcpStream::connect(cluster.address(1)).unwrap()).collect();
+    for client in &mut clients {
+        client.set_read_timeout(Some(PATIENCE)).unwrap();
+        client.write_all(b"PING\r\n").unwrap();
+        check(client, "+PONG\r\n");
+    }
+    cluster.fleet.signal(1, Signal::STOP);
+    let mut waiting = Vec::new();
+    for (n, mut client) in clients.into_iter().enumerate() {
+        client.write_all(exchange(n).0.as_bytes()).unwrap();
+        match n % 5 {
+            // Resets its connection.
+            0 => rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap(),
+            1 => {
+                client.shutdown(Shutdown::Write).unwrap();
+                waiting.push((n, client));
+            }
+            _ => waiting.push((n, client)),
+        }
+    }
+    cluster.fleet.signal(1, Signal::CONT);
+    for (n, client) in &mut waiting {
+        check(client, &exchange(*n).1);
+        if *n % 5 == 1 {
+            assert_eq!(client.read(&mut [0]).unwrap(), 0);
+        }
+    }
+    // The 90 that are still open, and the one that asks.
+    cluster.wait_for("the others to be gone", || {
+        cluster.info(1)?.number("connected_clients").filter(|&count| count == 91)
+    });
 }

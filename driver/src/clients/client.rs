@@ -7,6 +7,7 @@ use quorate::gateway::Connection;
 use quorate::time::Micros;
 
 use crate::appetite::Appetite;
+use crate::ring;
 use crate::tls::Stream;
 use crate::work_list::WorkList;
 
@@ -90,42 +91,70 @@ impl Client {
         while self.readable && left > 0 && !self.ended {
             let space = self.connection.space(read_space(self.appetite.get()));
             let room = space.len();
-            match self.stream.read(space) {
-                Ok(0) => self.ended = true,
-                Ok(n) => {
-                    *total += n as u64;
-                    self.appetite.had(n);
-                    self.connection.advance(n);
-                    self.fresh = true;
-                    left = left.saturating_sub(n);
-                    self.readable = n == room || self.ending || self.stream.has_more();
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+            let read = self.stream.read(space);
+            left = left.saturating_sub(self.count_read(read, room, total)?);
         }
         Ok(())
     }
 
+    /// Whether the ring is likely to read all that has come.
+    pub(super) fn reads_together(&self) -> bool {
+        self.readable && !self.stream.is_tls() && self.appetite.get() < ring::SPACE && self.wants_input()
+    }
+
+    /// Takes what the ring has read.
+    pub(super) fn receive(&mut self, read: io::Result<&[u8]>, total: &mut u64) -> io::Result<()> {
+        let copied = read.map(|bytes| {
+            self.connection.space(ring::SPACE)[..bytes.len()].copy_from_slice(bytes);
+            bytes.len()
+        });
+        self.count_read(copied, ring::SPACE, total).map(drop)
+    }
+
+    /// Takes the result of a read into `room` bytes of the connection's space. Returns the bytes read.
+    fn count_read(&mut self, read: io::Result<usize>, room: usize, total: &mut u64) -> io::Result<usize> {
+        match read {
+            Ok(0) => self.ended = true,
+            Ok(n) => {
+                *total += n as u64;
+                self.appetite.had(n);
+                self.connection.advance(n);
+                self.fresh = true;
+                self.readable = n == room || self.ending || self.stream.has_more();
+                return Ok(n);
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+        Ok(0)
+    }
+
     pub(super) fn write(&mut self, total: &mut u64) -> io::Result<()> {
-        while self.writable {
-            let output = self.connection.output();
-            let length = output.len();
-            if length == 0 {
-                break;
+        while self.writable && !self.connection.output().is_empty() {
+            let written = self.stream.write(self.connection.output());
+            self.after_write(written, total)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the ring can write its output.
+    pub(super) fn writes_together(&self) -> bool {
+        self.writable && !self.stream.is_tls() && !self.connection.output().is_empty()
+    }
+
+    /// Takes the result of a write of all its output.
+    pub(super) fn after_write(&mut self, written: io::Result<usize>, total: &mut u64) -> io::Result<()> {
+        match written {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(n) => {
+                *total += n as u64;
+                self.writable = n == self.connection.output().len();
+                self.connection.written(n);
             }
-            match self.stream.write(output) {
-                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(n) => {
-                    *total += n as u64;
-                    self.connection.written(n);
-                    self.writable = n == length;
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.writable = false,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
         }
         Ok(())
     }

@@ -1,0 +1,23 @@
+//! Stands in for the queue on systems without `io_uring`.
+
+use std::io;
+use std::os::fd::BorrowedFd;
+
+use super::Transfer;
+
+#[derive(Debug)]
+pub(super) enum Queue {}
+
+impl Queue {
+    pub(super) fn new() -> Option<Self> {
+        None
+    }
+
+    pub(super) fn run<'s, 'b>(
+        &mut self,
+        _: impl Iterator<Item = (BorrowedFd<'s>, Transfer<'b>)>,
+        _: &mut Vec<io::Result<usize>>,
+    ) {
+        match *self {}
+    }
+}
