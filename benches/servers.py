@@ -141,6 +141,7 @@ def rounds(a, numbers, rows, cells, size, found):
                     patiently(lambda: load(port_of(server), keys, size, **flags | {"wait": None}))
                     if long:
                         age(server, size)
+                        await_snapshots([server])
                     settle(server)
         for number, (row, entries), (connections, pipeline) in itertools.product(numbers, rows.items(), cells):
             for name, _, flags in order(entries, number):

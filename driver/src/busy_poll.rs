@@ -4,6 +4,8 @@
 //! the reads. So after many short waits in a row, a leader polls for a moment before it sleeps. An idle
 //! node never does, nor one with many busy clients, nor one that waits for disks or distant machines.
 //!
+//! Polling between the syncs of one writer gains nothing measurable.
+//!
 //! It does not yield the processor meanwhile: on a busy machine it would not get it back in time.
 
 use quorate::time::Micros;
