@@ -475,7 +475,8 @@ fn a_real_client_library_at_work() {
 #[test]
 fn clients_that_are_ready_at_once_get_their_own_replies() {
     let cluster = Cluster::start(1, &[]);
-    ask(&mut cluster.connection(1), &["SET", "k", "v"]);
+    let mut asking = cluster.connection(1);
+    ask(&mut asking, &["SET", "k", "v"]);
     let exchange = |n: usize| {
         // Below, around and above the 4 KiB of a first read.
         let text = format!("{n:x<width$}", width = [3, 4000 + n, 9000][n % 3]);
@@ -516,6 +517,7 @@ fn clients_that_are_ready_at_once_get_their_own_replies() {
     }
     // The 90 that are still open, and the one that asks.
     cluster.wait_for("the others to be gone", || {
-        cluster.info(1)?.number("connected_clients").filter(|&count| count == 91)
+        let Value::Bulk(info) = ask(&mut asking, &["INFO", "clients"]) else { return None };
+        String::from_utf8_lossy(&info).contains("connected_clients:91\r\n").then_some(())
     });
 }
