@@ -347,6 +347,21 @@ mod tests {
     }
 
     #[test]
+    fn a_lane_hurries_when_it_is_pressed_or_other_work_waits() {
+        let dir = tempfile::tempdir().unwrap();
+        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
+        let (disk, work, report) = (Disk::open(dir.path()).unwrap(), channel().1, channel().0);
+        let lane: Lane<quorate::kv::KvStore> =
+            Lane { disk, work, news: Arc::default(), served: Arc::default(), report, bell };
+        let hurries = [(false, 0), (true, 0), (false, 1)].map(|(pressed, waiting)| {
+            lane.news.pressed.store(pressed, Relaxed);
+            lane.news.waiting.store(waiting, Relaxed);
+            lane.is_in_a_hurry()
+        });
+        assert_eq!(hurries, [false, true, true]);
+    }
+
+    #[test]
     fn a_file_that_nobody_waits_for_is_shortened_piece_by_piece() {
         let file = FileName::Temporary(1);
         let steps = |from| {

@@ -12,7 +12,7 @@ use super::Clients;
 use super::client::Client;
 use crate::ring::BATCH;
 
-/// Fewer clients save too little to pay for the ring's own call.
+/// With fewer clients, the ring would save one system call at most.
 const LEAST: usize = 3;
 
 impl Clients {
