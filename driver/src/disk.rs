@@ -3,17 +3,19 @@
 //! The log lane and the job lanes share a [`Disk`]. Open files are in one common table. So if one
 //! lane renames or removes a file, no other lane continues to write to the old one.
 
+pub(crate) mod space;
+
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{SyncSender, TrySendError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use quorate::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
+use self::space::Reclaimer;
 use crate::directory_lock::{DirectoryLock, LockError};
 
 /// The length of a segment of the log where nobody asks for another.
@@ -28,13 +30,6 @@ pub(crate) const ZERO_PIECE: usize = 256 << 10;
 /// Zeros are made durable each time so many of them are written: a large flush would stand in the way of the log's syncs.
 const ZERO_SYNC: u64 = 4 << 20;
 
-/// The space of a file is given back in pieces of so many bytes, each made durable by itself. All at once, on a file system that
-/// tells its disk what is free, 140 MB held up other files' syncs for 60 to 90 ms; in pieces for 4.
-const FREE_PIECE: u64 = 4 << 20;
-
-/// With less free space than this, removed files give theirs back at once. Bytes.
-const PLENTY: u64 = 1 << 30;
-
 /// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
 const MAX_SLICES: usize = 1024;
 
@@ -44,8 +39,7 @@ pub(crate) static ZEROS: [u8; ZERO_PIECE] = [0; ZERO_PIECE];
 #[derive(Debug, Clone)]
 pub struct Disk {
     shared: Arc<Shared>,
-    /// Takes removed files, and frees their space later.
-    reclaimer: Option<SyncSender<File>>,
+    reclaimer: Option<Reclaimer>,
 }
 
 #[derive(Debug)]
@@ -84,7 +78,7 @@ impl Disk {
     }
 
     /// The same directory, which leaves the space of the files that it removes to `reclaimer`.
-    pub(crate) fn reclaimed_by(&self, reclaimer: SyncSender<File>) -> Self {
+    pub(crate) fn reclaimed_by(&self, reclaimer: Reclaimer) -> Self {
         Self { shared: Arc::clone(&self.shared), reclaimer: Some(reclaimer) }
     }
 
@@ -126,7 +120,7 @@ impl Disk {
             DiskOp::Truncate { file, len } => self
                 .file(*file)
                 .map_err(Failed::Otherwise)
-                .and_then(|open| cut_off(&open, *len))
+                .and_then(|open| space::shorten(&open, *len))
                 .map(done)
                 .map_err(|e| e.of(*file)),
             DiskOp::Sync { file } => {
@@ -245,6 +239,12 @@ impl Disk {
         Ok(())
     }
 
+    /// Performs a [`DiskOp::Truncate`] that nobody waits for, with a `rest` between small pieces.
+    pub(crate) fn truncate_at_leisure(&self, name: FileName, len: u64, rest: &mut dyn FnMut()) -> DiskResult {
+        let file = self.file(name).map_err(|e| classify(Some(name), &e))?;
+        space::shorten_at_leisure(&file, len, rest).map(|()| DiskReply::Done).map_err(|e| e.of(name))
+    }
+
     /// The length of a file, in bytes.
     pub(crate) fn length(&self, name: FileName) -> Result<u64, DiskError> {
         let length = self.file(name).and_then(|file| Ok(file.metadata()?.len()));
@@ -323,38 +323,11 @@ impl Disk {
 
     /// Frees the space of a file that has lost its name. That may be slow, so the lock must not be held.
     fn give_up(&self, file: Option<Arc<File>>) {
-        // Whoever else has it open closes it. Under another name, as in a backup, it lives on.
-        let Some(file) = file.and_then(Arc::into_inner) else { return };
-        let Some(metadata) = file.metadata().ok().filter(|it| it.nlink() == 0) else { return };
-        let may_wait = metadata.len() > FREE_PIECE && !is_nearly_full(&file);
-        let left = match &self.reclaimer {
-            Some(reclaimer) if may_wait => match reclaimer.try_send(file) {
-                Ok(()) => return,
-                Err(TrySendError::Full(file) | TrySendError::Disconnected(file)) => file,
-            },
-            _ => file,
-        };
-        // After an error, closing the file frees the rest.
-        let _ = cut_off(&left, 0);
-    }
-}
-
-/// Whether the file system of `file` may soon need all the space that it can get.
-pub(crate) fn is_nearly_full(file: &File) -> bool {
-    !rustix::fs::fstatvfs(file).is_ok_and(|it| it.f_bavail.saturating_mul(it.f_frsize) >= PLENTY)
-}
-
-/// Lets a file end at `len`, unless it ends before. What it gives back last is not made durable.
-fn cut_off(file: &File, len: u64) -> Result<(), Failed> {
-    let mut end = file.metadata()?.len();
-    while end > len {
-        end = end.saturating_sub(FREE_PIECE).max(len);
-        file.set_len(end)?;
-        if end > len {
-            sync(file)?;
+        // Whoever else has it open closes it.
+        if let Some(file) = file.and_then(Arc::into_inner) {
+            space::free(file, self.reclaimer.as_ref());
         }
     }
-    Ok(())
 }
 
 /// Makes what was written to a file durable.
@@ -364,7 +337,7 @@ fn sync(file: &File) -> Result<(), Failed> {
 
 /// Where an operation failed: what a sync fails to write may be lost, and the next one does not write it again (fsync(2)).
 #[derive(Debug)]
-enum Failed {
+pub(crate) enum Failed {
     InSync(io::Error),
     Otherwise(io::Error),
 }
@@ -553,7 +526,7 @@ mod tests {
     #[test]
     fn a_removed_file_is_emptied_unless_it_lives_on_under_another_name() {
         let (dir, disk) = disk();
-        let len = 2 * FREE_PIECE + 7;
+        let len = 2 * space::PIECE + 7;
         for linked in [false, true] {
             disk.perform(&DiskOp::Create { file: FILE }).unwrap();
             disk.perform(&DiskOp::Zero { file: FILE, offset: 0, len }).unwrap();
@@ -571,21 +544,17 @@ mod tests {
 
     /// Counterexample: with `discard`, the removal of old segments slowed writes to a seventh for seconds.
     #[test]
-    fn a_long_file_is_left_to_the_reclaimer_while_that_has_room() {
+    fn a_removed_or_replaced_file_goes_to_the_reclaimer() {
         let (dir, disk) = disk();
-        let (reclaimer, waiting) = std::sync::mpsc::sync_channel(1);
-        let disk = disk.reclaimed_by(reclaimer);
-        let lengths = [FREE_PIECE, FREE_PIECE + 1, FREE_PIECE + 2].map(|len| {
-            let path = dir.path().join(FILE.to_string());
-            let file = File::create(&path).unwrap();
-            file.set_len(len).unwrap();
-            disk.perform(&DiskOp::Remove { file: FILE }).unwrap();
-            assert!(!path.exists());
-            file.metadata().unwrap().len()
-        });
-        let kept = if is_nearly_full(&disk.shared.directory) { 0 } else { FREE_PIECE + 1 };
-        assert_eq!(lengths, [0, kept, 0]);
-        assert_eq!(waiting.try_iter().map(|file| file.metadata().unwrap().len()).sum::<u64>(), kept);
+        let (files, taken) = std::sync::mpsc::sync_channel(2);
+        let disk = disk.reclaimed_by(Reclaimer { files, min_free: 0 });
+        let len = space::PIECE + 1;
+        disk.perform(&DiskOp::Create { file: FileName::Vote }).unwrap();
+        for op in [DiskOp::Remove { file: FILE }, DiskOp::Rename { from: FileName::Vote, to: FILE }] {
+            File::create(dir.path().join(FILE.to_string())).unwrap().set_len(len).unwrap();
+            disk.perform(&op).unwrap();
+            assert_eq!(taken.try_recv().unwrap().metadata().unwrap().len(), len, "{op:?}");
+        }
     }
 
     #[test]

@@ -212,24 +212,23 @@ impl<S: StateMachine> Lane<S> {
         let mut last = None;
         let mut pacer = Pacer::new(&self.served);
         let mut trail = Trail::default();
-        let mut perform = |op: &DiskOp| {
-            let result = self.disk.perform(op);
-            trail.follow(op);
-            if matches!(op, DiskOp::Sync { .. }) {
-                trail.synced(&self.disk);
-                pacer.rest(|| self.is_in_a_hurry());
-            }
-            result
-        };
         while let Some(op) = job.next(last) {
+            let mut rest = || pacer.rest(|| self.is_in_a_hurry());
+            let mut perform = |op: &DiskOp| {
+                let result = self.disk.perform(op);
+                trail.follow(op);
+                if matches!(op, DiskOp::Sync { .. }) {
+                    trail.synced(&self.disk);
+                    rest();
+                }
+                result
+            };
             last = Some(match op {
                 DiskOp::Zero { file, offset, len } => {
                     let reserve = |offset, len| self.disk.reserve(file, offset, len);
-                    zero(file, offset, len, || self.is_in_a_hurry(), &mut perform, reserve)
+                    zero(file, offset, len, || self.is_in_a_hurry(), perform, reserve)
                 }
-                DiskOp::Truncate { file, len } => {
-                    self.disk.length(file).and_then(|from| truncate(file, from, len, &mut perform))
-                }
+                DiskOp::Truncate { file, len } => self.disk.truncate_at_leisure(file, len, &mut rest),
                 op => perform(&op),
             });
         }
@@ -272,20 +271,6 @@ fn zero(
         offset += len;
     }
     Ok(DiskReply::Done)
-}
-
-/// Shortens a file in [pieces](reclaim), with a sync between them.
-fn truncate(
-    file: FileName,
-    from: u64,
-    to: u64,
-    mut perform: impl FnMut(&DiskOp) -> DiskResult,
-) -> DiskResult {
-    for len in reclaim::shrinking(from, to).filter(|&len| len > to) {
-        perform(&DiskOp::Truncate { file, len })?;
-        perform(&DiskOp::Sync { file })?;
-    }
-    perform(&DiskOp::Truncate { file, len: to })
 }
 
 /// Performs a job's operations, and those again that overwrite a file of the node for which a full disk had no room. `waits` tells of
@@ -359,23 +344,6 @@ mod tests {
             lane.is_in_a_hurry()
         });
         assert_eq!(hurries, [false, true, true]);
-    }
-
-    #[test]
-    fn a_file_that_nobody_waits_for_is_shortened_piece_by_piece() {
-        let file = FileName::Temporary(1);
-        let steps = |from| {
-            let mut ops = Vec::new();
-            let perform = |op: &DiskOp| {
-                ops.push(op.clone());
-                Ok(DiskReply::Done)
-            };
-            assert_eq!(truncate(file, from, 5, perform), Ok(DiskReply::Done));
-            ops
-        };
-        let cut = |len| DiskOp::Truncate { file, len };
-        assert_eq!(steps(2 * reclaim::PIECE), [cut(5 + reclaim::PIECE), DiskOp::Sync { file }, cut(5)]);
-        assert_eq!(steps(3), [cut(5)]);
     }
 
     #[test]
