@@ -103,4 +103,13 @@ mod tests {
         let statuses = ["Name:\tq\n", "Seccomp:\t0\nSeccomp_filters:\t0\n", "Name:\tq\nSeccomp:\t2\n"];
         assert_eq!(statuses.map(is_unfiltered), [true, true, false]);
     }
+
+    /// The tests of the ring end early without one, so a fault in `new` would silence them all.
+    #[test]
+    fn a_ring_is_missing_only_if_the_system_denies_it() {
+        let is_allowed = fs::read_to_string("/proc/self/status").is_ok_and(|status| is_unfiltered(&status));
+        let is_offered =
+            is_allowed && IoUring::<squeue::Entry>::builder().setup_submit_all().build(1).is_ok();
+        assert_eq!(Queue::new().is_some(), is_offered);
+    }
 }
