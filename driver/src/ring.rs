@@ -25,6 +25,7 @@ pub(crate) const BATCH: usize = 64;
 pub(crate) const SPACE: usize = 4096;
 
 /// What to do with a socket.
+#[allow(dead_code, reason = "without `io_uring`, nothing reads the buffers")]
 enum Transfer<'a> {
     Receive(&'a mut [u8]),
     Send(&'a [u8]),
