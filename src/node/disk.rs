@@ -6,7 +6,7 @@ use alloc::format;
 
 use super::job::Work;
 use super::{Action, Actions, Fault, Job, Member, Node};
-use crate::raft::{Persist, PersistId};
+use crate::raft::{LogId, Persist, PersistId};
 use crate::replica::{self, StateMachine};
 use crate::storage::{BatchId, DiskBatch, DiskError};
 
@@ -18,6 +18,8 @@ pub(super) struct Lane {
     /// Whether a batch went out since the last look.
     busy: bool,
     upkeep: Upkeeping,
+    /// The durable snapshot when the last upkeep began.
+    upkept_at: Option<LogId>,
     /// The driver waits for room.
     pub(super) waits: bool,
     /// What the replica was told about room for the log.
@@ -29,7 +31,7 @@ enum Upkeeping {
     #[default]
     Idle,
     UnderWay,
-    /// The disk was full. Tried again at the next housekeeping.
+    /// The disk was full. Tried again at the next housekeeping, or when a newer snapshot frees space.
     Failed,
 }
 
@@ -81,11 +83,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Starts the next upkeep, if one is due.
     pub(super) fn tend(&mut self, out: &mut Actions<S>) {
-        if self.lane.upkeep != Upkeeping::Idle {
-            return;
-        }
-        let Some(upkeep) = self.member.as_mut().and_then(|member| member.log.upkeep()) else { return };
-        self.lane.upkeep = Upkeeping::UnderWay;
+        let Some(Member { log, .. }) = &mut self.member else { return };
+        let may_begin = match self.lane.upkeep {
+            Upkeeping::Idle => true,
+            Upkeeping::UnderWay => false,
+            Upkeeping::Failed => log.durable_snapshot() != self.lane.upkept_at,
+        };
+        let Some(upkeep) = may_begin.then(|| log.upkeep()).flatten() else { return };
+        (self.lane.upkeep, self.lane.upkept_at) = (Upkeeping::UnderWay, log.durable_snapshot());
         out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 

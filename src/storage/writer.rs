@@ -370,6 +370,11 @@ impl LogWriter {
         self.starved
     }
 
+    /// The newest snapshot that the log is known to continue from after a crash.
+    pub(crate) fn durable_snapshot(&self) -> Option<LogId> {
+        self.durable_snapshot
+    }
+
     fn repeated_switch_bound(&self) -> u64 {
         let member = |m: &crate::raft::Member| 128 + m.peer_address.len() + m.client_address.len();
         let bound = self
