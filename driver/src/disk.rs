@@ -245,6 +245,11 @@ impl Disk {
         space::shorten_at_leisure(&file, len, rest).map(|()| DiskReply::Done).map_err(|e| e.of(name))
     }
 
+    /// The free bytes of the file system, if it tells them.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        space::free_bytes(&self.shared.directory)
+    }
+
     /// The length of a file, in bytes.
     pub(crate) fn length(&self, name: FileName) -> Result<u64, DiskError> {
         let length = self.file(name).and_then(|file| Ok(file.metadata()?.len()));

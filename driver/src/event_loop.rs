@@ -66,6 +66,7 @@ pub use start::{End, Setup, StartError};
 
 use std::cell::LazyCell;
 use std::io;
+use std::slice;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 
@@ -303,8 +304,9 @@ where
         while let Some(done) = self.log.try_next() {
             self.events.push(Event::DiskDone { batch: done.batch, result: done.result });
         }
-        while let Some(job) = self.jobs.try_next() {
-            self.events.push(Event::JobDone(job));
+        while let Some(report) = self.jobs.try_next_report() {
+            self.events.push(Event::JobDone(*report.job));
+            self.events.extend(report.free_bytes.map(Event::DiskFree));
         }
         let level = self.node.version().machine;
         let facts = || {
@@ -383,7 +385,10 @@ where
         let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
         for action in self.actions.drain() {
             match action {
-                Action::Log(batch) => self.batches.push(batch),
+                Action::Log(batch) => {
+                    self.jobs.logged(written_bytes(slice::from_ref(&batch)));
+                    self.batches.push(batch);
+                }
                 Action::Job(job) => self.jobs.submit(job),
                 Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
                 Action::Send { link, frame } => self.peers.send(link, frame, events),

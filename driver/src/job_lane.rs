@@ -85,6 +85,13 @@ impl<S: StateMachine> JobLanes<S> {
         self.long.news.pressed.store(leisure, Relaxed);
     }
 
+    /// Records bytes for the log, with which an urgent snapshot [keeps pace](Job::keep_pace).
+    pub(crate) fn logged(&self, bytes: usize) {
+        if self.long.news.pressed.load(Relaxed) {
+            self.long.news.logged.fetch_add(bytes as u64, Relaxed);
+        }
+    }
+
     /// Records that a client or a leader is being served, so jobs at leisure pause.
     pub fn served(&self) {
         self.served.fetch_add(1, Relaxed);
@@ -93,7 +100,12 @@ impl<S: StateMachine> JobLanes<S> {
     /// The next finished job, if there is one. Jobs of one thread are returned in the order in
     /// which they were submitted.
     pub fn try_next(&self) -> Option<Job<S>> {
-        self.short.try_next().or_else(|| self.long.try_next())
+        self.try_next_report().map(|report| *report.job)
+    }
+
+    /// The same, with the state of the disk at the job's end.
+    pub(crate) fn try_next_report(&self) -> Option<Report<S>> {
+        self.short.finished.try_recv().or_else(|_| self.long.finished.try_recv()).ok()
     }
 
     /// Whether the node cannot start because the disk has no free space.
@@ -107,6 +119,14 @@ impl<S: StateMachine> JobLanes<S> {
     }
 }
 
+/// A finished job.
+#[derive(Debug)]
+pub(crate) struct Report<S: StateMachine> {
+    pub(crate) job: Box<Job<S>>,
+    /// Of the disk. The lane asks for them, because a file system may take long to answer.
+    pub(crate) free_bytes: Option<u64>,
+}
+
 /// What the event loop lets a lane know besides its work.
 #[derive(Debug, Default)]
 struct News {
@@ -114,6 +134,8 @@ struct News {
     waiting: AtomicUsize,
     /// Whether a job that nobody waited for has become urgent.
     pressed: AtomicBool,
+    /// Bytes that were added to the log while a job was urgent, since the last sync of a job at leisure.
+    logged: AtomicU64,
     /// Whether the node cannot begin before there is room on the disk.
     waits_for_room: AtomicBool,
 }
@@ -123,7 +145,7 @@ struct News {
 struct JobLane<S: StateMachine> {
     submit: Option<Sender<Work<S>>>,
     news: Arc<News>,
-    finished: Receiver<Box<Job<S>>>,
+    finished: Receiver<Report<S>>,
     thread: JoinHandle<()>,
 }
 
@@ -143,10 +165,6 @@ impl<S: StateMachine> JobLane<S> {
 
     fn submit(&self, job: Job<S>) {
         self.send(Work::Job(Box::new(job)));
-    }
-
-    fn try_next(&self) -> Option<Job<S>> {
-        self.finished.try_recv().ok().map(|job| *job)
     }
 
     fn is_alive(&self) -> bool {
@@ -178,7 +196,7 @@ struct Lane<S: StateMachine> {
     work: Receiver<Work<S>>,
     news: Arc<News>,
     served: Arc<AtomicU64>,
-    report: Sender<Box<Job<S>>>,
+    report: Sender<Report<S>>,
     bell: Arc<Bell>,
 }
 
@@ -189,7 +207,7 @@ impl<S: StateMachine> Lane<S> {
             match work {
                 Work::Job(mut job) => {
                     match job.pace() {
-                        Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut *job),
+                        Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
                         // Without these no node begins, and all that they write is there already: only file systems that copy on
                         // write need more room for it.
                         _ if matches!(job.name(), "recovery" | "mending") => {
@@ -199,7 +217,7 @@ impl<S: StateMachine> Lane<S> {
                         _ => run_job(&self.disk, &mut *job),
                     }
                     // A loop that is gone needs no report.
-                    let _ = self.report.send(job);
+                    let _ = self.report.send(Report { job, free_bytes: self.disk.free_bytes() });
                     self.bell.ring();
                 }
                 Work::Drop(garbage) => self.drop_at_leisure(garbage),
@@ -208,11 +226,14 @@ impl<S: StateMachine> Lane<S> {
     }
 
     /// Runs a job that nobody waits for, with rests while others are served.
-    fn run_at_leisure(&self, job: &mut impl DiskJob) {
+    fn run_at_leisure(&self, job: &mut Job<S>) {
         let mut last = None;
         let mut pacer = Pacer::new(&self.served);
         let mut trail = Trail::default();
         while let Some(op) = job.next(last) {
+            if matches!(op, DiskOp::Sync { .. }) {
+                job.keep_pace(self.news.logged.swap(0, Relaxed));
+            }
             let mut rest = || pacer.rest(|| self.is_in_a_hurry());
             let mut perform = |op: &DiskOp| {
                 let result = self.disk.perform(op);

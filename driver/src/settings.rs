@@ -46,7 +46,8 @@ pub struct Settings {
     /// A command that is not finished by then gets an error, which says whether it may still take effect.
     pub request_timeout: Duration,
     /// Save a snapshot when the log has grown by this many bytes. `None` for never. With the default, long
-    /// values count less, because a restart reads them faster: then the log may grow to 512 MiB.
+    /// values count less, because a restart reads them faster: then the log may grow to 512 MiB, if the disk
+    /// has space.
     pub snapshot_log_bytes: Option<u64>,
     /// … and by at least this share of the last snapshot's size, in percent.
     pub snapshot_growth_percent: u32,

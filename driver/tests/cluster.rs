@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 use redis::Commands;
 use rustix::process::Signal;
-use support::{Cluster, PATIENCE, ask, get};
+use support::{Cluster, PATIENCE, QUORATE, ask, get, small_disk};
 
 /// The segments of a node's log, oldest first.
 fn segments(directory: &PathBuf) -> Vec<PathBuf> {
@@ -165,6 +165,25 @@ fn a_large_value_passes_whole() {
         assert!(connection.get::<_, Vec<u8>>(format!("large-{id}")).unwrap() == value, "node {id}");
     }
     cluster.converged();
+}
+
+/// Counterexample: the log of long values filled the disk before a snapshot was due, and writes never resumed.
+#[test]
+fn long_values_are_compacted_before_they_fill_a_small_disk() {
+    let Some(prelude) = small_disk(160) else { return };
+    let mut cluster = Cluster::planned(1, &[]);
+    let command = cluster.directory.path().join("quorate");
+    fs::write(&command, format!("#!/bin/sh\n{prelude}\nexec '{QUORATE}' \"$@\"\n")).unwrap();
+    fs::set_permissions(&command, fs::Permissions::from_mode(0o755)).unwrap();
+    cluster.fleet.set_executable(1, &command);
+    cluster.restart(1);
+    let (mut connection, value) = (cluster.redis(cluster.leader()), vec![b'x'; 256 << 10]);
+    // Each round writes a little more than `snapshot-log-bytes`, and all of them more than the disk holds.
+    for round in 1..=3 {
+        (0..270).for_each(|_| connection.set("key", &value).unwrap());
+        cluster
+            .wait_for("a snapshot", || (cluster.info(1)?.number("snapshots_saved")? >= round).then_some(()));
+    }
 }
 
 #[test]

@@ -37,6 +37,11 @@ pub enum Event<S: StateMachine> {
     /// that retry until there is space; others report the error by [`DiskDone`](Self::DiskDone).
     /// Meanwhile writes are refused, and reads continue.
     DiskRoom(bool),
+    /// The disk has so many free bytes: see
+    /// [`Replica::set_free_disk_bytes`](crate::replica::Replica::set_free_disk_bytes). A driver that
+    /// [lets the log grow](super::Node::measure_log_by_restart) reports this after its jobs, which take
+    /// all new space.
+    DiskFree(u64),
     /// A job has ended. It contains its result.
     JobDone(Job<S>),
     /// A connection is open: one that `Action::Dial` asked for, or one from a peer.

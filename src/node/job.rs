@@ -102,6 +102,17 @@ impl<S: StateMachine> Job<S> {
             | Work::Upkeep(_) => Pace::Short,
         }
     }
+
+    /// Lets a snapshot write as much between two syncs as the log, up to 8 MiB. Other jobs ignore this.
+    ///
+    /// The syncs of both take turns on one disk, so a log of long entries outgrows a snapshot that is synced
+    /// in small steps. While [it is urgent](super::Node::is_snapshot_pressing), call this at each of its
+    /// syncs with the bytes that were added to the log since the one before. 0 restores the small steps.
+    pub fn keep_pace(&mut self, log_bytes: u64) {
+        if let Work::Save { save, .. } = &mut *self.work {
+            save.keep_pace(log_bytes);
+        }
+    }
 }
 
 /// How long a job takes, and whether anything waits for it. Jobs of different pace may run at the

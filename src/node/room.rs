@@ -79,6 +79,14 @@ impl<S: StateMachine> Node<S> {
         self.look_at_room();
     }
 
+    /// A node without a replica forgets this: a new report comes before its log takes more space.
+    #[cold]
+    pub(super) fn disk_free(&mut self, bytes: u64) {
+        if let Some(member) = &mut self.member {
+            member.replica.set_free_disk_bytes(bytes);
+        }
+    }
+
     fn note_room(&mut self, full: bool) {
         if full != self.lane.full {
             self.lane.full = full;

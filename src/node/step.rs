@@ -47,6 +47,7 @@ impl<S: StateMachine> Node<S> {
                 self.client_request(id, epoch, deadline, request, out);
             }
             Event::DiskRoom(has_room) => self.disk_room(has_room),
+            Event::DiskFree(bytes) => self.disk_free(bytes),
             Event::ConnectionClosed { connection } => {
                 self.requests.forget(connection);
                 self.subscriptions.forget(connection);

@@ -287,11 +287,19 @@ impl<S: StateMachine> Replica<S> {
 
     /// From now on [`Config::snapshot_log_bytes`] limits what a restart takes, not the length of the log
     /// on disk. An entry counts as `entry_cost` bytes and an eighth of its length, or as its length if
-    /// that is less. So the log may grow to eight times the limit. Memory holds no more of it than the
-    /// limit, or four times as much while a follower is slow. A follower that needs older entries gets a
-    /// snapshot, which is then taken for it.
+    /// that is less. So the log may grow to eight times the limit, if [the disk has
+    /// space](Self::set_free_disk_bytes). Memory holds no more of it than the limit, or four times as much
+    /// while a follower is slow. A follower that needs older entries gets a snapshot, which is then taken
+    /// for it.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.policy.measure_by_restart(entry_cost);
+    }
+
+    /// Reports the free bytes of the disk. While they would not hold the next snapshot and as much log
+    /// again, entries count by their length, whatever [a restart takes](Self::measure_log_by_restart).
+    /// Without a report, the disk is taken to be large enough.
+    pub fn set_free_disk_bytes(&mut self, bytes: u64) {
+        self.policy.set_free_bytes(bytes);
     }
 
     /// See [`Raft::set_thrifty`]. As a follower, a thrifty replica also stores before it applies: committed

@@ -20,6 +20,8 @@ pub(super) struct SnapshotPolicy {
     growth_percent: u32,
     /// If `log_bytes` limits what a restart takes: what every entry takes, however short.
     entry_cost: Option<u64>,
+    /// Free bytes of the disk at the last report.
+    free_bytes: u64,
     /// Length of the last snapshot's file.
     last_len: u64,
     /// Applied since the state of the last snapshot.
@@ -56,13 +58,18 @@ enum Saving {
 impl SnapshotPolicy {
     /// With `log_bytes` of `None` it never asks for one. `last_len` is the length of the snapshot that the log follows.
     pub(super) fn new(log_bytes: Option<u64>, growth_percent: u32, last_len: u64) -> Self {
-        let (grown, saving) = (Log::default(), Saving::None);
-        Self { log_bytes, growth_percent, entry_cost: None, last_len, grown, retry_at: 0, saving }
+        let (grown, saving, free_bytes) = (Log::default(), Saving::None, u64::MAX);
+        Self { log_bytes, growth_percent, entry_cost: None, free_bytes, last_len, grown, retry_at: 0, saving }
     }
 
     /// From now on `log_bytes` limits what a restart takes: see `Replica::measure_log_by_restart`.
     pub(super) fn measure_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
+    }
+
+    /// The disk has so many free bytes.
+    pub(super) fn set_free_bytes(&mut self, bytes: u64) {
+        self.free_bytes = bytes;
     }
 
     /// An entry of so many bytes was applied.
@@ -136,7 +143,14 @@ impl SnapshotPolicy {
 
     /// Whether a log that has grown by `grown` deserves a snapshot.
     fn is_enough(&self, grown: Log) -> bool {
-        self.log_bytes.is_some_and(|least| grown.cost >= least.max(1) && grown.bytes >= self.share())
+        let measure = if self.is_disk_short() { grown.bytes } else { grown.cost };
+        self.log_bytes.is_some_and(|least| measure >= least.max(1) && grown.bytes >= self.share())
+    }
+
+    /// Whether the disk may not hold the next snapshot and as much log again. That snapshot is about as long
+    /// as the last one and the log since, at most.
+    fn is_disk_short(&self) -> bool {
+        self.free_bytes <= self.last_len.saturating_add(self.grown.bytes.saturating_mul(2))
     }
 
     /// Bytes of the log that memory is to hold for followers that are behind, if the log may grow beyond that.
@@ -209,6 +223,34 @@ mod tests {
         };
         assert_eq!([100, 100_000].map(|entry| grown(entry, None)), [10, 10]);
         assert_eq!([100, 1_000, 10_000, 100_000].map(|entry| grown(entry, Some(128))), [10, 39, 72, 80]);
+    }
+
+    /// Counterexample: long values filled a disk of 512 MiB before their first snapshot was due.
+    #[test]
+    fn the_log_grows_beyond_its_limit_only_while_the_disk_can_spare_the_space() {
+        let grown = |space: u64, last_len: u64| {
+            let mut policy = SnapshotPolicy::new(Some(1_000), 0, last_len);
+            policy.measure_by_restart(0);
+            while !policy.is_due() {
+                policy.applied(80);
+                policy.set_free_bytes(space.saturating_sub(policy.grown.bytes));
+            }
+            policy.grown.bytes
+        };
+        assert_eq!([u64::MAX, 24_000, 12_000, 0].map(|space| grown(space, 0)), [8_000, 8_000, 4_000, 1_040]);
+        assert_eq!(grown(12_000, 6_000), 2_000, "the next snapshot needs space too");
+    }
+
+    #[test]
+    fn on_a_short_disk_a_snapshot_becomes_pressing_sooner() {
+        let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
+        policy.measure_by_restart(0);
+        policy.applied(800);
+        policy.taken();
+        policy.applied(100);
+        assert!(!policy.is_pressing());
+        policy.set_free_bytes(1_800);
+        assert!(policy.is_pressing());
     }
 
     #[test]

@@ -20,6 +20,8 @@ const PIECE: usize = 256 << 10;
 const PAGE: usize = 4096;
 /// Written bytes are synced about this often, so that no flush stalls the log's for long. A driver may rest after each.
 const SYNC_EVERY: u64 = 256 << 10;
+/// The most bytes between two syncs of a snapshot that keeps pace with the log.
+const MAX_SYNC_EVERY: u64 = 8 << 20;
 
 /// From this number on, temporary files are unfinished snapshots; spares have small ones.
 const UNFINISHED: u64 = 1 << 63;
@@ -68,6 +70,7 @@ pub struct SaveSnapshot<V: View> {
     hash: Running,
     written: u64,
     synced: u64,
+    sync_every: u64,
     checksum: u64,
     piece: Vec<u8>,
     error: Option<DiskError>,
@@ -91,10 +94,16 @@ impl<V: View> SaveSnapshot<V> {
             hash: Running::new(0),
             written: 0,
             synced: 0,
+            sync_every: SYNC_EVERY,
             checksum: 0,
             piece: Vec::new(),
             error: None,
         }
+    }
+
+    /// From now on it writes `log_bytes` between two syncs, but 256 KiB at least and 8 MiB at most.
+    pub(crate) fn keep_pace(&mut self, log_bytes: u64) {
+        self.sync_every = log_bytes.clamp(SYNC_EVERY, MAX_SYNC_EVERY);
     }
 
     /// Returns the description of the snapshot when the job is done.
@@ -164,7 +173,7 @@ impl<V: View> DiskJob for SaveSnapshot<V> {
                     self.phase = Phase::Write;
                     return Some(DiskOp::Recycle { from: FileName::SpareSnapshot, to: file });
                 }
-                Phase::Write if self.written.saturating_sub(self.synced) >= SYNC_EVERY => {
+                Phase::Write if self.written.saturating_sub(self.synced) >= self.sync_every => {
                     self.phase = Phase::Sync;
                 }
                 Phase::Write => match self.piece() {

@@ -922,6 +922,27 @@ fn row_14_a_snapshot_is_synced_in_steps_and_its_failure_leaves_nothing() {
     assert_eq!(disk.names().count(), 0);
 }
 
+/// Counterexample: the log grew by gigabytes while a snapshot of 100 MiB waited for its 400 syncs.
+#[test]
+fn a_snapshot_keeps_pace_with_the_log_within_bounds() {
+    let (mut disk, mut job) = (TestDisk::default(), save_job(LogId::new(1, 6), 12 << 20));
+    let mut logged = [2 << 20, u64::MAX, 1_000, 0].into_iter();
+    let (mut last, mut unsynced, mut steps) = (None, 0, Vec::new());
+    while let Some(op) = job.next(last) {
+        match &op {
+            DiskOp::WriteAt { data, .. } => unsynced += data.iter().map(Bytes::len).sum::<usize>(),
+            DiskOp::Sync { .. } => {
+                steps.push(core::mem::take(&mut unsynced) / (256 << 10));
+                job.keep_pace(logged.next().unwrap_or(0));
+            }
+            _ => {}
+        }
+        last = Some(disk.perform(op));
+    }
+    assert_eq!(steps[..5], [1, 8, 32, 1, 1]);
+    assert!(job.take().is_ok());
+}
+
 #[test]
 fn row_16_the_loss_of_the_vote_is_a_refusal_never_term_zero() {
     let (mut disk, mut log) = formed();

@@ -51,20 +51,31 @@ pub(super) fn free(file: File, reclaimer: Option<&Reclaimer>) {
 
 /// Whether the file system of `file` is known to have so many free bytes.
 pub(crate) fn has_free(file: &File, bytes: u64) -> bool {
-    rustix::fs::fstatvfs(file).is_ok_and(|it| it.f_bavail.saturating_mul(it.f_frsize) >= bytes)
+    free_bytes(file).is_some_and(|free| free >= bytes)
+}
+
+/// The free bytes of the file system of `file`, if it tells them.
+pub(super) fn free_bytes(file: &File) -> Option<u64> {
+    rustix::fs::fstatvfs(file).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
 }
 
 /// Lets a file end at `len`, unless it ends before. The last piece is not synced.
 pub(super) fn shorten(file: &File, len: u64) -> Result<(), Failed> {
-    shorten_by(PIECE, file, len, &mut || {})
+    shorten_by(PIECE, file, len, sync, &mut || {})
 }
 
 /// The same in smaller pieces, with a `rest` between them.
 pub(crate) fn shorten_at_leisure(file: &File, len: u64, rest: &mut dyn FnMut()) -> Result<(), Failed> {
-    shorten_by(PIECE_AT_LEISURE, file, len, rest)
+    shorten_by(PIECE_AT_LEISURE, file, len, sync, rest)
 }
 
-fn shorten_by(piece: u64, file: &File, len: u64, rest: &mut dyn FnMut()) -> Result<(), Failed> {
+fn shorten_by(
+    piece: u64,
+    file: &File,
+    len: u64,
+    sync: fn(&File) -> Result<(), Failed>,
+    rest: &mut dyn FnMut(),
+) -> Result<(), Failed> {
     let mut end = file.metadata()?.len();
     while end > len {
         end = end.saturating_sub(piece).max(len);
@@ -101,6 +112,14 @@ mod tests {
             assert_eq!(length(&file), 5, "it never grows");
         }
         assert_eq!(at_rests, [PIECE_AT_LEISURE + 7, 7]);
+    }
+
+    #[test]
+    fn the_next_piece_waits_for_the_sync_of_the_last() {
+        let file = file_of(25);
+        let fails = |_: &File| Err(Failed::InSync(std::io::ErrorKind::Other.into()));
+        assert!(matches!(shorten_by(10, &file, 0, fails, &mut || {}), Err(Failed::InSync(_))));
+        assert_eq!(length(&file), 15);
     }
 
     /// The lengths of files after they were freed, and of those that the reclaimer has taken.

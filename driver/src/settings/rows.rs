@@ -221,7 +221,7 @@ pub(crate) const ROWS: &[Row] = &[
         },
         |of| of.snapshot_log_bytes.map_or(Shown::Text("none"), Shown::Bytes),
         "save a snapshot when the log has grown by this size; 'none' for never. With the default, long values count \
-         less, because a restart reads them faster: then the log may grow to 512 MiB",
+         less, because a restart reads them faster: then the log may grow to 512 MiB, if the disk has space",
     ),
     setting(
         "snapshot-growth-percent",

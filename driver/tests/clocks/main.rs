@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
-use support::{Cluster, PATIENCE, QUORATE, ask};
+use support::{Cluster, PATIENCE, QUORATE, ask, small_disk};
 
 const HOUR: i64 = 3600;
 
@@ -169,17 +169,8 @@ fn a_lifetime_is_as_long_as_was_asked_when_the_next_leader_has_another_clock() {
 /// Nothing can be written any more: what is over is over all the same.
 #[test]
 fn a_key_dies_when_all_disks_are_full() {
-    let spaces = ["--user", "--map-root-user", "--mount"];
-    if !Command::new("unshare").args(spaces).arg("true").status().is_ok_and(|status| status.success()) {
-        eprintln!("not tested: this user may not mount small disks (unshare --user --mount)");
-        return;
-    }
-    // Each node gets a small disk of its own, which ends with it.
-    let prelude = r#"
-[ "$SMALL" ] || SMALL=1 exec unshare --user --map-root-user --mount "$0" "$@"
-for word; do [ "$before" = --data-dir ] && data="$word"; before="$word"; done
-mkdir -p "$data" && mount -t tmpfs -o size=12m tmpfs "$data" || exit 99"#;
-    let clocks = Clocks::start([0; 3], prelude);
+    let Some(prelude) = small_disk(12) else { return };
+    let clocks = Clocks::start([0; 3], &prelude);
     let leader = clocks.cluster.leader();
     let mut node = clocks.cluster.connection(leader);
     let is_full = |node: &mut BlockingConnection, key: &str| {

@@ -35,6 +35,22 @@ pub(crate) fn places(directory: &Path, nodes: u64) -> Vec<Place> {
     local_places(directory, nodes, base)
 }
 
+/// Shell commands that give a node a disk of so many MiB, which ends with it. They come first in a script
+/// that starts the node. `None` if this user may not mount one.
+pub(crate) fn small_disk(mib: u64) -> Option<String> {
+    let spaces = ["--user", "--map-root-user", "--mount"];
+    if !Command::new("unshare").args(spaces).arg("true").status().is_ok_and(|status| status.success()) {
+        eprintln!("not tested: this user may not mount small disks (unshare --user --mount)");
+        return None;
+    }
+    Some(format!(
+        r#"
+[ "$SMALL" ] || SMALL=1 exec unshare --user --map-root-user --mount "$0" "$@"
+for word; do [ "$before" = --data-dir ] && data="$word"; before="$word"; done
+mkdir -p "$data" && mount -t tmpfs -o size={mib}m tmpfs "$data" || exit 99"#
+    ))
+}
+
 /// A cluster in a temporary directory. Its processes end with it.
 pub(crate) struct Cluster {
     pub(crate) fleet: Fleet,

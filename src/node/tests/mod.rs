@@ -267,6 +267,24 @@ fn a_snapshot_is_taken_for_a_follower_that_needs_more_of_the_log_than_memory_has
     assert_eq!(world.answer(leader, all), reply("200"));
 }
 
+#[test]
+fn a_node_whose_disk_is_short_saves_a_snapshot_before_a_restart_needs_it() {
+    let mut world = World::new(3);
+    for id in 1..=3 {
+        world.machine(id).config.snapshot_log_bytes = Some(4 << 10);
+        world.start(id);
+        world.machine(id).node.as_mut().expect("it runs").measure_log_by_restart(0);
+    }
+    world.settle();
+    world.tell(1, Event::DiskFree(1 << 20));
+    world.tell(2, Event::DiskFree(10 << 10));
+    for _ in 0..80 {
+        world.write_through(world.leader(), b"a command of some length, so that the log grows");
+    }
+    world.run_for(1_000_000);
+    assert_eq!([1, 2, 3].map(|id| world.node(id).status().counters.snapshots_saved), [0, 1, 0]);
+}
+
 fn count_of(world: &mut World, id: u64, job: &str) -> usize {
     world.machine(id).jobs_done.iter().filter(|name| **name == job).count()
 }
