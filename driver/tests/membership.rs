@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use quorate_driver::blocking_client::Client;
 use quorate_driver::fleet::{Place, local_places};
-use support::{Cluster, PATIENCE, at, done, get};
+use support::{Cluster, PATIENCE, at, done, get, lead};
 
 /// Writers that append numbers to diaries of their own, exactly once each.
 struct Writers {
@@ -167,7 +167,7 @@ fn a_node_comes_back_under_another_address() {
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     assert!(listed.contains(&format!("{}/{}", moved.peer, moved.client)), "{listed}");
     // Others find it, and send clients there.
-    done(&cluster, &["transfer", "2"]);
+    lead(&cluster, 2);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
 }
 
@@ -258,7 +258,12 @@ fn a_leader_that_is_told_to_stop_hands_over_first() {
 fn leadership_goes_where_it_is_told_to() {
     let cluster = Cluster::start(3, &[]);
     let to = cluster.follower();
-    done(&cluster, &["transfer", &to.to_string()]);
+    // A follower knows its leader before the leader has heard from it.
+    let output = cluster.wait_for("contact with the follower", || {
+        let output = cluster.run(&["transfer", &to.to_string()]);
+        (!String::from_utf8_lossy(&output.stderr).contains("cannot be reached")).then_some(output)
+    });
+    assert!(output.status.success(), "{output:?}");
     assert_eq!(cluster.leader(), to);
     let output = cluster.run(&["transfer", "9", "--timeout-ms", "1000"]);
     assert_eq!(output.status.code(), Some(3));

@@ -13,7 +13,7 @@ use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use quorate_driver::fleet::{Fleet, Logs, Place};
 use rustix::process::Signal;
-use support::{Cluster, PATIENCE, QUORATE, ask, get, places};
+use support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
 
 /// The exit code of a node that the cluster refuses.
 const REFUSED: Option<i32> = Some(4);
@@ -90,17 +90,6 @@ fn cut_power(cluster: &mut Cluster) {
         cluster.fleet.signal(id, Signal::KILL);
     }
     cluster.ids().into_iter().for_each(|id| cluster.fleet.kill(id));
-}
-
-/// Hands leadership to a node, as often as it takes: right after a start, or on a busy machine, it may be out of contact.
-fn lead(cluster: &Cluster, id: u64) {
-    cluster.wait_for("another leader", || {
-        let leads = cluster.leader() == id;
-        if !leads {
-            cluster.run(&["transfer", &id.to_string()]);
-        }
-        leads.then_some(())
-    });
 }
 
 /// Whether this text says what happened to a node's directory, and what to do.

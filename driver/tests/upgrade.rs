@@ -13,7 +13,7 @@ use std::time::Instant;
 use quorate::codec::resp::Value;
 use quorate::raft::CLUSTER_VERSION;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
-use support::{Cluster, PATIENCE, QUORATE, ask, done, get, places};
+use support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
 
 /// All orders in which three nodes can be replaced; how many of them are tried.
 const ORDERS: [[u64; 3]; 6] = [[1, 2, 3], [3, 1, 2], [2, 3, 1], [1, 3, 2], [2, 1, 3], [3, 2, 1]];
@@ -193,7 +193,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
         cluster.leader();
     }
     if cluster.leader() == 3 {
-        done(&cluster, &["transfer", "1"]);
+        lead(&cluster, 1);
     }
     let (code, text) = said(&cluster, &["upgrade", "--yes"]);
     assert_eq!(code, Some(3), "{text}");

@@ -195,6 +195,17 @@ pub(crate) fn done(cluster: &Cluster, words: &[&str]) {
     assert_eq!(output.status.code(), Some(0), "{words:?}: {said}");
 }
 
+/// Hands leadership to a node, as often as it takes: right after a start, or on a busy machine, it may be out of contact.
+pub(crate) fn lead(cluster: &Cluster, id: u64) {
+    cluster.wait_for("another leader", || {
+        let leads = cluster.leader() == id;
+        if !leads {
+            cluster.run(&["transfer", &id.to_string()]);
+        }
+        leads.then_some(())
+    });
+}
+
 /// A place as the command line names it.
 pub(crate) fn at(place: &Place) -> String {
     format!("{}={}/{}", place.id, place.peer, place.client)
