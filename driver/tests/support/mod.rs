@@ -36,8 +36,10 @@ pub(crate) fn places(directory: &Path, nodes: u64) -> Vec<Place> {
 }
 
 /// Shell commands that give a node a disk of so many MiB, which ends with it. They come first in a script
-/// that starts the node. `None` if this user may not mount one.
+/// that starts the node. `None` if this user may not mount one. Call this before a cluster is planned.
 pub(crate) fn small_disk(mib: u64) -> Option<String> {
+    // A new process holds this one's sockets for a moment, also those with which another test looks for ports.
+    let _turn = GATE.lock().unwrap_or_else(PoisonError::into_inner);
     let spaces = ["--user", "--map-root-user", "--mount"];
     if !Command::new("unshare").args(spaces).arg("true").status().is_ok_and(|status| status.success()) {
         eprintln!("not tested: this user may not mount small disks (unshare --user --mount)");
