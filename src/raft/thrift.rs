@@ -26,8 +26,9 @@ use super::role::State;
 use super::{LogIndex, NodeId, Raft};
 use crate::time::Micros;
 
-/// A batch with more bytes is full. Longer batches delay the writes that follow them, and save little more.
-const BATCH_BYTES: usize = 64 << 10;
+/// A batch with more bytes is full. This is half of a default append, so entries of equal length fill a batch
+/// before they outgrow one. With 64 KiB, one writer of 10 KiB is 2 % slower; with 250 KiB, one of 100 KiB 4 %.
+const BATCH_BYTES: usize = 128 << 10;
 
 /// What a leader holds back, and from whom.
 #[derive(Debug, Clone, Default)]

@@ -107,8 +107,8 @@ fn no_more_is_held_than_compaction_keeps() {
 }
 
 #[test]
-fn a_batch_above_64_kib_leaves_while_the_leader_waits_for_a_peer() {
-    for (len, batch) in [(10 << 10, 7), (100 << 10, 1)] {
+fn a_batch_above_128_kib_leaves_while_the_leader_waits_for_a_peer() {
+    for (len, batch) in [(10 << 10, 13), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
             for count in 1..=batch {
@@ -123,7 +123,7 @@ fn a_batch_above_64_kib_leaves_while_the_leader_waits_for_a_peer() {
 
 #[test]
 fn a_batch_that_the_leaders_disk_commits_leaves_after_the_reply() {
-    for (len, batch) in [(10 << 10, 7), (100 << 10, 1)] {
+    for (len, batch) in [(10 << 10, 13), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
             for count in 1..=batch {
@@ -140,7 +140,7 @@ fn a_batch_that_the_leaders_disk_commits_leaves_after_the_reply() {
 #[test]
 fn a_write_that_overtakes_a_full_batch_leaves_with_it() {
     let mut one = leader(usual());
-    propose(&mut one, 100 << 10);
+    propose(&mut one, 200 << 10);
     accept(&mut one, N3);
     one.sync();
     assert_eq!(propose(&mut one, 1), [(N2, 2), (N3, 1)]);
@@ -152,12 +152,12 @@ fn a_write_that_overtakes_a_full_batch_leaves_with_it() {
 fn between_full_batches_the_majority_is_chosen_again() {
     let mut one = leader(usual());
     for _ in 0..25 {
-        assert_eq!(propose(&mut one, 100 << 10), [(N3, 1)]);
+        assert_eq!(propose(&mut one, 200 << 10), [(N3, 1)]);
         commit(&mut one, N3);
         one.pass(1);
         accept(&mut one, N2);
     }
-    assert_eq!(propose(&mut one, 100 << 10), [(N2, 1), (N3, 1)]);
+    assert_eq!(propose(&mut one, 200 << 10), [(N2, 1), (N3, 1)]);
 }
 
 #[test]
