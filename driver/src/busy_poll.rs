@@ -4,7 +4,9 @@
 //! the reads. So after many short waits in a row, a leader polls for a moment before it sleeps. An idle
 //! node never does, nor one with many busy clients, nor one that waits for disks or distant machines.
 //!
-//! Polling between the syncs of one writer gains nothing measurable.
+//! Waits for the next request are judged apart from those within a request. A client that writes
+//! sequentially lets the leader wait long for disks, but not for its next write. Polling for that gains 1
+//! to 2 %; polling for the disks gains nothing measurable.
 //!
 //! It does not yield the processor meanwhile: on a busy machine it would not get it back in time.
 
@@ -19,7 +21,24 @@ const MISS: u32 = 8;
 /// More events at once than a message and a timer mean concurrent clients, who share the wake-ups anyway.
 const FEW: usize = 2;
 
-/// Learns from past waits whether polling pays.
+/// What a wait is for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Awaited {
+    /// No request is in progress.
+    Request,
+    /// Peers or the disk have to answer for a request.
+    Progress,
+}
+
+/// How a wait may begin.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Polling {
+    pub(crate) awaited: Awaited,
+    /// The longest time to poll for. 0 for never.
+    pub(crate) limit: Micros,
+}
+
+/// Learns from past waits of one kind whether polling pays.
 #[derive(Debug, Default)]
 pub(crate) struct BusyPoll {
     credit: u32,

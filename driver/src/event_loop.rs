@@ -82,6 +82,7 @@ use quorate::time::{Micros, Millis, Now};
 use crate::alarm::Alarm;
 use crate::backups::Backups;
 use crate::bell::Bell;
+use crate::busy_poll::{Awaited, Polling};
 use crate::clients::Clients;
 use crate::clock::{Clock, micros};
 use crate::handle::{Calls, Facts, Handle};
@@ -246,7 +247,9 @@ where
         self.alarm.ask(now);
         // Followers on the leader's machine would take the processors from it and from the client.
         let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
-        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time, limit);
+        let awaited = if self.node.has_requests() { Awaited::Progress } else { Awaited::Request };
+        let polling = Polling { awaited, limit };
+        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time, polling);
         self.bell.get_up();
         match polled {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),

@@ -10,15 +10,15 @@ use std::time::Duration;
 use mio::{Events, Poll, Token};
 use quorate::time::Micros;
 
-use crate::busy_poll::BusyPoll;
+use crate::busy_poll::{BusyPoll, Polling};
 use crate::clock::Clock;
 
 /// The waits of one poll.
 #[derive(Debug)]
 pub(crate) struct Sleeper {
     timer: Timer,
-    /// `None` with one processor, which whoever sends the next event may need.
-    busy: Option<BusyPoll>,
+    /// By what is awaited. `None` with one processor, which whoever sends the next event may need.
+    busy: Option<[BusyPoll; 2]>,
 }
 
 impl Sleeper {
@@ -28,7 +28,7 @@ impl Sleeper {
     }
 
     fn with_processors(poll: &Poll, token: Token, processors: usize) -> io::Result<Self> {
-        Ok(Self { timer: Timer::new(poll, token)?, busy: (processors > 1).then(BusyPoll::default) })
+        Ok(Self { timer: Timer::new(poll, token)?, busy: (processors > 1).then(Default::default) })
     }
 
     /// Waits for events, from `now` on for `time` microseconds, rounded up to milliseconds. It may return
@@ -40,13 +40,14 @@ impl Sleeper {
         clock: &Clock,
         now: Micros,
         time: Micros,
-        limit: Micros,
+        Polling { awaited, limit }: Polling,
     ) -> io::Result<()> {
         if time == 0 {
             return poll.poll(events, Some(Duration::ZERO));
         }
         let timeout = self.timer.timeout(now, time.next_multiple_of(1_000))?;
         let Some(busy) = self.busy.as_mut().filter(|_| limit > 0) else { return poll.poll(events, timeout) };
+        let busy = &mut busy[awaited as usize];
         events.clear();
         while busy.pays() && events.is_empty() && clock.mono().saturating_sub(now) < limit.min(time) {
             poll.poll(events, Some(Duration::ZERO))?;
@@ -114,6 +115,7 @@ impl Timer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::busy_poll::Awaited;
 
     #[test]
     #[cfg(target_os = "linux")]
@@ -126,21 +128,32 @@ mod tests {
         assert_eq!(fires_at, [9_000, 9_000, 1_020, 6_020]);
     }
 
+    /// For which kinds of waits it polls after 40 rounds of these, each ended by an event.
+    fn polls_after(processors: usize, waits: &[Polling]) -> [bool; 2] {
+        let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
+        let mut sleeper = Sleeper::with_processors(&poll, Token(0), processors).unwrap();
+        let waker = mio::Waker::new(poll.registry(), Token(1)).unwrap();
+        let mut events = Events::with_capacity(2);
+        // Every wait begins at 0, and so takes a millisecond at least.
+        std::thread::sleep(Duration::from_millis(1));
+        for &polling in waits.iter().cycle().take(40 * waits.len()) {
+            waker.wake().unwrap();
+            sleeper.wait(&mut poll, &mut events, &clock, 0, 1_000, polling).unwrap();
+        }
+        sleeper.busy.map_or([false; 2], |busy| busy.map(|kind| kind.pays()))
+    }
+
+    /// With this limit every wait is short, however busy the machine is.
+    const SHORT: Polling = Polling { awaited: Awaited::Request, limit: Micros::MAX };
+
     #[test]
     fn a_quick_exchange_is_polled_for_only_with_several_processors() {
-        let polls = [1, 2].map(|processors| {
-            let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
-            let mut sleeper = Sleeper::with_processors(&poll, Token(0), processors).unwrap();
-            let waker = mio::Waker::new(poll.registry(), Token(1)).unwrap();
-            // With this limit every wait is short, however busy the machine is.
-            let (mut events, limit) = (Events::with_capacity(2), Micros::MAX);
-            for _ in 0..40 {
-                waker.wake().unwrap();
-                sleeper.wait(&mut poll, &mut events, &clock, clock.mono(), 1_000, limit).unwrap();
-            }
-            sleeper.busy.is_some_and(|busy| busy.pays())
-        });
-        assert_eq!(polls, [false, true]);
+        assert_eq!([1, 2].map(|processors| polls_after(processors, &[SHORT])), [[false; 2], [true, false]]);
+    }
+
+    #[test]
+    fn long_waits_for_disks_do_not_end_the_polling_for_the_next_request() {
+        assert_eq!(polls_after(2, &[SHORT, Polling { awaited: Awaited::Progress, limit: 1 }]), [true, false]);
     }
 
     #[test]
@@ -149,7 +162,16 @@ mod tests {
         let mut sleeper = Sleeper::new(&poll, Token(0)).unwrap();
         for _ in 0..20 {
             let now = clock.mono();
-            sleeper.wait(&mut poll, &mut Events::with_capacity(1), &clock, now, 700, 1_000).unwrap();
+            sleeper
+                .wait(
+                    &mut poll,
+                    &mut Events::with_capacity(1),
+                    &clock,
+                    now,
+                    700,
+                    Polling { limit: 1_000, ..SHORT },
+                )
+                .unwrap();
             assert!(clock.mono() >= now + 700);
         }
     }
