@@ -108,7 +108,7 @@ fn no_more_is_held_than_compaction_keeps() {
 
 #[test]
 fn a_batch_above_128_kib_leaves_while_the_leader_waits_for_a_peer() {
-    for (len, batch) in [(10 << 10, 13), (100 << 10, 2), (200 << 10, 1)] {
+    for (len, batch) in [(12 << 10, 11), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
             for count in 1..=batch {
@@ -123,7 +123,7 @@ fn a_batch_above_128_kib_leaves_while_the_leader_waits_for_a_peer() {
 
 #[test]
 fn a_batch_that_the_leaders_disk_commits_leaves_after_the_reply() {
-    for (len, batch) in [(10 << 10, 13), (100 << 10, 2), (200 << 10, 1)] {
+    for (len, batch) in [(12 << 10, 11), (100 << 10, 2), (200 << 10, 1)] {
         let mut one = leader(usual());
         for _ in 0..2 {
             for count in 1..=batch {
