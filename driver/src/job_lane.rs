@@ -368,6 +368,21 @@ mod tests {
     }
 
     #[test]
+    fn only_an_urgent_snapshot_is_told_how_much_the_log_has_grown() {
+        let dir = tempfile::tempdir().unwrap();
+        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
+        let lanes: JobLanes<quorate::kv::KvStore> =
+            JobLanes::start(&Disk::open(dir.path()).unwrap(), &bell).unwrap();
+        for (ahead, leisure, bytes) in
+            [(false, false, 1), (true, false, 20), (false, true, 300), (true, true, 4_000)]
+        {
+            lanes.press(ahead, leisure);
+            lanes.logged(bytes);
+        }
+        assert_eq!(lanes.long.news.logged.load(Relaxed), 4_300);
+    }
+
+    #[test]
     fn zeros_that_nobody_waits_for_are_synced_piece_by_piece() {
         let file = FileName::Temporary(1);
         let pieces = |hurry_from: usize| {

@@ -222,14 +222,12 @@ fn a_follower_whose_disk_is_full_dismisses_its_subscribers() {
 #[test]
 fn a_full_log_gets_its_old_segments_as_soon_as_a_snapshot_is_saved() {
     let mut world = World::running(1);
-    world.machine(1).disk.full = true;
+    world.machine(1).disk.nearly_full = true;
     // Together the rounds take less time than lies between two housekeepings.
     for round in 0..3 {
         fill(&mut world, 1);
-        world.machine(1).disk.full = false;
         world.tell(1, Event::TakeSnapshot);
         world.run_for(50_000);
-        world.machine(1).disk.full = true;
         assert_eq!(world.node(1).status().counters.snapshots_saved, round + 1);
         assert!(matches!(write_16_kib(&mut world, 1), Outcome::Reply(_)), "round {round}");
     }

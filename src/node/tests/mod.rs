@@ -180,6 +180,18 @@ fn compacting() -> World {
     world
 }
 
+/// A cluster of three that limits what a restart takes, so its log may grow to eight times 4 KiB.
+fn compacting_by_restart() -> World {
+    let mut world = World::new(3);
+    for id in 1..=3 {
+        world.machine(id).config.snapshot_log_bytes = Some(4 << 10);
+        world.start(id);
+        world.machine(id).node.as_mut().expect("it runs").measure_log_by_restart(0);
+    }
+    world.settle();
+    world
+}
+
 fn grow(world: &mut World, leader: u64) {
     for _ in 0..200 {
         world.write_through(leader, b"a command of some length, so that the log grows");
@@ -237,13 +249,7 @@ fn a_follower_that_was_away_is_caught_up_by_a_snapshot() {
 
 #[test]
 fn a_snapshot_is_taken_for_a_follower_that_needs_more_of_the_log_than_memory_has() {
-    let mut world = World::new(3);
-    for id in 1..=3 {
-        world.machine(id).config.snapshot_log_bytes = Some(4 << 10);
-        world.start(id);
-        world.machine(id).node.as_mut().expect("it runs").measure_log_by_restart(0);
-    }
-    world.settle();
+    let mut world = compacting_by_restart();
     let (leader, away) = (world.leader(), world.follower());
     world.crash(away);
     world.run_for(1_000_000);
@@ -269,13 +275,7 @@ fn a_snapshot_is_taken_for_a_follower_that_needs_more_of_the_log_than_memory_has
 
 #[test]
 fn a_node_whose_disk_is_short_saves_a_snapshot_before_a_restart_needs_it() {
-    let mut world = World::new(3);
-    for id in 1..=3 {
-        world.machine(id).config.snapshot_log_bytes = Some(4 << 10);
-        world.start(id);
-        world.machine(id).node.as_mut().expect("it runs").measure_log_by_restart(0);
-    }
-    world.settle();
+    let mut world = compacting_by_restart();
     world.tell(1, Event::DiskFree(1 << 20));
     world.tell(2, Event::DiskFree(10 << 10));
     for _ in 0..80 {

@@ -25,6 +25,8 @@ pub(super) struct Disk {
     pub(super) files: BTreeMap<FileName, Vec<u8>>,
     /// There is no space for anything that is not allocated.
     pub(super) full: bool,
+    /// There is no space for a new segment, but still for a snapshot.
+    pub(super) nearly_full: bool,
     /// The next sync of a snapshot that is being received finds no space.
     pub(super) full_in_sync: bool,
     /// Received snapshots: up to where they were synced, and which bytes such a sync has lost, as the next crash shows.
@@ -60,7 +62,9 @@ impl Disk {
             {
                 return Err(DiskError::NoSpace(file));
             }
-            DiskOp::Zero { file, .. } if self.full => return Err(DiskError::NoSpace(file)),
+            DiskOp::Zero { file, .. } if self.full || self.nearly_full => {
+                return Err(DiskError::NoSpace(file));
+            }
             DiskOp::WriteAt { file, offset, data } => {
                 let data: Vec<u8> = data.iter().flatten().copied().collect();
                 self.write(file, offset as usize, &data)?;
