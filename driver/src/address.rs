@@ -52,7 +52,7 @@ pub(crate) fn reachable(flag: &str, text: &str) -> Result<(), Usage> {
         return Err(Usage::flag(flag, format_args!("'{text}' is longer than {MAX_ADDRESS} bytes")));
     }
     if host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified()) {
-        let what = format_args!("{text} cannot be reached by others; use an address of this machine");
+        let what = format!("{text} cannot be reached by others; use an address of this machine");
         return Err(Usage::flag(flag, what));
     }
     Ok(())

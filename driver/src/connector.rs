@@ -57,7 +57,10 @@ impl Connector {
     /// Logs in on each new connection. The user of `requirepass` is `default`.
     pub fn with_login(self, user: &str, password: impl AsRef<[u8]>) -> Self {
         let mut command = Vec::new();
-        quorate::codec::resp::write::request(&mut command, &[b"AUTH", user.as_bytes(), password.as_ref()]);
+        quorate::codec::resp::write::request(
+            &mut command,
+            &[&b"AUTH"[..], user.as_bytes(), password.as_ref()],
+        );
         Self { login: Some(Login(command)), ..self }
     }
 

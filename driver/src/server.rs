@@ -234,7 +234,7 @@ pub(crate) fn locate(
     };
     if site.listen_client == site.listen_peer {
         let address = site.listen_peer;
-        let what = format_args!("{address} is also the address for clients; use two different ones");
+        let what = format!("{address} is also the address for clients; use two different ones");
         return Err(Usage::flag("listen-peer", what));
     }
     Ok(site)

@@ -207,14 +207,13 @@ impl Settings {
         }
         let (heartbeat, election) = (self.heartbeat.as_millis(), self.election_timeout.as_millis());
         if heartbeat >= election / 2 {
-            let what = format_args!(
-                "{heartbeat} must be less than half of --election-timeout-ms, which is {election}"
-            );
+            let what =
+                format!("{heartbeat} must be less than half of --election-timeout-ms, which is {election}");
             return Err(Usage::flag("heartbeat-ms", what));
         }
         if let Some(lease) = self.lease.filter(|lease| *lease >= self.election_timeout) {
             let lease = lease.as_millis();
-            let what = format_args!("{lease} must be less than --election-timeout-ms, which is {election}");
+            let what = format!("{lease} must be less than --election-timeout-ms, which is {election}");
             return Err(Usage::flag("lease-ms", what));
         }
         Ok(())

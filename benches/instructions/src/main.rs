@@ -171,8 +171,8 @@ const SCENARIOS: [(&str, Scenario); 23] = [
     }),
     ("cluster-entry", |meter| cluster(meter, 1)),
     ("cluster-entry-of-64", |meter| cluster(meter, MANY)),
-    ("gateway-set", |meter| gateway(meter, 1, &[b"SET", KEY, VALUE])),
-    ("gateway-set-16", |meter| gateway(meter, PIPELINE, &[b"SET", KEY, VALUE])),
+    ("gateway-set", |meter| gateway(meter, 1, &[&b"SET"[..], KEY, VALUE])),
+    ("gateway-set-16", |meter| gateway(meter, PIPELINE, &[&b"SET"[..], KEY, VALUE])),
     ("gateway-set-px", |meter| gateway(meter, 1, &[b"SET", KEY, VALUE, b"PX", b"30000"])),
     ("gateway-get", |meter| gateway(meter, 1, &[b"GET", KEY])),
     ("kv-set", |meter| {
@@ -236,7 +236,7 @@ fn cluster(meter: &mut Meter, batch: u64) {
 fn gateway(meter: &mut Meter, count: u64, words: &[&[u8]]) {
     let mut client = Client::new();
     let mut bytes = Vec::new();
-    write::request(&mut bytes, &[b"SET", KEY, VALUE]);
+    write::request(&mut bytes, &[&b"SET"[..], KEY, VALUE]);
     let asked = client.receive(&bytes);
     let outcome = client.outcome(&asked);
     client.answer(asked, outcome);

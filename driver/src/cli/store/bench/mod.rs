@@ -131,7 +131,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     };
     let room = process::room_for_clients(options.connections);
     if room < options.connections {
-        let what = format_args!(
+        let what = format!(
             "{} exceeds the number of connections that the system allows ({room})",
             options.connections
         );
