@@ -1,6 +1,7 @@
 //! A connection between a scripted client and a node that is a bare key-value store.
 
 mod acl;
+mod audit;
 mod clerk;
 mod control;
 mod course;

@@ -21,6 +21,16 @@ fn escaped(word: &[u8]) -> String {
     format!("{}{rest}", word.get(..MAX_WORD).unwrap_or(word).escape_ascii())
 }
 
+/// A name or another single word, up to where a password may begin: at the sign of a password's rule, or
+/// after a space, if several arguments were quoted as one.
+pub(super) fn before_password(word: &[u8]) -> String {
+    let end = match word {
+        [b'#' | b'!', ..] => Some(0),
+        _ => word.iter().take(MAX_WORD).position(|byte| b"><".contains(byte) || byte.is_ascii_whitespace()),
+    };
+    end.and_then(|at| word.get(..=at)).map_or_else(|| escaped(word), |kept| escaped(kept) + REDACTED)
+}
+
 impl Connection {
     /// Logs a command if it is administrative.
     pub(super) fn audit_command(
@@ -48,14 +58,17 @@ impl Connection {
         match (command, arguments) {
             // Any user can send it, and must not make the node parse megabytes.
             ("acl|setuser", [user, rules @ ..]) if rules.iter().any(|rule| rule.len() > 8 * MAX_WORD) => {
-                alloc::vec![escaped(user), REDACTED.into()]
+                alloc::vec![before_password(user), REDACTED.into()]
             }
             ("acl|setuser", [user, rules @ ..]) => {
                 let rules = Rule::parse_all(rules.iter().map(|rule| &rule[..]), Some(self.commands));
                 let shown = rules.map(|rules| rules.iter().map(|rule| escaped(&rule.shown)).collect());
-                [escaped(user)].into_iter().chain(shown.unwrap_or(alloc::vec![REDACTED.into()])).collect()
+                [before_password(user)]
+                    .into_iter()
+                    .chain(shown.unwrap_or(alloc::vec![REDACTED.into()]))
+                    .collect()
             }
-            ("acl|dryrun", _) => arguments.iter().take(2).map(|word| escaped(word)).collect(),
+            ("acl|dryrun", _) => arguments.iter().take(2).map(|word| before_password(word)).collect(),
             ("config|set", _) => {
                 let table = config::table(&self.settings, step.context);
                 let pair = |pair: &[Bytes]| match (
@@ -63,12 +76,16 @@ impl Connection {
                     pair.get(1),
                 ) {
                     (Some((config::REQUIREPASS, _)), _) => format!("{} {REDACTED}", config::REQUIREPASS),
-                    (Some((name, _)), Some(value)) => format!("{name} {}", escaped(value)),
+                    (Some((name, _)), Some(value)) => format!("{name} {}", before_password(value)),
                     _ => REDACTED.into(),
                 };
                 arguments.chunks(2).map(pair).collect()
             }
-            _ => arguments.iter().map(|word| escaped(word)).collect(),
+            // It may be a mistyped CONFIG SET.
+            ("config|get", [name, _, ..]) if name.eq_ignore_ascii_case(config::REQUIREPASS.as_bytes()) => {
+                alloc::vec![config::REQUIREPASS.into(), REDACTED.into()]
+            }
+            _ => arguments.iter().map(|word| before_password(word)).collect(),
         }
     }
 
@@ -82,11 +99,11 @@ impl Connection {
     ) {
         if step.context.process.takes_orders {
             let verdict = if is_allowed { "allowed" } else { "denied" };
-            let line = format!(
-                "audit: {verdict} user=\"{}\" addr={} command=\"{command}\"",
-                escaped(user),
-                self.about.peer
-            );
+            // The name of no user may be a password: the arguments of AUTH are easily swapped.
+            let known = step.context.process.access.user(user);
+            let user = known.map_or_else(|| REDACTED.into(), |_| before_password(user));
+            let line =
+                format!("audit: {verdict} user=\"{user}\" addr={} command=\"{command}\"", self.about.peer);
             step.out.push(Action::Audit { line, is_routine });
         }
     }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::rule::{is_word, words};
+use super::rule::{is_password, is_word, words};
 use super::user::Denial;
 use super::{Access, Categories, DEFAULT, Rule, Subject};
 use crate::codec::resp::{parse_integer, write};
@@ -94,6 +94,12 @@ impl Connection {
         }
         if !(1..=MAX_NAME).contains(&name.len()) {
             return Some(Reply::error(&format!("ERR a user's name has 1 to {MAX_NAME} bytes")));
+        }
+        // Earlier builds stored such names, and those users can still be changed.
+        if is_password(name) && step.context.process.access.user(name).is_none() {
+            return Some(Reply::error(
+                "ERR the user's name is missing: ACL SETUSER takes it before the password; nothing was done",
+            ));
         }
         if rules.len() > Rule::MAX || rules.iter().flat_map(|rule| words(rule)).nth(Rule::MAX).is_some() {
             return Some(too_many_rules());

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;
 
+use super::audit::before_password;
 use super::rule::{RuleError, is_word, words};
 use super::{Rule, User, Users};
 use crate::gateway::commands::Commands;
@@ -42,7 +43,7 @@ impl UserFile {
             }
             let user = user(text, commands).map_err(|why| UserFileError { line, why })?;
             if let Some(twin) = users.insert(user.name.clone(), Arc::new(user)) {
-                let why = format!("the user '{}' has a line already", twin.name.escape_ascii());
+                let why = format!("the user '{}' has a line already", before_password(&twin.name));
                 return Err(UserFileError { line, why });
             }
         }

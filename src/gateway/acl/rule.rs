@@ -162,6 +162,11 @@ pub(super) fn is_word(text: &[u8]) -> bool {
     !text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
 }
 
+/// Whether `word` is a rule that adds or removes a password.
+pub(super) fn is_password(word: &[u8]) -> bool {
+    matches!(Change::parse(word, None), Ok(Change::AddPassword(_) | Change::RemovePassword(_)))
+}
+
 pub(super) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
 }

@@ -162,7 +162,7 @@ fn no_password_is_in_a_request_an_error_or_an_audit_line() {
     h.audit.clear();
     h.run(r#"auth "a\n\"b" x;config get save;set k v;flushall"#);
     let expected = [
-        r#"audit: denied user="a\n\"b" addr=10.9.9.9:4711 command="AUTH""#,
+        r#"audit: denied user="(redacted)" addr=10.9.9.9:4711 command="AUTH""#,
         r#"audit: allowed user="default" addr=10.9.9.9:4711 command="FLUSHALL""#,
     ];
     assert_eq!(h.audit, expected);

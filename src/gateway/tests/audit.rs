@@ -1,0 +1,64 @@
+//! Mistyped commands put no password into an audit line or a user's name.
+
+use alloc::format;
+
+use super::Harness;
+use crate::gateway::{Commands, UserFile};
+use crate::raft::Version;
+use crate::replica::{Amendment, Catalog};
+
+fn harness() -> Harness {
+    let mut h = Harness::new();
+    (h.process.version, h.process.takes_orders) = (Version::new(Catalog::SINCE, 0), true);
+    h
+}
+
+#[test]
+fn a_password_in_the_place_of_another_word_is_not_logged() {
+    for (command, shown) in [
+        ("acl setuser 'shop on >SECRET ~shop:*'", "ACL SETUSER shop (redacted)"),
+        ("acl setuser >SECRET on", "ACL SETUSER >(redacted) on"),
+        ("acl setuser shop>SECRET on", "ACL SETUSER shop>(redacted) on"),
+        ("acl setuser #SECRET on", "ACL SETUSER #(redacted) on"),
+        ("acl deluser shop <SECRET", "ACL DELUSER shop <(redacted)"),
+        ("config set maxmemory '1gb requirepass SECRET'", "CONFIG SET maxmemory 1gb (redacted)"),
+        (r#"acl deluser "a\x1b\"b""#, r#"ACL DELUSER a\x1b\"b"#),
+    ] {
+        let mut h = harness();
+        h.say(format!("{command}\r\n"));
+        assert_eq!(
+            h.audit,
+            [format!(r#"audit: allowed user="default" addr=10.9.9.9:4711 command="{shown}""#)]
+        );
+    }
+    // A denial is logged even if the command only looks.
+    let mut h = harness();
+    let users = UserFile::parse("user default on nopass\nuser >SECRET on nopass", &Commands::KEY_VALUE);
+    h.process.access.set_file(users.unwrap());
+    h.say("config get requirepass SECRET\r\nacl dryrun >SECRET get\r\nacl getuser >SECRET\r\n");
+    h.say("auth SECRET shop\r\nhello 2 auth SECRET shop\r\nauth >SECRET x\r\nflushall\r\n");
+    assert!(h.audit.len() == 6 && !h.audit.concat().contains("SECRET"), "{:#?}", h.audit);
+    let twice = UserFile::parse("user >SECRET\nuser >SECRET", &Commands::KEY_VALUE).unwrap_err();
+    assert_eq!(format!("{twice}"), "line 2: the user '>(redacted)' has a line already");
+}
+
+#[test]
+fn a_password_does_not_become_the_name_of_a_user() {
+    let mut h = harness();
+    for name in [">SECRET", "<SECRET", &format!("#{:064}", 0), &format!("!{:064}", 0)] {
+        let said = h.say(format!("acl setuser {name} on\r\n"));
+        assert!(said.starts_with("-ERR the user's name is missing"), "{name}: {said}");
+    }
+    assert_eq!(h.catalog, Catalog::default());
+    assert_eq!(h.say("acl setuser #team on\r\n"), "+OK\r\n");
+}
+
+#[test]
+fn a_stored_user_with_such_a_name_can_be_changed_and_deleted() {
+    let mut h = harness();
+    let mut amendment = Amendment::default();
+    amendment.set(&h.catalog, b"user/>old", b"on nopass");
+    h.outcome(&amendment.into_request());
+    h.process.access.adopt(&h.catalog);
+    assert_eq!(h.say("acl setuser >old off\r\nacl deluser >old\r\n"), "+OK\r\n:1\r\n");
+}
