@@ -14,6 +14,9 @@ use rustix::process::{Pid, test_kill_process};
 /// The file that carries the lock and, for people, the id of the process that holds it.
 pub(crate) const NAME: &str = "lock";
 
+/// The file that marks a directory while a restore or a recovery fills it.
+pub(crate) const UNFINISHED: &str = "unfinished-restore";
+
 /// A lock that is held until this value is dropped. The kernel also releases it when the process
 /// ends for any reason.
 #[derive(Debug)]
@@ -39,6 +42,11 @@ pub enum LockError {
         /// The other process, as far as it has said so.
         holder: Option<u32>,
     },
+    /// A restore or a recovery into it did not finish.
+    Unfinished {
+        /// Which one.
+        path: PathBuf,
+    },
 }
 
 impl fmt::Display for LockError {
@@ -61,6 +69,12 @@ impl fmt::Display for LockError {
                 f,
                 "the data directory {} is in use by another process, perhaps in another container; stop it first, or give this node a \
                  directory of its own",
+                path.display()
+            ),
+            Self::Unfinished { path } => write!(
+                f,
+                "the data directory {} is incomplete, because 'snapshot restore' or 'recover' did not finish there; \
+                 run that command again, or delete all files in it",
                 path.display()
             ),
         }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use quorate::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
 use self::space::Reclaimer;
-use crate::directory_lock::{DirectoryLock, LockError};
+use crate::directory_lock::{DirectoryLock, LockError, UNFINISHED};
 
 /// The length of a segment of the log where nobody asks for another.
 pub(crate) const SEGMENT_BYTES: u64 = 64 << 20;
@@ -55,6 +55,11 @@ struct Shared {
 impl Disk {
     /// Opens a data directory and locks it for this process. Creates it if it does not exist.
     pub fn open(path: &Path) -> Result<Self, LockError> {
+        Self::open_to_fill(path)?.finished()
+    }
+
+    /// The same for a restore, which may also open what an interrupted one left.
+    pub(crate) fn open_to_fill(path: &Path) -> Result<Self, LockError> {
         let failed = |error| LockError::Directory { path: path.to_owned(), error };
         make_directory(path).map_err(failed)?;
         let lock = DirectoryLock::take(path)?;
@@ -68,7 +73,16 @@ impl Disk {
         // A file in its place is no directory, whatever its name.
         fs::read_dir(path).map_err(failed)?;
         let lock = DirectoryLock::share(path)?;
-        Self::locked(path, lock, false).map_err(failed)
+        Self::locked(path, lock, false).map_err(failed)?.finished()
+    }
+
+    fn finished(self) -> Result<Self, LockError> {
+        let path = self.shared.path.clone();
+        match fs::exists(path.join(UNFINISHED)) {
+            Ok(false) => Ok(self),
+            Ok(true) => Err(LockError::Unfinished { path }),
+            Err(error) => Err(LockError::Directory { path, error }),
+        }
     }
 
     fn locked(path: &Path, lock: Option<DirectoryLock>, writable: bool) -> io::Result<Self> {

@@ -1,7 +1,6 @@
 //! Reads the disk of a node without starting it, and creates a new cluster of one node from it,
 //! after the majority was lost for ever.
 
-use std::ffi::OsString;
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
@@ -16,13 +15,13 @@ use quorate::storage::{
 };
 use quorate::time::Now;
 
-use crate::directory_lock::{self, LockError};
+use crate::directory_lock::{self, LockError, UNFINISHED};
 use crate::disk::{Disk, SEGMENT_BYTES};
 use crate::job_lane::run_job;
 use crate::process;
 
-/// What the directory is called that is being made, behind the name that it will get.
-const UNFINISHED: &str = ".unfinished-recovery";
+/// What file systems keep at the top of an empty volume.
+const OF_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
 
 /// What is left to do when a directory cannot be used and there is no majority to add its node to again.
 const ANOTHER: &str = "if the cluster has lost its majority, recover it from another node's directory";
@@ -166,25 +165,17 @@ pub(crate) struct Founder<'a, S: StateMachine> {
 }
 
 impl<S: StateMachine> Founder<'_, S> {
-    /// Returns the id of the cluster. The directory gets its name when it is whole and was read again.
+    /// Returns the id of the cluster. No node opens the directory before it is whole and was read again.
     pub(crate) fn found(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
-        let disk = site.clear()?;
-        let made = self.make(&disk, site, addresses);
-        if made.is_err() {
-            // What cannot be removed is not worth a second error: the next attempt removes it, too.
-            let _ = site.clear_with(&disk);
-            let _ = fs::remove_file(site.unfinished.join(directory_lock::NAME));
-            let _ = fs::remove_dir(&site.unfinished);
-            return made;
-        }
-        fs::rename(&site.unfinished, &site.name)
-            .and_then(|()| File::open(&site.parent)?.sync_all())
-            .map_err(|error| SurvivorError::disk(&site.name, error))?;
-        made
+        let disk = site.begin()?;
+        // What cannot be removed is not worth a second error: it stays marked, and the next attempt removes it.
+        let cluster = self.make(&disk, site, addresses).inspect_err(|_| drop(site.abandon(&disk)))?;
+        site.unmark(&disk)?;
+        Ok(cluster)
     }
 
     fn make(&self, disk: &Disk, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
-        let path = &site.unfinished;
+        let path = &site.path;
         let random = || process::random_u128().map_err(|error| SurvivorError::disk(path, error));
         let (cluster, fresh_disk) = (random()?, DiskId(random()?));
         let node = self.node;
@@ -215,89 +206,97 @@ impl<S: StateMachine> Founder<'_, S> {
     }
 }
 
-/// Where a new data directory is to be made.
+/// Where a new data directory is to be made. It may be a mount point, which cannot be renamed. So it is
+/// filled in place, and has the file [`UNFINISHED`] from before the first write until after the last.
 #[derive(Debug)]
 pub(crate) struct Site {
-    name: PathBuf,
-    parent: PathBuf,
-    /// Where it is made.
-    unfinished: PathBuf,
+    path: PathBuf,
+    is_new: bool,
 }
 
 impl Site {
     /// A site for the directory `name`, which is not there or empty, outside of the directory `old`. Makes nothing.
     pub(crate) fn choose(name: &Path, old: &Path) -> Result<Self, SurvivorError> {
-        let refused =
-            |what: fmt::Arguments<'_>| SurvivorError::Directory(format!("{} {what}", name.display()));
-        let Some(last) = name.file_name() else {
-            return Err(refused(format_args!("cannot be created: it is not the name of a directory")));
-        };
-        let parent = match name.parent() {
-            Some(parent) if !parent.as_os_str().is_empty() => parent,
-            _ => Path::new("."),
-        };
-        let parent = fs::canonicalize(parent).map_err(|error| {
-            refused(format_args!(
-                "cannot be created: {}: {error}; create that directory first",
-                parent.display()
-            ))
+        let refused = |what: &str| SurvivorError::Directory(format!("{} {what}", name.display()));
+        let site = Self { path: name.to_owned(), is_new: !name.exists() };
+        // A bare name has the parent "".
+        let parent = name.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+        let found = fs::canonicalize(if site.is_new { parent } else { name }).map_err(|error| {
+            refused(&format!("cannot be created: {}: {error}; create that directory first", parent.display()))
         })?;
-        // Where there is none, reading it will say so.
-        let old = fs::canonicalize(old).unwrap_or_else(|_| old.to_owned());
-        if parent.starts_with(&old) {
-            return Err(refused(format_args!("is inside the old directory, which must not change")));
+        if !site.is_new {
+            site.leftovers()?;
         }
-        // Names are compared, and not what links lead to.
-        match fs::symlink_metadata(name) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(refused(format_args!("cannot be used: {error}"))),
-            Ok(found) => {
-                let empty =
-                    found.is_dir() && fs::read_dir(name).is_ok_and(|mut files| files.next().is_none());
-                if !empty {
-                    return Err(refused(format_args!(
-                        "exists already and is not empty; choose another directory"
+        // Where there is none, reading it will say so.
+        if fs::canonicalize(old).is_ok_and(|old| found.starts_with(old)) {
+            return Err(refused("is inside the old directory, which must not change"));
+        }
+        Ok(site)
+    }
+
+    /// The files of an interrupted attempt. Any other file is an error, and so is a node's without the mark.
+    fn leftovers(&self) -> Result<Vec<FileName>, SurvivorError> {
+        let failed = |error: io::Error| SurvivorError::directory(&self.path, error);
+        let is_marked = fs::exists(self.path.join(UNFINISHED)).map_err(failed)?;
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.path).map_err(failed)? {
+            let name = entry.map_err(failed)?.file_name();
+            let name = name.to_string_lossy();
+            match FileName::parse(&name) {
+                Some(file) if is_marked => files.push(file),
+                _ if [directory_lock::NAME, UNFINISHED].contains(&&*name) || OF_VOLUME.contains(&&*name) => {}
+                _ => {
+                    return Err(SurvivorError::Directory(format!(
+                        "{} exists already and is not empty: it has {name:?}; choose another directory",
+                        self.path.display()
                     )));
                 }
             }
         }
-        let mut unfinished = OsString::from(last);
-        unfinished.push(UNFINISHED);
-        let unfinished = parent.join(unfinished);
-        if unfinished == old || unfinished.is_symlink() {
-            let unfinished = unfinished.display();
-            return Err(refused(format_args!("cannot be created while {unfinished} exists; move that away")));
-        }
-        Ok(Self { name: name.to_owned(), parent, unfinished })
+        Ok(files)
     }
 
-    /// Locks the directory that is to be made, and removes what an earlier attempt left of it.
-    fn clear(&self) -> Result<Disk, SurvivorError> {
-        let disk = Disk::open(&self.unfinished)?;
-        self.clear_with(&disk)?;
+    /// Locks, empties and marks the directory.
+    fn begin(&self) -> Result<Disk, SurvivorError> {
+        let disk = Disk::open_to_fill(&self.path)?;
+        // This looks again, under the lock: a node may have run here while the backup was read.
+        self.clear(&disk)?;
+        let mark = File::create(self.path.join(UNFINISHED)).and_then(|file| file.sync_all());
+        mark.map_err(|error| SurvivorError::disk(&self.path, error))?;
+        self.sync(&disk)?;
         Ok(disk)
     }
 
-    fn clear_with(&self, disk: &Disk) -> Result<(), SurvivorError> {
-        let path = &self.unfinished;
-        let failed = |error: io::Error| SurvivorError::disk(path, error);
-        let mut files = Vec::new();
-        for entry in fs::read_dir(path).map_err(failed)? {
-            let name = entry.map_err(failed)?.file_name();
-            match name.to_str().map(|text| (text, FileName::parse(text))) {
-                Some((_, Some(file))) => files.push(file),
-                Some((directory_lock::NAME, None)) => {}
-                Some((_, None)) | None => {
-                    let what = format_args!("{} is none of its files; move it away", name.display());
-                    return Err(SurvivorError::directory(path, what));
-                }
-            }
-        }
-        let remove = files.into_iter().map(|file| DiskOp::Remove { file });
-        for op in remove.chain([DiskOp::SyncDirectory]) {
-            disk.perform(&op).map_err(|error| SurvivorError::disk(path, error))?;
+    fn clear(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        for file in self.leftovers()? {
+            disk.perform(&DiskOp::Remove { file }).map_err(|error| SurvivorError::disk(&self.path, error))?;
         }
         Ok(())
+    }
+
+    fn unmark(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        // No crash may keep this removal and lose an earlier change.
+        self.sync(disk)?;
+        fs::remove_file(self.path.join(UNFINISHED))
+            .map_err(|error| SurvivorError::disk(&self.path, error))?;
+        self.sync(disk)
+    }
+
+    /// Removes what this attempt has made.
+    fn abandon(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        self.clear(disk)?;
+        // A directory that was there keeps the mark, or a node that waits for it would start empty.
+        if self.is_new {
+            self.unmark(disk)?;
+            fs::remove_file(self.path.join(directory_lock::NAME))
+                .and_then(|()| fs::remove_dir(&self.path))
+                .map_err(|error| SurvivorError::disk(&self.path, error))?;
+        }
+        Ok(())
+    }
+
+    fn sync(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        disk.perform(&DiskOp::SyncDirectory).map(drop).map_err(|error| SurvivorError::disk(&self.path, error))
     }
 }
 
@@ -308,6 +307,8 @@ mod tests {
     use quorate::raft::{Entries, Entry, EntryKind, Member, Recovered, Stamp};
     use quorate::storage::Formation;
     use std::collections::BTreeMap;
+    use std::ffi::OsString;
+    use std::os::unix::fs::MetadataExt;
     use tempfile::TempDir;
 
     /// A directory with `old` in it, the first node of a cluster of two that holds its founding entry.
@@ -381,28 +382,52 @@ mod tests {
     }
 
     #[test]
-    fn remains_of_an_earlier_attempt_are_replaced_and_foreign_files_are_not() {
+    fn a_volume_is_filled_in_place_and_keeps_its_lost_and_found() {
         let (root, path) = old();
-        let survivor = Survivor::<KvStore>::read(&path).unwrap();
-        let new = root.path().join("new");
-        fs::create_dir(&new).unwrap();
-        let site = Site::choose(&new, &path).unwrap();
-        fs::create_dir(&site.unfinished).unwrap();
-        for remains in ["identity", "segment-0000000000000009"] {
-            fs::write(site.unfinished.join(remains), "half").unwrap();
-        }
-        fs::write(site.unfinished.join("thesis"), "mine").unwrap();
-        let refused = survivor.refound(&site, &addresses()).unwrap_err().to_string();
-        assert!(refused.contains("thesis is none of its files"), "{refused}");
-        assert_eq!(fs::read(site.unfinished.join("identity")).unwrap(), b"half", "nothing was removed");
-        fs::remove_file(site.unfinished.join("thesis")).unwrap();
-        survivor.refound(&site, &addresses()).unwrap();
-        assert!(!site.unfinished.exists() && !new.join("segment-0000000000000009").exists());
-        Survivor::<KvStore>::read(&new).unwrap();
+        let (volume, link) = (root.path().join("volume"), root.path().join("link"));
+        fs::create_dir_all(volume.join("lost+found")).unwrap();
+        std::os::unix::fs::symlink(&volume, &link).unwrap();
+        let inode = volume.metadata().unwrap().ino();
+        let site = Site::choose(&link, &path).unwrap();
+        Survivor::<KvStore>::read(&path).unwrap().refound(&site, &addresses()).unwrap();
+        Survivor::<KvStore>::read(&volume).unwrap();
+        assert!(volume.metadata().unwrap().ino() == inode && volume.join("lost+found").is_dir());
     }
 
     #[test]
-    fn an_attempt_that_fails_leaves_nothing() {
+    fn an_interrupted_attempt_is_refused_by_nodes_and_replaced_by_the_next() {
+        let (root, path) = old();
+        let survivor = Survivor::<KvStore>::read(&path).unwrap();
+        let founder = Founder { node: NodeId(1), term: 0, replay: &survivor.replay };
+        let new = root.path().join("new");
+        // It ends before its first write, and after its last.
+        for has_written in [false, true] {
+            let site = Site::choose(&new, &path).unwrap();
+            let disk = site.begin().unwrap();
+            if has_written {
+                founder.make(&disk, &site, &addresses()).unwrap();
+            }
+            drop(disk);
+            assert!(matches!(Disk::open(&new), Err(LockError::Unfinished { .. })));
+            assert!(
+                Survivor::<KvStore>::read(&new).unwrap_err().to_string().contains("run that command again")
+            );
+        }
+        let site = Site::choose(&new, &path).unwrap();
+        fs::write(new.join("segment-0000000000000009"), "half").unwrap();
+        fs::write(new.join("thesis"), "mine").unwrap();
+        let refused = survivor.refound(&site, &addresses()).unwrap_err().to_string();
+        assert!(refused.contains("it has \"thesis\""), "{refused}");
+        assert!(new.join("identity").exists(), "nothing was removed");
+        fs::remove_file(new.join("thesis")).unwrap();
+        let cluster = survivor.refound(&site, &addresses()).unwrap();
+        assert!(!new.join("segment-0000000000000009").exists());
+        survivor.refound(&site, &addresses()).expect_err("a finished directory is not replaced");
+        assert_eq!(Survivor::<KvStore>::read(&new).unwrap().identity.cluster, Some(cluster));
+    }
+
+    #[test]
+    fn an_attempt_that_fails_leaves_nothing_that_a_node_would_open() {
         let (root, path) = old();
         let survivor = Survivor::<KvStore>::read(&path).unwrap();
         let site = Site::choose(&root.path().join("new"), &path).unwrap();
@@ -410,6 +435,12 @@ mod tests {
         let addresses = Addresses { peer: "p".repeat(1 << 25), client: "c:1".into() };
         survivor.refound(&site, &addresses).unwrap_err();
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
+        let volume = tempfile::tempdir().unwrap();
+        survivor.refound(&Site::choose(volume.path(), &path).unwrap(), &addresses).unwrap_err();
+        assert_eq!(
+            contents(volume.path()).into_keys().collect::<Vec<_>>(),
+            [directory_lock::NAME, UNFINISHED]
+        );
     }
 
     #[test]
@@ -422,10 +453,6 @@ mod tests {
         assert!(refusal(&path, &path).contains("exists already"));
         assert!(refusal(&path.join("new"), &path).contains("inside the old directory"));
         assert!(refusal(&root.path().join("a/b"), &path).contains("create that directory first"));
-        assert!(refusal(&root.path().join(".."), &path).contains("not the name of a directory"));
-        let unlucky = root.path().join(format!("new{UNFINISHED}"));
-        fs::rename(&path, &unlucky).unwrap();
-        assert!(refusal(&root.path().join("new"), &unlucky).contains("move that away"));
     }
 
     #[test]

@@ -127,3 +127,24 @@ fn agree(cluster: &Cluster) {
         (one.state()? == other.state()?).then_some(())
     });
 }
+
+#[test]
+fn a_restore_and_a_recovery_fill_mounted_volumes() {
+    if support::small_disk(1).is_none() {
+        return;
+    }
+    let script = r#"
+mkdir a b; mount -t tmpfs volume a; mount -t tmpfs volume b; mkdir b/lost+found
+"$0" snapshot restore "$1" --into a --id 1 --peer 127.0.0.1:1 --client 127.0.0.1:2
+"$0" recover --data-dir a --into b --yes
+"$0" recover --data-dir b --dry-run
+touch file; mount --bind file file
+"$0" export "$1" --format json file"#;
+    let cluster = Cluster::planned(1, &[]);
+    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/0.1.4/backup.qs");
+    let mut shell = Command::new("unshare");
+    shell.args(["--user", "--map-root-user", "--mount", "sh", "-ec", script, QUORATE, backup]);
+    let said = String::from_utf8(shell.current_dir(&cluster.directory).output().unwrap().stderr).unwrap();
+    // Only the last command fails: a file that is mounted by itself cannot be replaced at once.
+    assert!(said.contains("file: is a mount point, and was not replaced; mount its directory"), "{said}");
+}

@@ -42,7 +42,7 @@ to add the others. FILE may be - for standard output or input.
   --timeout-ms N      when to give up without progress (15000)
   --stale             take what a node has, even without a majority; the last writes may be missing
   --json              print one JSON object
-  --into DIR          data directory of the new node, which must not exist or be empty
+  --into DIR          data directory of the new node: a new or empty one, such as a volume
   --id N              its id
   --peer HOST:PORT    its address for other nodes
   --client HOST:PORT  its address for clients

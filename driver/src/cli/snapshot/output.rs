@@ -75,7 +75,7 @@ impl Output {
         self.attempt(Write::flush);
         if let Some(partial) = self.partial.clone() {
             let name = partial.with_extension("");
-            self.attempt(|file| file.get_ref().sync_all().and_then(|()| fs::rename(&partial, &name)));
+            self.attempt(|file| file.get_ref().sync_all().and_then(|()| replace(&partial, &name)));
             self.partial.take_if(|_| self.result.is_ok());
             self.attempt(|_| File::open(name.with_file_name("."))?.sync_all());
         }
@@ -94,6 +94,16 @@ impl Drop for Output {
         // If it stays, the next attempt reuses it.
         let _ = self.partial.as_ref().map(fs::remove_file);
     }
+}
+
+fn replace(partial: &Path, name: &Path) -> io::Result<()> {
+    fs::rename(partial, name).map_err(|error| match error.kind() {
+        // Writing into it would destroy the old file before the new one is whole.
+        io::ErrorKind::ResourceBusy => {
+            io::Error::other("is a mount point, and was not replaced; mount its directory instead")
+        }
+        _ => error,
+    })
 }
 
 fn open(name: &Path) -> io::Result<(File, Option<PathBuf>)> {
