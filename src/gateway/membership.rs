@@ -145,7 +145,12 @@ fn disk_of(argument: &[u8]) -> Result<DiskId, Reply> {
     disk.map(DiskId).ok_or_else(|| Reply::error("ERR a disk's name is up to 32 hexadecimal digits"))
 }
 
+/// An address must stay one field in the lines of CLUSTER NODES and INFO.
 fn text_of(argument: &[u8]) -> Result<String, Reply> {
-    let text = core::str::from_utf8(argument).ok().filter(|text| text.contains(':'));
-    text.map(String::from).ok_or_else(|| Reply::error("ERR an address is HOST:PORT"))
+    let separates = |c: char| c.is_whitespace() || c.is_control() || matches!(c, ',' | '@');
+    let text =
+        core::str::from_utf8(argument).ok().filter(|text| text.contains(':') && !text.contains(separates));
+    text.map(String::from).ok_or_else(|| {
+        Reply::error("ERR an address is HOST:PORT, without spaces, control characters, ',' or '@'")
+    })
 }

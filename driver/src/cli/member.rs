@@ -333,7 +333,11 @@ fn search(options: &Options, end: Instant) -> Found {
 fn line(member: &Value) -> String {
     let field = |name| field(member, name);
     let (peer, client) = (field("peer"), field("client"));
-    let at = if peer.is_empty() { "waits to be added".into() } else { format!("{peer}/{client}") };
+    let at = if peer.is_empty() {
+        "waits to be added".into()
+    } else {
+        super::printable(&format!("{peer}/{client}"))
+    };
     format!("{:>4}  {:<14}  disk {}  {at}", field("id"), field("role"), field("disk"))
 }
 

@@ -214,6 +214,11 @@ fn own_name() -> String {
     format!("{}:", NAME.get().map_or("quorate", String::as_str))
 }
 
+/// A text that others chose, such as a stored address, as part of one line.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, "?")
+}
+
 /// Prints a help text.
 pub(crate) fn print(text: impl AsRef<str>) {
     say(named(text.as_ref().trim_end()));

@@ -12,7 +12,7 @@ use quorate::node::Addresses;
 use quorate::raft::{Configuration, NodeId};
 use quorate::replica::StateMachine;
 
-use super::{Failure, NOT_DONE, say};
+use super::{Failure, NOT_DONE, printable, say};
 use crate::address;
 use crate::flags::{self, Usage};
 use crate::survivor::{Site, Survivor, SurvivorError};
@@ -35,7 +35,7 @@ these nodes again. Delete the data of each, and add it as a new node. The comman
 asks for confirmation, and prints the next steps.
 
   --data-dir DIR      data directory of the surviving node (OLD)
-  --into DIR          directory for the result (NEW), which must not exist or be empty
+  --into DIR          directory for the result (NEW): a new or empty one, such as a volume
   --peer HOST:PORT    address of the node for other nodes (as in the old cluster)
   --client HOST:PORT  address of the node for clients (as in the old cluster)
   --dry-run           only show what OLD contains
@@ -193,7 +193,7 @@ fn summary<S: StateMachine>(survivor: &Survivor<S>, old: &Path) -> String {
     for (id, member) in &survivor.configuration.members {
         let role = survivor.configuration.role(*id);
         let (peer, client) = (&member.peer_address, &member.client_address);
-        line("member", &format_args!("{id} {role} {peer}/{client}"));
+        line("member", &printable(&format!("{id} {role} {peer}/{client}")));
     }
     for note in &survivor.notes {
         line("note", note);
@@ -225,31 +225,32 @@ fn agreed(input: &mut impl BufRead, output: &mut impl Write) -> io::Result<bool>
 
 /// How to start the node, and how to add those that were members before.
 pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Configuration) -> String {
-    let own = format!("{node}={}/{}", at.peer, at.client);
+    // The addresses come from a disk or a backup, and these lines are pasted into a shell.
+    let word = |text: &str| quoted(&printable(text));
+    let (own, connect) = (word(&format!("{node}={}/{}", at.peer, at.client)), word(&at.client));
     let mut text = format!(
         "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {} \
          --cluster {own}\n",
-        quoted(into)
+        quoted(&into.to_string_lossy())
     );
     for (id, member) in old.members.iter().filter(|(id, _)| **id != node) {
         let (peer, client) = (&member.peer_address, &member.client_address);
+        let (place, peer, client) = (word(&format!("{id}={peer}/{client}")), word(peer), word(client));
         let _ = write!(
             text,
             "\nadd node {id}, with an empty directory:\n  quorate serve --id {id} --data-dir EMPTY --join {own} \
-             --listen-client {client} --listen-peer {peer}\n  quorate member add {id}={peer}/{client} --connect {}\n  \
-             quorate member promote {id} --connect {}\n",
-            at.client, at.client
+             --listen-client {client} --listen-peer {peer}\n  quorate member add {place} --connect {connect}\n  \
+             quorate member promote {id} --connect {connect}\n"
         );
     }
     text.truncate(text.trim_end().len());
     text
 }
 
-/// A path as a shell takes it.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%".contains(c);
-    if text.chars().all(plain) { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+/// A word as a shell takes it.
+fn quoted(text: &str) -> String {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "/._-+:@%=".contains(c);
+    if text.chars().all(plain) { text.into() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]
@@ -315,7 +316,21 @@ mod tests {
              quorate serve --id 1 --data-dir EMPTY --join 3=p:1/p:2 --listen-client h1:2 --listen-peer h1:1\n  \
              quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2"
         );
-        assert_eq!(quoted(Path::new("/data/new-1")), "/data/new-1");
-        assert_eq!(quoted(Path::new("it's")), r"'it'\''s'");
+        assert_eq!(quoted("/data/new-1"), "/data/new-1");
+        assert_eq!(quoted("it's"), r"'it'\''s'");
+    }
+
+    #[test]
+    fn a_stored_address_stays_one_word_of_the_next_steps() {
+        let odd =
+            Member { disk: DiskId(2), peer_address: "h:1\nreboot".into(), client_address: "$(id):2".into() };
+        let at = Addresses { peer: "[::1]:1".into(), client: "p:2".into() };
+        let text =
+            next_steps(NodeId(1), Path::new("d"), &at, &Configuration::of_voters([(NodeId(2), odd)].into()));
+        assert!(
+            text.contains("--join '1=[::1]:1/p:2' --listen-client '$(id):2' --listen-peer 'h:1?reboot'\n"),
+            "{text}"
+        );
+        assert!(text.contains("member add '2=h:1?reboot/$(id):2' --connect"), "{text}");
     }
 }

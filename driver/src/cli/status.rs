@@ -217,7 +217,7 @@ fn table(answers: &[Answer]) -> Vec<String> {
     let widths: Vec<_> = (0..=COLUMNS.len()).map(width).collect();
     let line = |row: &Vec<String>| {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        cells.collect::<Vec<_>>().join("  ").trim_end().to_owned()
+        super::printable(cells.collect::<Vec<_>>().join("  ").trim_end())
     };
     rows.iter().map(line).collect()
 }

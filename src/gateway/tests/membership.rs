@@ -142,3 +142,16 @@ fn the_list_names_members_and_who_waits_to_be_one() {
     harness.say("hello 3\r\n");
     assert!(harness.say("member list\r\n").starts_with("*5\r\n%5\r\n"));
 }
+
+#[test]
+fn an_address_that_would_forge_a_line_or_a_field_is_refused() {
+    for odd in [r"h:1\r\nother:1", "h master:1", r"h\x1b[2J:1", r"h\xc2\x85:1", "h,port=9:1", "h:1@2"] {
+        for command in ["add 5", "move 2"] {
+            for addresses in [alloc::format!("\"{odd}\" h:2"), alloc::format!("h:2 \"{odd}\"")] {
+                let text = harness().say(alloc::format!("member {command} {addresses}\r\n"));
+                assert!(text.starts_with("-ERR an address is HOST:PORT"), "{command} {addresses}: {text}");
+            }
+        }
+    }
+    assert!(matches!(asked("member move 2 [fe80::1%eth0]:1 q_0.q-svc:2"), Request::Reconfigure(_)));
+}
