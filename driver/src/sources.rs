@@ -12,6 +12,12 @@ use crate::settings::{Chosen, ROWS, Row, find};
 /// The variable that names the file.
 const FILE: &str = "QUORATE_CONFIG";
 
+/// The other variables that name no setting of a node: its login for the other nodes.
+const LOGIN: [&str; 2] = ["QUORATE_USER", "QUORATE_PASSWORD"];
+
+/// The settings that the cluster stores, and that no node has for itself.
+const OF_CLUSTER: [&str; 4] = ["maxmemory", "maxmemory-policy", "notify-keyspace-events", "requirepass"];
+
 /// A value for a setting, and where it stands, for an error.
 pub(crate) type Given = (&'static Row, OsString, String);
 
@@ -56,10 +62,35 @@ fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
     Ok(())
 }
 
-/// Variables that name no setting are ignored: others may use the same prefix.
+fn variable(setting: &str) -> String {
+    format!("QUORATE_{}", setting.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// A warning for each variable that looks like a setting and is none. It is no error, because others may use
+/// the same prefix. The value may be a password, and is not shown.
+pub(crate) fn ignored_variables() -> impl Iterator<Item = String> {
+    env::vars_os().filter_map(|(name, value)| {
+        let (name, value) = (name.to_str()?, value.to_string_lossy());
+        let is_read =
+            name == FILE || LOGIN.contains(&name) || ROWS.iter().any(|row| variable(row.name) == name);
+        // Kubernetes sets these for each Service whose name begins with "quorate".
+        let is_of_service =
+            name.contains("_SERVICE_") || name.contains("_PORT_") || value.starts_with("tcp://");
+        if !name.starts_with("QUORATE_") || value.is_empty() || is_read || is_of_service {
+            return None;
+        }
+        Some(match OF_CLUSTER.iter().find(|setting| variable(setting) == name) {
+            Some(setting) => {
+                format!("{name} is ignored: {setting} belongs to the whole cluster: use CONFIG SET")
+            }
+            None => format!("{name} is ignored: there is no such setting; 'quorate serve --help' lists all"),
+        })
+    })
+}
+
 fn of_environment(value: impl Fn(&str) -> Option<OsString>) -> Vec<Given> {
     let given = |row: &'static Row| {
-        let name = format!("QUORATE_{}", row.name.to_ascii_uppercase().replace('-', "_"));
+        let name = variable(row.name);
         // An empty switch would read as its flag, and turn `insecure` on.
         Some((row, value(&name).filter(|value| !value.is_empty())?, name))
     };
@@ -82,7 +113,7 @@ fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
         let place = at(key.span().start);
         let name = key.into_inner().to_ascii_lowercase().replace('_', "-");
         let row = find(&name).ok_or_else(|| {
-            if matches!(&*name, "maxmemory" | "maxmemory-policy" | "requirepass") {
+            if OF_CLUSTER.contains(&&*name) {
                 return Usage(format!("{place}: {name} belongs to the whole cluster: use CONFIG SET"));
             }
             Usage(format!("{place}: there is no setting '{name}'; 'quorate serve --help' lists all"))

@@ -254,3 +254,37 @@ fn every_command_explains_itself() {
     assert!(String::from_utf8(output.stdout).unwrap().starts_with("quorate 0."));
     assert_eq!(quorate(directory.path(), "").status.code(), Some(2));
 }
+
+#[test]
+fn a_variable_that_is_no_setting_is_named_without_its_value() {
+    let directory = tempfile::tempdir().unwrap();
+    let place = quorate_driver::fleet::free_base(1, 28_400).unwrap();
+    let place = quorate_driver::fleet::local_places(directory.path(), 1, place).remove(0);
+    let ignored = ["REQUIREPASS", "MAXMEMORY", "MAXMEMORY_POLICY", "NOTIFY_KEYSPACE_EVENTS", "ACL_FILE"];
+    let others = ["PASSWORD", "SERVICE_HOST", "PEERS_PORT_7201_TCP_ADDR"];
+    // Without a standard input, the second ends as soon as it has started.
+    for flag in ["--check", "--exit-with-parent"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+            .current_dir(&directory)
+            .args([
+                "serve",
+                "--id=1",
+                "--data-dir=d",
+                flag,
+                &format!("--cluster=1={}/{}", place.peer, place.client),
+            ])
+            .env_clear()
+            .envs(ignored.iter().chain(&others).map(|name| (format!("QUORATE_{name}"), "SECRET")))
+            .envs([("QUORATE_PORT", "tcp://q:1"), ("QUORATE_SEGMENT_BYTES", "1MiB"), ("QUORATE_EMPTY", "")])
+            .output()
+            .unwrap();
+        let said = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() && !said.contains("SECRET"), "{said}");
+        assert_eq!(said.matches(" is ignored: ").count(), ignored.len(), "{said}");
+        assert!(
+            ignored.iter().all(|name| said.contains(&format!("warning: QUORATE_{name} is ignored"))),
+            "{said}"
+        );
+        assert_eq!(said.matches("use CONFIG SET").count(), 4, "{said}");
+    }
+}

@@ -18,7 +18,7 @@ use crate::notify::Notifier;
 use crate::server::{Checked, Prepared, ServerError, locate};
 use crate::settings::{self, Chosen};
 use crate::signals::{self, StopSignal};
-use crate::sources::{Given, Sources};
+use crate::sources::{Given, Sources, ignored_variables};
 use crate::stderr::Stderr;
 
 const COMMAND: &str = "serve";
@@ -163,6 +163,7 @@ fn serve<S: Service>(options: Options) -> Result<(), Failure> {
 /// Prints each setting with its origin, after reading all files that they name.
 fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failure> {
     Checked::new(site, &chosen.settings, S::commands())?;
+    ignored_variables().for_each(|text| super::complain(super::printable(&format!("warning: {text}"))));
     for row in settings::ROWS {
         let value = match row.name {
             "listen-client" => site.listen_client.to_string(),
@@ -170,7 +171,7 @@ fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failu
             _ => chosen.value(row).unwrap_or("none".into()),
         };
         let origin = chosen.given.get(row.name).map_or("default", |(_, origin)| origin);
-        super::say(format!("{:24} {value:16} ({origin})", row.name).replace(char::is_control, "?"));
+        super::say(super::printable(&format!("{:24} {value:16} ({origin})", row.name)));
     }
     Ok(())
 }
@@ -179,6 +180,7 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     let Options { ref site, chosen, sources, founds, .. } = options;
     let prepared = Prepared::new(site.clone(), &chosen.settings, S::commands())?;
     stderr.note(format_args!("quorate {}", super::build()));
+    ignored_variables().for_each(|text| stderr.warn(text));
     let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
     let here = site.members.get(&site.id).filter(|_| founds);
     let moved = here.and_then(|here| Relocation::find(&site.directory, here));
