@@ -540,3 +540,18 @@ fn clients_that_are_ready_at_once_get_their_own_replies() {
         String::from_utf8_lossy(&info).contains("connected_clients:91\r\n").then_some(())
     });
 }
+
+#[test]
+fn a_seed_of_math_random_ends_with_its_script() {
+    let cluster = Cluster::start(1, &["--election-timeout-ms=900"]);
+    let mut client = cluster.client();
+    let mut run = |script: &str| client.write(&["EVAL", script, "0"]);
+    let draw = "return {math.random(1e9), math.random(1e9)}";
+    let seeded = format!("math.randomseed(42) {draw}");
+    let fixed = cluster.wait_for("scripts", || run(&seeded).ok());
+    assert_eq!(run(&seeded).unwrap(), fixed);
+    for seeding in ["math.randomseed(42)", "math.randomseed(42) error('early')"] {
+        let _ = run(seeding);
+        assert_ne!(run(draw).unwrap(), fixed, "{seeding}");
+    }
+}

@@ -134,7 +134,12 @@ function coroutine.wrap(f)
   return function(...) return rethrown(coroutine.resume(thread, ...)) end
 end
 
-math.randomseed(native.seed)
+-- The generator is shared, so a seed holds only until its script ends.
+local randomseed, needs_seed = math.randomseed, true
+function math.randomseed(...)
+  needs_seed = true
+  randomseed(...)
+end
 
 -- Redis
 
@@ -242,6 +247,10 @@ setmetatable(globals, {
 })
 
 return compile, function(script, keys, arguments)
+  if needs_seed then
+    randomseed(native.seed())
+    needs_seed = false
+  end
   globals.KEYS, globals.ARGV = keys, arguments
   return xpcall(script, describe)
 end
