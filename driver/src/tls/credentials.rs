@@ -19,13 +19,15 @@ use rustls::{
 };
 
 use super::files::File;
+use super::lineage::{self, Key};
 use super::session::{Config, flaw};
 use super::{AuthClients, Files, PeerTlsMode, Port, Side, Standing, Tls, TlsSettings};
 use crate::flags::Usage;
 
 /// aws-lc takes a quarter of ring's time for a handshake. It is named, because a program that embeds a
 /// server may have installed another default.
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+pub(super) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
 type Versions = &'static [&'static SupportedProtocolVersion];
 
@@ -37,16 +39,31 @@ pub(super) fn ports(
     [clients, peers]: &[Files; 2],
     host: Option<&str>,
 ) -> Result<[Port; 2], Usage> {
+    let (mut of_clients, mut warning) = (Vec::new(), None);
     if let (Some(theirs), Some(ours), []) = (&clients.ca, &peers.ca, &settings.peer_names[..]) {
-        let keys = |file| Ok::<_, Usage>(roots(file)?.roots.into_iter().map(|ca| ca.subject_public_key_info));
-        let of_clients: Vec<_> = keys(theirs)?.collect();
-        if keys(ours)?.any(|key| of_clients.contains(&key)) {
-            let what = "shares a CA with --tls-ca-cert-file, so every client could join as a member: use \
-                        another CA, or give --peer-tls-names";
+        let chains = [clients, peers].into_iter().filter_map(|files| Some(&files.identity.as_ref()?.0));
+        let known = chains.chain([theirs, ours]).map(certificates).collect::<Result<Vec<_>, _>>()?.concat();
+        let keys = |file| Ok::<Vec<_>, Usage>(certificates(file)?.iter().filter_map(lineage::key).collect());
+        let of_peers = keys(ours)?;
+        of_clients = keys(theirs)?;
+        let cure = "use another CA, or give --peer-tls-names";
+        if lineage::reaches(&of_peers, &of_clients, &known) {
+            let what = format!(
+                "shares a CA with --tls-ca-cert-file or has signed one of those, so every client could join as \
+                 a member: {cure}"
+            );
             return Err(Usage::flag(ours.flag, what));
         }
+        // This is safe if the peer CA signs only members, which no file shows.
+        warning = lineage::reaches(&of_clients, &of_peers, &known).then(|| {
+            format!(
+                "--{}: is signed by a CA of --tls-ca-cert-file, so a client whose certificate it issued could \
+                 join as a member: {cure}",
+                ours.flag
+            )
+        });
     }
-    Ok([client_port(settings, clients)?, peer_port(settings, peers, host)?])
+    Ok([client_port(settings, clients)?, Port { warning, ..peer_port(settings, peers, host, of_clients)? }])
 }
 
 /// For connections to client ports.
@@ -77,13 +94,20 @@ fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
         accept: Some(server(own, verifier, ALL_VERSIONS)?),
         dial: (requires_tls && files.ca.is_some()).then(|| dialler(files)).transpose()?,
         requires_tls,
+        warning: None,
     })
 }
 
-fn peer_port(settings: &TlsSettings, files: &Files, host: Option<&str>) -> Result<Port, Usage> {
+fn peer_port(
+    settings: &TlsSettings,
+    files: &Files,
+    host: Option<&str>,
+    client_cas: Vec<Key>,
+) -> Result<Port, Usage> {
     let (Some(own @ (file, _)), Some(ca)) = (&files.identity, &files.ca) else { return Ok(Port::default()) };
     let (own, roots) = (identity(own)?, roots(ca)?);
-    let members = Members::new(verifier(ca, AuthClients::Yes)?, &settings.peer_names)?;
+    let members =
+        Members { client_cas, ..Members::new(verifier(ca, AuthClients::Yes)?, &settings.peer_names)? };
     let as_others_see_it = || {
         let (certificate, now) = (own.end_entity_cert()?, UnixTime::now());
         as_server(&own, &roots, now)?;
@@ -98,6 +122,7 @@ fn peer_port(settings: &TlsSettings, files: &Files, host: Option<&str>) -> Resul
         accept: Some(server(own.clone(), Arc::new(members), PEER_VERSIONS)?),
         dial: dials.then(|| client(Some(own), roots, PEER_VERSIONS)).transpose()?,
         requires_tls: settings.requires(Side::Peers),
+        warning: None,
     })
 }
 
@@ -198,6 +223,8 @@ fn standing(file: &File, own: &CertifiedKey, error: Option<Error>) -> Standing {
 struct Members {
     ca: Arc<dyn ClientCertVerifier>,
     names: Vec<Name>,
+    /// No member's chain leads through these. The peer CA may have signed one by way of a CA that no file has.
+    client_cas: Vec<Key>,
 }
 
 #[derive(Debug)]
@@ -220,7 +247,7 @@ impl Members {
                 )),
             }
         };
-        Ok(Self { ca, names: names.iter().map(parse).collect::<Result<_, _>>()? })
+        Ok(Self { ca, names: names.iter().map(parse).collect::<Result<_, _>>()?, client_cas: Vec::new() })
     }
 }
 
@@ -243,7 +270,9 @@ impl ClientCertVerifier for Members {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.ca.verify_client_cert(certificate, intermediates, now)?;
+        let mut intermediates = intermediates.to_vec();
+        intermediates.retain(|ca| lineage::key(ca).is_none_or(|key| !self.client_cas.contains(&key)));
+        let verified = self.ca.verify_client_cert(certificate, &intermediates, now)?;
         let is_member = self.names.is_empty() || self.names.iter().any(|name| name.is_in(certificate));
         if is_member { Ok(verified) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }
     }

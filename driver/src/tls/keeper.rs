@@ -202,7 +202,8 @@ impl State {
             }
             (None, _) => None,
         };
-        for warning in self.loaded.certificates().filter_map(of_certificate).chain(self.loaded.exposure()) {
+        let of_ports = self.loaded.exposure().into_iter().chain(self.loaded.policy.peers.warning.clone());
+        for warning in self.loaded.certificates().filter_map(of_certificate).chain(of_ports) {
             self.stderr.warn(warning);
         }
     }

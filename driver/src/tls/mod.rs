@@ -6,7 +6,7 @@
 //!     └ keeper ─┘ (reloads)
 //! ```
 //!
-//! Only `credentials` and `session` know rustls, and only they need the feature `tls`.
+//! Only `credentials`, `lineage` and `session` know rustls, and only they need the feature `tls`.
 #![cfg_attr(not(feature = "tls"), allow(dead_code))]
 
 #[cfg(feature = "tls")]
@@ -14,6 +14,8 @@ mod credentials;
 mod doorway;
 mod files;
 mod keeper;
+#[cfg(feature = "tls")]
+mod lineage;
 mod refusals;
 #[cfg(feature = "tls")]
 mod session;
@@ -86,6 +88,8 @@ pub(crate) struct Port {
     pub(crate) requires_tls: bool,
     /// This node's certificate there.
     certificate: Option<Standing>,
+    /// What may be unsafe about its CAs.
+    warning: Option<String>,
 }
 
 /// What a node knows about a certificate of its own.

@@ -3,6 +3,7 @@
 
 mod changes;
 mod clients;
+mod lineage;
 mod peers;
 mod pki;
 mod settings;

@@ -25,18 +25,30 @@ fn key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
 
-fn issuer(name: &str) -> CertifiedIssuer<'static, KeyPair> {
+fn issuer(name: &str, above: Option<&Ca>) -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    CertifiedIssuer::self_signed(params, key()).unwrap()
+    match above {
+        Some(above) => CertifiedIssuer::signed_by(params, key(), &above.issuer).unwrap(),
+        None => CertifiedIssuer::self_signed(params, key()).unwrap(),
+    }
 }
 
 impl Ca {
     pub(crate) fn new(directory: &Path, name: &str) -> Self {
-        let ca = Self { issuer: issuer(name), file: directory.join(format!("{name}-ca.crt")) };
-        fs::write(&ca.file, ca.pem()).unwrap();
-        ca
+        Self { issuer: issuer(name, None), file: directory.join(format!("{name}-ca.crt")) }.saved()
+    }
+
+    /// An intermediate CA that this one signs.
+    pub(crate) fn below(&self, name: &str) -> Self {
+        Self { issuer: issuer(name, Some(self)), file: self.file.with_file_name(format!("{name}-ca.crt")) }
+            .saved()
+    }
+
+    fn saved(self) -> Self {
+        fs::write(&self.file, self.pem()).unwrap();
+        self
     }
 
     pub(crate) fn pem(&self) -> String {
@@ -50,7 +62,7 @@ impl Ca {
         let mut stranger = None;
         match flaw {
             None => {}
-            Some(Flaw::WrongCa) => stranger = Some(issuer("stranger")),
+            Some(Flaw::WrongCa) => stranger = Some(issuer("stranger", None)),
             Some(Flaw::WrongName) => params.subject_alt_names.truncate(1),
             Some(Flaw::Expired) => params.not_after = rcgen::date_time_ymd(2001, 1, 1),
             Some(Flaw::ClientOnly) => params.extended_key_usages = vec![ClientAuth],

@@ -1,0 +1,43 @@
+//! Finds out whether one CA has signed another. webpki builds chains only for certificates that are no CAs.
+
+use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
+
+use super::credentials::PROVIDER;
+
+/// A CA is known by its key: unrelated ones often have the same name.
+pub(super) type Key = SubjectPublicKeyInfoDer<'static>;
+
+pub(super) fn key(certificate: &CertificateDer<'_>) -> Option<Key> {
+    webpki::anchor_from_trusted_cert(certificate).ok().map(|anchor| webpki::spki_for_anchor(&anchor))
+}
+
+/// Whether one of `lower` is one of `upper`, or is signed by one, directly or by way of `known` certificates.
+pub(super) fn reaches(upper: &[Key], lower: &[Key], known: &[CertificateDer<'_>]) -> bool {
+    let (mut signers, mut unreached) = (upper.to_vec(), known.iter().collect::<Vec<_>>());
+    while let Some(signer) = signers.pop() {
+        if lower.contains(&signer) {
+            return true;
+        }
+        signers.extend(unreached.extract_if(.., |it| is_signed_by(it, &signer)).filter_map(key));
+    }
+    false
+}
+
+fn is_signed_by(certificate: &[u8], signer: &Key) -> bool {
+    // RFC 5280, 4.1: the signed part, the algorithm, the signature.
+    let parts = yasna::parse_der(certificate, |reader| {
+        reader.read_sequence(|parts| {
+            Ok((parts.next().read_der()?, parts.next().read_der()?, parts.next().read_bitvec_bytes()?))
+        })
+    });
+    let (Ok((signed, algorithm, (signature, _))), Ok(signer)) =
+        (parts, webpki::RawPublicKeyEntity::try_from(signer))
+    else {
+        return false;
+    };
+    let mut all = PROVIDER.signature_verification_algorithms.all.iter();
+    all.any(|it| {
+        algorithm.ends_with(&it.signature_alg_id())
+            && signer.verify_signature(*it, &signed, &signature).is_ok()
+    })
+}
