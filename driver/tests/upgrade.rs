@@ -24,6 +24,25 @@ fn released() -> PathBuf {
         .into()
 }
 
+/// The newest cluster version of the released build.
+fn released_version() -> u16 {
+    let version = std::env::var("QUORATE_RELEASED_VERSION").ok().and_then(|text| text.parse().ok());
+    version.expect("QUORATE_RELEASED_VERSION is a number: run .ci/upgrade")
+}
+
+/// Starts all nodes with the released build, and waits until they have raised their cluster.
+fn released_cluster(flags: &[&str]) -> Cluster {
+    let mut cluster = Cluster::planned(3, flags);
+    cluster.ids().into_iter().for_each(|id| cluster.fleet.set_executable(id, &released()));
+    cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
+    cluster.leader();
+    for id in cluster.ids() {
+        let version = || Some(cluster.info(id)?.number("cluster_version").unwrap_or(1));
+        cluster.wait_for("the released version", || version().filter(|it| *it == released_version().into()));
+    }
+    cluster
+}
+
 fn orders() -> &'static [[u64; 3]] {
     let count =
         std::env::var("QUORATE_ORDERS").map_or(1, |count| count.parse().expect("QUORATE_ORDERS is a number"));
@@ -125,16 +144,70 @@ impl Load {
     }
 }
 
+/// What a release with scripts stores besides values: a user, a session of that user, a script and a lifetime.
+struct Kept {
+    session: String,
+    script: String,
+    /// The lifetime began between these times.
+    began: [Instant; 2],
+}
+
+impl Kept {
+    const SINCE: u16 = 5;
+    const LIFETIME_MS: i64 = 900_000;
+
+    fn store(cluster: &Cluster) -> Self {
+        let mut connection = cluster.connection(1);
+        let mut ask = |command: &[&str]| settled(cluster, &mut connection, command);
+        ask(&["ACL", "SETUSER", "app", "on", ">password", "~kept:*", "+@all"]);
+        ask(&["AUTH", "app", "password"]);
+        let Value::Integer(session) = ask(&["SESSION", "OPEN", "worker"]) else { panic!("no session") };
+        assert_eq!(ask(&["ONCE", &session.to_string(), "1", "0", "INCR", "kept:count"]), Value::Integer(1));
+        let script = ask(&["SCRIPT", "LOAD", "return redis.call('incrby', KEYS[1], 0)"]);
+        let before = Instant::now();
+        ask(&["SET", "kept:brief", "x", "PX", &Self::LIFETIME_MS.to_string()]);
+        let script = String::from_utf8(script.text().unwrap().to_vec()).unwrap();
+        Self { session: session.to_string(), script, began: [before, Instant::now()] }
+    }
+
+    /// Every node has all of it, whichever build it runs.
+    fn check(&self, cluster: &Cluster) {
+        for id in cluster.ids() {
+            let mut connection = cluster.connection(id);
+            let mut ask = |command: &[&str]| settled(cluster, &mut connection, command);
+            let is_error = |reply, code: &[u8]| matches!(reply, Value::Error(text) if text.starts_with(code));
+            assert!(is_error(ask(&["AUTH", "app", "wrong"]), b"WRONGPASS"), "node {id}");
+            assert!(matches!(ask(&["AUTH", "app", "password"]), Value::Simple(_)), "node {id}");
+            assert!(is_error(ask(&["GET", "other"]), b"NOPERM"), "node {id}");
+            // The retry gets its first reply, and the script finds that it did not run again.
+            assert_eq!(ask(&["ONCE", &self.session, "1", "0", "INCR", "kept:count"]), Value::Integer(1));
+            assert_eq!(ask(&["EVALSHA", &self.script, "1", "kept:count"]), Value::Integer(1), "node {id}");
+            let Value::Integer(left) = ask(&["PTTL", "kept:brief"]) else { panic!("no lifetime") };
+            // A change of the leader may prolong a lifetime a little, and never shortens it.
+            let [least, exact] = self.began.map(|at| Self::LIFETIME_MS - at.elapsed().as_millis() as i64);
+            assert!(
+                (least - 100..Self::LIFETIME_MS.min(exact + 10_000) + 1).contains(&left),
+                "node {id}: {left}"
+            );
+        }
+    }
+}
+
+/// The first reply that does not ask for a retry.
+fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&str]) -> Value {
+    let codes = ["LOADING", "TRYAGAIN", "CLUSTERDOWN", "UNDETERMINED"];
+    cluster.wait_for(command[0], || match ask(connection, command) {
+        Value::Error(text) if codes.iter().any(|code| text.starts_with(code.as_bytes())) => None,
+        reply => Some(reply),
+    })
+}
+
 #[test]
 fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serves() {
     let released = released();
     for order in orders() {
-        let mut cluster = Cluster::planned(3, &["--snapshot-log-bytes=256KiB"]);
-        for id in cluster.ids() {
-            cluster.fleet.set_executable(id, &released);
-        }
-        cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
-        cluster.leader();
+        let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
+        let kept = (released_version() >= Kept::SINCE).then(|| Kept::store(&cluster));
         let [first, second, third] = *order;
         let new = Path::new(QUORATE);
         let steps = [(first, new), (second, new), (first, &released), (third, new), (first, new)];
@@ -151,6 +224,10 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
             cluster.restart(id);
             cluster.leader();
             load.finish(&cluster, step);
+            kept.iter().for_each(|kept| kept.check(&cluster));
+        }
+        if released_version() == CLUSTER_VERSION {
+            continue;
         }
         let load = Load::start(&cluster, steps.len());
         cluster.wait_for("a cluster that is raised", || {
@@ -159,6 +236,15 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
                 .then_some(())
         });
         load.finish(&cluster, steps.len());
+        // The raise may change how it is kept, so it is read from the disks once more.
+        if let Some(kept) = kept {
+            kept.check(&cluster);
+            for id in cluster.ids() {
+                cluster.fleet.stop(id, PATIENCE);
+                cluster.restart(id);
+            }
+            kept.check(&cluster);
+        }
     }
 }
 
@@ -173,11 +259,11 @@ fn bytes(directory: &Path) -> BTreeMap<String, Vec<u8>> {
 
 #[test]
 fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_nothing() {
-    let released = released();
-    let mut cluster = Cluster::planned(3, &["--snapshot-log-bytes=none"]);
-    cluster.ids().into_iter().for_each(|id| cluster.fleet.set_executable(id, &released));
-    cluster.fleet.start_all(Instant::now() + PATIENCE).unwrap();
-    cluster.leader();
+    let (released, old) = (released(), released_version());
+    if old == CLUSTER_VERSION {
+        return eprintln!("not tested: this build adds no cluster version");
+    }
+    let mut cluster = released_cluster(&["--snapshot-log-bytes=none"]);
     cluster.client().write(&["SET", "k", "v"]).unwrap();
     let said = |cluster: &Cluster, words: &[&str]| {
         let output = cluster.run(words);
@@ -185,7 +271,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
         (output.status.code(), text)
     };
     let (code, text) = said(&cluster, &["upgrade", "--yes"]);
-    assert_eq!(code, Some(3), "a leader of the released build knows no such command: {text}");
+    assert_eq!(code, Some(3), "a leader of the released build has nothing to raise: {text}");
     for id in [1, 2] {
         cluster.fleet.stop(id, PATIENCE);
         cluster.fleet.set_executable(id, Path::new(QUORATE));
@@ -197,8 +283,11 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     }
     let (code, text) = said(&cluster, &["upgrade", "--yes"]);
     assert_eq!(code, Some(3), "{text}");
-    assert!(text.contains("node 3 supports only version 1; start it with a newer build"), "{text}");
-    assert!(said(&cluster, &["status"]).1.ends_with("node 3 supports only version 1\n"));
+    assert!(
+        text.contains(&format!("node 3 supports only version {old}; start it with a newer build")),
+        "{text}"
+    );
+    assert!(said(&cluster, &["status"]).1.ends_with(&format!("node 3 supports only version {old}\n")));
     cluster.fleet.stop(3, PATIENCE);
     cluster.fleet.set_executable(3, Path::new(QUORATE));
     cluster.restart(3);
@@ -213,7 +302,9 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     });
     let mut early = cluster.connection(3);
     let mut eval = || ask(&mut early, &["EVAL", "return redis.call('incr', 'scripted')", "0"]);
-    assert!(matches!(eval(), Value::Error(text) if text.ends_with(b"run 'quorate upgrade'")));
+    if old < Kept::SINCE {
+        assert!(matches!(eval(), Value::Error(text) if text.ends_with(b"run 'quorate upgrade'")));
+    }
     let output = cluster.run(&["upgrade", "--yes"]);
     assert_eq!(eval(), Value::Integer(1));
     let done = format!("done, the cluster is at version {CLUSTER_VERSION}\n");
@@ -250,7 +341,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     assert_eq!(code, Some(4), "{log}");
     assert!(
         log.contains(&format!(
-            "this cluster is at version {CLUSTER_VERSION}, but node 4 supports only 1; start it with a newer build"
+            "this cluster is at version {CLUSTER_VERSION}, but node 4 supports only {old}; start it with a newer build"
         )),
         "{log}"
     );
