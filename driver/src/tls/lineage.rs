@@ -14,6 +14,8 @@ pub(super) fn key(certificate: &CertificateDer<'_>) -> Option<Key> {
 /// Whether one of `lower` is one of `upper`, or is signed by one, directly or by way of `known` certificates.
 pub(super) fn reaches(upper: &[Key], lower: &[Key], known: &[CertificateDer<'_>]) -> bool {
     let (mut signers, mut unreached) = (upper.to_vec(), known.iter().collect::<Vec<_>>());
+    // A system's bundle has many CAs, and they need not be tried against each other.
+    unreached.retain(|it| key(it).is_some_and(|key| !upper.contains(&key)));
     while let Some(signer) = signers.pop() {
         if lower.contains(&signer) {
             return true;
