@@ -167,7 +167,7 @@ impl Raft {
         heard: Option<Heard>,
         out: &mut Actions,
     ) {
-        let at = self.now.mono;
+        let (at, since) = (self.now.mono, self.last_clock_since());
         let votes = match &mut self.state {
             State::Candidate(votes) => Some(&mut **votes),
             State::PreCandidate(asking) => asking.campaign.as_deref_mut(),
@@ -179,7 +179,7 @@ impl Raft {
         }
         votes.take(from, granted);
         votes.clocks.insert(from, Report { wall, at });
-        votes.heard = votes.heard.into_iter().chain(heard).max_by_key(|heard| heard.time);
+        votes.heard = Heard::better(votes.heard, heard, since, at);
         match (votes.verdict(self.membership.latest()), &mut self.state) {
             (Verdict::Won, _) => self.become_leader(out),
             (Verdict::Lost, State::PreCandidate(asking)) => asking.campaign = None,

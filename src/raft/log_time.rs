@@ -16,6 +16,9 @@
 //! goes on during an election, and no earlier than what a majority has heard. If nobody has heard
 //! anything, because all were restarted, the wall clocks tell how long that took.
 //!
+//! A voter that was paused reads heartbeats late, and takes them for new. So among the reports of the
+//! last leader's clock, the one counts by which most time has passed.
+//!
 //! # What a read may see
 //!
 //! A read may find a key dead although no entry with that time is committed, for example while the
@@ -45,6 +48,10 @@ const HESITATES: Micros = 1_000_000;
 /// Differences of so many milliseconds come from clocks that were set.
 const SET: u64 = 1_000;
 
+/// Two clocks part by one in so many milliseconds at most, with a margin.
+const DRIFT: u64 = 500;
+/// Reports of heartbeats that are further apart are not compared. Milliseconds.
+const COMPARABLE: Millis = 60_000;
 /// How often it looks.
 const LOOKS: Micros = HESITATES / 4;
 
@@ -54,14 +61,31 @@ pub(super) struct Heard {
     /// The leader's term.
     term: Term,
     pub(super) time: Millis,
-    /// When that was, on this node's monotonic clock.
+    /// When this node learned of it, on its monotonic clock.
     pub(super) at: Micros,
+    /// How long before that a voter had heard it. It may exceed what this node's clock shows.
+    age: Micros,
+    /// The first time that was heard in that term.
+    first: Millis,
 }
 
 impl Heard {
     /// Log time now, if this node's clock runs like the leader's.
     pub(super) fn now(&self, now: Micros) -> Millis {
-        self.time.saturating_add(now.saturating_sub(self.at) / 1_000)
+        self.time.saturating_add(now.saturating_sub(self.at).saturating_add(self.age) / 1_000)
+    }
+
+    /// The report by which a new leader goes on: the later one, unless the earlier one shows that it was
+    /// read late. One from before `since` shows nothing: log time may have stood still after it, and a key
+    /// that was written then would die early.
+    pub(super) fn better(one: Option<Self>, other: Option<Self>, since: Millis, now: Micros) -> Option<Self> {
+        let Some((one, other)) = one.zip(other) else { return one.or(other) };
+        let (earlier, later) = if one.time <= other.time { (one, other) } else { (other, one) };
+        planted!("latest-heartbeat-tells-the-time" => return Some(later));
+        let apart = later.time - earlier.time;
+        let is_comparable = earlier.time >= since && apart <= COMPARABLE;
+        let shows_delay = earlier.now(now) > later.now(now).saturating_add(apart / DRIFT);
+        Some(if is_comparable && shows_delay { earlier } else { later })
     }
 }
 
@@ -246,7 +270,7 @@ impl Raft {
         }
         self.begin_steady_time();
         let (me, now) = (self.config.id, self.now);
-        let heard = votes.heard.into_iter().chain(self.heard).max_by_key(|heard| heard.time);
+        let heard = Heard::better(votes.heard, self.heard, self.last_clock_since(), now.mono);
         let State::Leader(lead) = &mut self.state else { return };
         let wall = || lead.median(me, now, self.membership.latest());
         let resumed = match heard {
@@ -260,6 +284,12 @@ impl Raft {
         }
         let time = lead.clock.time(now);
         self.hear_time(self.hard.term, time);
+    }
+
+    /// From this log time on, all reports are of the clock that stamped the end of the log, or a later one.
+    pub(super) fn last_clock_since(&self) -> Millis {
+        let (end, term) = (self.log.last_stamp().unix_ms, self.log.last().term);
+        self.heard.filter(|own| own.term >= term).map_or(end, |own| own.first.min(end))
     }
 
     /// Log time now at a leader that keeps it.
@@ -307,8 +337,9 @@ impl Raft {
 
     /// A leader of `term` has sent its log time.
     pub(super) fn hear_time(&mut self, term: Term, time: Millis) {
-        let earlier = self.heard.filter(|heard| heard.term == term).map_or(0, |heard| heard.time);
-        self.heard = Some(Heard { term, time: time.max(earlier), at: self.now.mono });
+        let earlier = self.heard.filter(|heard| heard.term == term);
+        let (time, first) = earlier.map_or((time, time), |heard| (time.max(heard.time), heard.first));
+        self.heard = Some(Heard { term, time, at: self.now.mono, age: 0, first });
     }
 
     /// A leader's first entries tell its time, too.
@@ -322,13 +353,13 @@ impl Raft {
         planted!("first-entries-tell-no-time" => return);
         // Entries that were appended long ago tell nothing new.
         if self.heard.is_none_or(|heard| heard.term != term && heard.now(now) < time) {
-            self.heard = Some(Heard { term, time, at: now });
+            self.heard = Some(Heard { term, time, at: now, age: 0, first: time });
         }
     }
 
     /// What a voter has heard so long ago.
     pub(super) fn heard_elsewhere(&self, time: Millis, age: Micros) -> Heard {
-        Heard { term: self.hard.term, time, at: self.now.mono.saturating_sub(age) }
+        Heard { term: self.hard.term, time, at: self.now.mono, age, first: time }
     }
 
     /// The message that grants a vote, with what this node has heard.

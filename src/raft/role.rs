@@ -54,7 +54,7 @@ pub(super) struct Votes {
     pub(super) since: Micros,
     pub(super) given: BTreeMap<NodeId, bool>,
     pub(super) clocks: BTreeMap<NodeId, Report>,
-    /// The latest log time that a voter has heard.
+    /// The [best](Heard::better) report of log time that a voter has sent.
     pub(super) heard: Option<Heard>,
     /// Whether a leader transferred its leadership to this candidate.
     pub(super) by_transfer: bool,

@@ -93,6 +93,8 @@ pub(super) fn a_new_leader_goes_on_from_the_latest_time_that_was_heard() {
     assert_eq!(elected(&[(heard, 7_000), (heard - 100, 0)]), heard + 7);
     // Who heard something long ago adds nothing: its clock does not run like the leader's.
     assert_eq!(elected(&[(heard, 7_000), (5, 36_000_000_000_000)]), heard + 7);
+    // The first voter was paused for 8 s, and has read the last heartbeat just now.
+    assert_eq!(elected(&[(heard, 0), (heard - 100, 8_100_000)]), heard + 8_000);
 }
 
 #[test]

@@ -50,6 +50,8 @@ enum Event {
     LeaderKilled,
     /// The leader's machine is suspended. Its clocks go on.
     LeaderSuspended,
+    /// A follower's machine is suspended, and the leader's process ends meanwhile.
+    FollowerSuspended,
     /// Leadership is transferred.
     Transferred,
     /// All processes end, and are started again.
@@ -60,7 +62,7 @@ enum Event {
 
 impl Event {
     fn draw(rng: &mut Rng, nodes: u64) -> Self {
-        match rng.below(10) {
+        match rng.below(11) {
             0..3 => {
                 let by_ms = [HOUR_MS, -HOUR_MS, 8_000, -8_000][rng.below(4) as usize];
                 let only = rng.chance(1, 2).then(|| NodeId(1 + rng.below(nodes)));
@@ -70,6 +72,7 @@ impl Event {
             5 => Self::LeaderSuspended,
             6 => Self::Transferred,
             7 => Self::AllRestarted,
+            8 => Self::FollowerSuspended,
             _ => Self::DisksFull { leader_too: rng.chance(1, 2) },
         }
     }
@@ -80,6 +83,7 @@ impl Event {
             Self::ClocksSet { .. } => "clocks: one set",
             Self::LeaderKilled => "leader killed",
             Self::LeaderSuspended => "leader suspended",
+            Self::FollowerSuspended => "follower suspended",
             Self::Transferred => "leadership transferred",
             Self::AllRestarted => "all restarted",
             Self::DisksFull { leader_too: true } => "disks full: all",
@@ -201,6 +205,16 @@ impl Run {
                 let lasts = self.rng.below(10 * SECOND);
                 self.cluster.machine(leader).paused_until = self.cluster.now() + lasts;
                 self.go_on(lasts)?;
+            }
+            Event::FollowerSuspended => {
+                let follower = self.cluster.nodes().into_iter().rfind(|id| Some(*id) != leader);
+                let Some((leader, follower)) = leader.zip(follower) else { return Ok(()) };
+                let (before, lasts) = (self.rng.below(400 * MS), self.rng.below(8 * SECOND));
+                self.cluster.machine(follower).paused_until = self.cluster.now() + before + lasts;
+                self.go_on(before)?;
+                self.cluster.crash(leader, Crash::Process);
+                self.go_on(lasts + SECOND)?;
+                self.cluster.start(leader)?;
             }
             Event::Transferred => {
                 let Some(leader) = leader else { return Ok(()) };

@@ -178,4 +178,5 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("forgotten-entries-are-forgiven", Raft, "a disk that lacks committed entries that it held counts as sound", "set back"),
     bug("forgotten-term-is-forgiven", Raft, "a disk that is at an earlier term than it had come to counts as sound", "set back"),
     bug("forgotten-vote-is-forgiven", Raft, "a disk that has forgotten its vote counts as sound", "set back"),
+    bug("latest-heartbeat-tells-the-time", Raft, "a paused voter takes an old heartbeat for new, and log time loses the pause", "lifetimes"),
 ];
