@@ -120,12 +120,13 @@ impl Effects {
 pub(crate) struct Draft<'a> {
     pub(super) store: &'a mut KvStore,
     at: Context,
+    had_room: Option<bool>,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(store: &'a mut KvStore, at: Context, effects: &'a mut Effects) -> Self {
-        Self { store, at, effects }
+        Self { store, at, had_room: None, effects }
     }
 
     fn record(&mut self, effect: Bytes, out: &mut Vec<u8>) {
@@ -142,12 +143,21 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Whether the data is within `maxmemory`, after removing what may be removed.
-    pub(crate) fn has_room(&mut self) -> bool {
+    /// Removes what `maxmemory` lets go. Call it before the first command: within a script or a
+    /// transaction no key may vanish, and none of its commands may fail for what earlier ones added.
+    pub(crate) fn make_room(&mut self) {
         if self.store.bytes > self.store.max_bytes {
             self.record(Bytes::from_static(&[MAKE_ROOM]), &mut Vec::new());
         }
-        self.store.bytes <= self.store.max_bytes
+        self.had_room = Some(self.store.bytes <= self.store.max_bytes);
+    }
+
+    /// Whether the data was within `maxmemory` before the first command.
+    pub(crate) fn has_room(&mut self) -> bool {
+        if self.had_room.is_none() {
+            self.make_room();
+        }
+        self.had_room == Some(true)
     }
 
     pub(crate) fn sources(&self) -> &Sources {

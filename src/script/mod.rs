@@ -151,6 +151,9 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         self.interpreter.begin();
         let mut calls =
             Calls::new(Draft::new(fork, context, &mut self.effects), &self.caller, audience, context);
+        if !scripted::is_read(&script) && !planted!("script-evicts-at-its-first-write") {
+            calls.draft.make_room();
+        }
         let ended = match scripted::words(&script) {
             Some(words) => eval::command(&mut self.interpreter, &mut calls, &words, out),
             None => transaction(&mut self.interpreter, &mut calls, &script, out),

@@ -178,5 +178,6 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("forgotten-entries-are-forgiven", Raft, "a disk that lacks committed entries that it held counts as sound", "set back"),
     bug("forgotten-term-is-forgiven", Raft, "a disk that is at an earlier term than it had come to counts as sound", "set back"),
     bug("forgotten-vote-is-forgiven", Raft, "a disk that has forgotten its vote counts as sound", "set back"),
+    bug("script-evicts-at-its-first-write", Kv, "a key that a script has read is evicted before the script writes it", "model"),
     bug("latest-heartbeat-tells-the-time", Raft, "a paused voter takes an old heartbeat for new, and log time loses the pause", "lifetimes"),
 ];
