@@ -101,8 +101,9 @@ impl<S: StateMachine> Node<S> {
         }
         self.look_at_room();
         let quiet = !core::mem::take(&mut self.lane.busy) && self.lane.is_quiet();
-        if let Some(batch) = self.member.as_mut().filter(|_| quiet).and_then(|member| member.log.idle_mark())
-        {
+        let Some(Member { replica, log }) = self.member.as_mut().filter(|_| quiet) else { return };
+        log.note_commit(replica.raft().promise().held);
+        if let Some(batch) = log.idle_mark() {
             self.write(batch, None, out);
             self.lane.busy = false;
         }

@@ -78,6 +78,7 @@ fn nothing() -> LogEnd {
     LogEnd {
         sequence: 0,
         marked: true,
+        commit: 0,
         last_index: 0,
         segments: Segments::default(),
         spares: VecDeque::new(),

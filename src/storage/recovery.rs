@@ -247,6 +247,7 @@ impl Recovery {
         let end = LogEnd {
             sequence: log.sequence,
             marked: log.marked,
+            commit,
             last_index,
             segments: log.segments,
             spares: self.spares().filter(|s| s.len == self.settings.segment_len()).collect(),

@@ -45,6 +45,8 @@ pub(super) struct LogEnd {
     pub(super) sequence: u64,
     /// Whether a record says so.
     pub(super) marked: bool,
+    /// The highest commit index in a record.
+    pub(super) commit: LogIndex,
     pub(super) last_index: LogIndex,
     pub(super) segments: Segments,
     pub(super) spares: VecDeque<Spare>,
@@ -68,6 +70,8 @@ pub struct LogWriter {
     synced: u64,
     /// Whether the last planned record only says what is synced.
     marked: bool,
+    /// The highest commit index in a planned record, or for the next idle mark.
+    commit: LogIndex,
     last_index: LogIndex,
     pub(super) segments: Segments,
     spares: VecDeque<Spare>,
@@ -101,6 +105,7 @@ impl LogWriter {
             sequence: end.sequence,
             synced: end.sequence,
             marked: end.marked,
+            commit: end.commit,
             last_index: end.last_index,
             segments: end.segments,
             spares: end.spares,
@@ -145,7 +150,7 @@ impl LogWriter {
         let cut = self.note(persist);
         if switch.is_some() || !persist.entries.is_empty() {
             self.append(header_of(persist), switch, packed, &mut ops);
-            self.marked = false;
+            (self.marked, self.commit) = (false, persist.commit);
         }
         self.batch(ops, switch.map(|s| s.snapshot.id.last), cut)
     }
@@ -337,17 +342,24 @@ impl LogWriter {
     /// A record that is longer than a segment gets its own segment, which grows beyond the
     /// allocated space. It is accepted if the last spare segment could be created.
     pub fn has_room(&self, bytes: usize) -> bool {
-        let Some(current) = self.segments.current() else { return false };
-        if bytes > self.max_record_bytes {
-            return false;
+        bytes <= self.max_record_bytes && self.room().is_some_and(|room| bytes as u64 <= room)
+    }
+
+    /// The most bytes for which it [has room](Self::has_room), as far as the disk limits them.
+    /// `None` if not even a record without entries fits.
+    #[inline]
+    pub(crate) fn room(&self) -> Option<u64> {
+        const HEADER: u64 = BLOCK as u64;
+        let current = self.segments.current()?;
+        if !self.spares.is_empty() && !self.starved {
+            return Some(u64::MAX);
         }
-        let len = (BLOCK as u64).saturating_add(bytes as u64);
-        let Some(spare) = self.spares.front() else {
-            let reserve = RESERVE.min(self.segment_len / 8);
-            return current.allocated && fits(current, len.saturating_add(reserve));
-        };
-        let in_spare = len.saturating_add(self.repeated_switch_bound()).saturating_add(BLOCK as u64);
-        fits(current, len) || in_spare <= spare.len || !self.starved
+        // An idle mark must fit behind the record.
+        let here = (current.len / HEADER * HEADER).checked_sub(current.used.saturating_add(2 * HEADER));
+        match self.spares.front() {
+            Some(spare) => here.max(spare.len.checked_sub(self.repeated_switch_bound() + 2 * HEADER)),
+            None => here.filter(|_| current.allocated)?.checked_sub(RESERVE.min(self.segment_len / 8)),
+        }
     }
 
     /// Whether space is missing only because the next segment is still being created.
@@ -464,6 +476,7 @@ impl LogWriter {
             life: self.life,
             synced: self.synced,
             vote: self.votes.newest(),
+            commit: self.commit,
             ..Default::default()
         };
         // A segment's first record repeats the snapshot, which a mark alone does not.
@@ -477,6 +490,14 @@ impl LogWriter {
         }
         self.marked = true;
         Some(self.batch(ops, None, None))
+    }
+
+    /// Lets the next idle mark say that the log is committed up to `index`. A node that restarts without
+    /// a majority applies only what its disk knows to be committed.
+    pub(crate) fn note_commit(&mut self, index: LogIndex) {
+        if index > self.commit && !planted!("idle-mark-lacks-the-commit") {
+            (self.marked, self.commit) = (false, index);
+        }
     }
 
     /// Registers the file of a snapshot that was saved or received. It is removed when the log

@@ -180,4 +180,5 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("forgotten-vote-is-forgiven", Raft, "a disk that has forgotten its vote counts as sound", "set back"),
     bug("script-evicts-at-its-first-write", Kv, "a key that a script has read is evicted before the script writes it", "model"),
     bug("latest-heartbeat-tells-the-time", Raft, "a paused voter takes an old heartbeat for new, and log time loses the pause", "lifetimes"),
+    bug("idle-mark-lacks-the-commit", Storage, "a lone survivor does not know that its last amendment is committed, and serves no backup", "backup"),
 ];

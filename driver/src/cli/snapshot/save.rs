@@ -22,7 +22,14 @@ pub(super) fn save(
     nodes.until_done(false, |address, _| {
         let mut connection = nodes.connect(address)?;
         let open: &[&str] = if is_stale { &["SNAPSHOT", "OPEN", "STALE"] } else { &["SNAPSHOT", "OPEN"] };
-        let opened = accepted(connection.ask(open, nodes.until())?)?;
+        let opened = connection.ask(open, nodes.until())?;
+        if is_stale && opened.error_code() == Some(b"LOADING") {
+            return Err(io::Error::other(
+                "it is still reading its disk, or cannot tell whether a change of users was committed; if this \
+                 lasts, log in as a user of its --aclfile, or stop it and run 'quorate recover' on its directory",
+            ));
+        }
+        let opened = accepted(opened)?;
         let (Some(Value::Integer(id)), Some(Value::Bulk(digest))) =
             (field(&opened, "id"), field(&opened, "digest"))
         else {
