@@ -36,8 +36,9 @@ pub(super) struct Known {
     pub(super) commit: LogIndex,
     /// Whether it follows a leader, or leads: then it lacks nothing for long that is committed.
     pub(super) is_led: bool,
-    /// Whether it is a member itself, by the configuration in force there; also as long as there is none.
-    pub(super) belongs: bool,
+    /// Whether its refusal may stop the peer. It may not if this node was removed, and misses who was
+    /// added since, or if its directory may have been set back to before the peer was added.
+    pub(super) is_credible: bool,
     /// Whether the peer is a member; with which disk, if that is settled.
     pub(super) member: Option<Option<DiskId>>,
 }
@@ -52,8 +53,7 @@ pub(super) struct Refusal {
 /// Judges a peer by what it says of itself.
 pub(super) fn judge(known: &Known, facts: &Facts) -> Result<(), Refusal> {
     let refuse = |severity, text| Err(Refusal { text, severity });
-    // Who was removed does not hear who has been added since: its word about members stops nobody.
-    let of_members = |severity| if known.belongs { severity } else { Severity::Retry };
+    let of_members = |severity| if known.is_credible { severity } else { Severity::Retry };
     let id = facts.node;
     if id == known.own {
         return refuse(Severity::Retry, format!("node id {id} is used twice: give each node its own --id"));
@@ -147,7 +147,7 @@ mod tests {
             founders: 1,
             commit: 60,
             is_led: false,
-            belongs: true,
+            is_credible: true,
             member,
         }
     }
@@ -184,9 +184,9 @@ mod tests {
 
     #[test]
     fn the_word_of_a_removed_node_about_members_stops_nobody() {
-        let removed = Known { belongs: false, ..known() };
+        let removed = Known { is_credible: false, ..known() };
         assert_eq!(refused(&Known { member: None, ..removed }, &facts()).0, Severity::Retry);
-        let removed = Known { belongs: false, ..known() };
+        let removed = Known { is_credible: false, ..known() };
         assert_eq!(refused(&removed, &Facts { disk: DiskId(34), last: 0, ..facts() }).0, Severity::Retry);
     }
 

@@ -175,6 +175,9 @@ impl<S: StateMachine> Node<S> {
         self.identity = Some(identity);
         recovered.life = identity.boots;
         self.founding.learn(identity.node, identity.disk, identity.cluster);
+        if let Some(cluster) = identity.cluster {
+            self.await_amendments_of(cluster);
+        }
         self.join(recovered, None, log, out);
         if let Some(cluster) = identity.cluster {
             self.broadcast(&PeerMessage::Formed { cluster }, out);
@@ -194,7 +197,8 @@ impl<S: StateMachine> Node<S> {
         let proven =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         self.await_amendment(crate::replica::last_amendment(&recovered.entries));
-        self.term = recovered.vote.term;
+        let vote = recovered.vote;
+        self.term = vote.term;
         self.applied_at_start = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
         let mut replica = match Replica::new(self.config.replica(), recovered, restored, self.now) {
             Ok(replica) => replica,
@@ -216,6 +220,7 @@ impl<S: StateMachine> Node<S> {
             replica.measure_log_by_restart(cost);
         }
         self.compare_addresses(replica.raft().configuration(), out);
+        self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.member = Some(Member { replica, log });
         self.open_promises();
         self.timers.replica_begun = true;

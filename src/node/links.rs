@@ -81,6 +81,9 @@ pub(super) enum Stage {
     Dialled { peer: NodeId, until: Micros },
     /// The other node opened the connection and has to send its greeting.
     Incoming { until: Micros },
+    /// The other node was refused. It may still say what this node's disk has promised to `witness`,
+    /// its own disk.
+    Refused { peer: NodeId, witness: DiskId, until: Micros },
     /// Its peer is known.
     Open(NodeId),
 }
@@ -187,16 +190,13 @@ impl Links {
     /// A connection is open; `false` when it is to be closed: nobody wanted it.
     pub(super) fn opened(&mut self, link: LinkId, dialled: Option<NodeId>, now: Micros) -> bool {
         let until = now.saturating_add(HANDSHAKE);
+        let is_stranger = |stage: &&Stage| matches!(stage, Stage::Incoming { .. } | Stage::Refused { .. });
         let stage = match dialled {
             Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::UnderWay) => {
                 Stage::Dialled { peer, until }
             }
             Some(_) => return false,
-            None if self.links.values().filter(|s| matches!(s, Stage::Incoming { .. })).count()
-                < STRANGERS =>
-            {
-                Stage::Incoming { until }
-            }
+            None if self.links.values().filter(is_stranger).count() < STRANGERS => Stage::Incoming { until },
             None => return false,
         };
         self.links.insert(link, stage);
@@ -214,6 +214,13 @@ impl Links {
             self.peers.insert(peer, Peer::new(String::new(), Dial::Rest, true));
         }
         guests < GUESTS
+    }
+
+    /// Keeps an incoming connection open for the reply to its refusal. Returns `false` for any other.
+    pub(super) fn await_witness(&mut self, link: LinkId, facts: &Facts) -> bool {
+        let Some(&Stage::Incoming { until }) = self.links.get(&link) else { return false };
+        self.links.insert(link, Stage::Refused { peer: facts.node, witness: facts.disk, until });
+        true
     }
 
     /// Connections of guests that were there at the last look already.
@@ -247,7 +254,7 @@ impl Links {
     /// for us to do.
     pub(super) fn closed(&mut self, link: LinkId, now: Micros) -> Option<NodeId> {
         match self.links.remove(&link)? {
-            Stage::Incoming { .. } => None,
+            Stage::Incoming { .. } | Stage::Refused { .. } => None,
             Stage::Dialled { peer, .. } => {
                 if !planted!("failed-handshake-is-not-redialled") {
                     self.retry(peer, now);
@@ -296,7 +303,9 @@ impl Links {
     /// Connections whose handshake has taken too long, to be closed.
     pub(super) fn overdue(&self, now: Micros) -> Vec<LinkId> {
         let late = |stage: &Stage| match stage {
-            Stage::Dialled { until, .. } | Stage::Incoming { until } => *until <= now,
+            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Refused { until, .. } => {
+                *until <= now
+            }
             Stage::Open(_) => false,
         };
         self.links.iter().filter(|(_, stage)| late(stage)).map(|(link, _)| *link).collect()
@@ -309,7 +318,9 @@ impl Links {
             Dial::Rest | Dial::UnderWay => None,
         });
         let handshakes = self.links.values().filter_map(|stage| match stage {
-            Stage::Dialled { until, .. } | Stage::Incoming { until } => Some(*until),
+            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Refused { until, .. } => {
+                Some(*until)
+            }
             Stage::Open(_) => None,
         });
         dials.chain(handshakes).min()
@@ -328,7 +339,7 @@ impl Links {
     pub(super) fn peer_of(&self, link: LinkId) -> Option<NodeId> {
         match self.links.get(&link)? {
             Stage::Open(peer) => Some(*peer),
-            Stage::Dialled { .. } | Stage::Incoming { .. } => None,
+            Stage::Dialled { .. } | Stage::Incoming { .. } | Stage::Refused { .. } => None,
         }
     }
 

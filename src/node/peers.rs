@@ -117,7 +117,14 @@ impl<S: StateMachine> Node<S> {
             }
             (Stage::Dialled { peer, .. }, PeerMessage::Refuse { text, severity }) => {
                 let is_silent = Announcement::read(frame).link_level == 0;
+                if !is_silent {
+                    self.remind(link, peer, out);
+                }
                 self.refused(peer, text, severity, is_silent, out);
+                self.close_link(link, out);
+            }
+            (Stage::Refused { peer, witness, .. }, PeerMessage::Promised { disk, promise }) => {
+                self.reminded(peer, (witness, link), disk, promise, out);
                 self.close_link(link, out);
             }
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {
@@ -167,10 +174,12 @@ impl<S: StateMachine> Node<S> {
         self.note_applicant(facts);
         let founders = self.founding.hash();
         let commit = self.member.as_ref().map_or(0, |member| member.replica.raft().status().commit);
-        let belongs = self.member.is_none() || self.is_member_at(commit);
+        let is_fellow = cluster.is_some() && facts.cluster == cluster;
+        let may_be_set_back = is_fellow && self.may_have_forgotten(facts.disk);
+        let is_credible = self.member.is_none() || (self.is_member_at(commit) && !may_be_set_back);
         let joins = self.founding.joins() && self.member.is_none();
         let (own, is_led) = (self.config.raft.id, self.leader.is_some());
-        let known = Known { own, cluster, joins, founders, commit, is_led, belongs, member };
+        let known = Known { own, cluster, joins, founders, commit, is_led, is_credible, member };
         // Who calls may be anybody, such as a machine of the cluster's former life. What counts is who is found where the cluster
         // knows the peer to be.
         let called = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
@@ -178,6 +187,10 @@ impl<S: StateMachine> Node<S> {
             return self.refuse(link, Refusal { text, severity: Severity::Proof }, out);
         }
         if let Err(refusal) = judge(&known, facts) {
+            if is_fellow && !planted!("refused-witness-is-not-heard") && self.links.await_witness(link, facts)
+            {
+                return self.send_refusal(link, refusal, out);
+            }
             self.refuse(link, refusal, out);
             if let Some(text) = foreign(known.own, cluster, facts).filter(|_| called && member.is_some()) {
                 self.refused(peer, text, Severity::Identity, false, out);
@@ -213,7 +226,8 @@ impl<S: StateMachine> Node<S> {
             // The founders name it, and the table of peers does not: it is no member any more.
             return self.close_link(link, out);
         }
-        self.await_amendment(speaker.said.amendment);
+        // An empty node of release 0.1.4 repeats what it has heard from any cluster.
+        self.await_amendment(facts.cluster.and(speaker.said.amendment));
         if self.links.introduce(peer, speaker) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
         }
@@ -235,19 +249,23 @@ impl<S: StateMachine> Node<S> {
         if let Some(facts) = self.facts().filter(|_| !called) {
             self.introduce(link, &PeerMessage::Welcome(facts), out);
         }
-        self.exchange_promises(peer, speaker.disk, out);
+        self.exchange_promises(peer, (speaker.disk, link), out);
         self.report_subscribers(peer, out);
     }
 
     #[cold]
     pub(super) fn refuse(&mut self, link: LinkId, refusal: Refusal, out: &mut Actions<S>) {
+        self.send_refusal(link, refusal, out);
+        self.close_link(link, out);
+    }
+
+    fn send_refusal(&mut self, link: LinkId, refusal: Refusal, out: &mut Actions<S>) {
         let Refusal { text, severity } = refusal;
         self.complain(format!("refused: {text}"), out);
         // Only a formed cluster's word can stop a node.
         let formed = self.identity.is_some_and(|identity| identity.cluster.is_some());
         let severity = if formed { severity } else { Severity::Retry };
         self.introduce(link, &PeerMessage::Refuse { text, severity }, out);
-        self.close_link(link, out);
     }
 
     /// A line for people, once: what is tried again every second is not said every second.
@@ -342,7 +360,7 @@ impl<S: StateMachine> Node<S> {
                 self.advance_formation(out);
                 self.check_complete(out);
             }
-            PeerMessage::Promised { disk, promise } => self.promised(peer, disk, promise, out),
+            PeerMessage::Promised { disk, promise } => self.promised(peer, link, disk, promise, out),
             PeerMessage::Subscribers(counts) => self.subscriptions.report(link, counts),
             PeerMessage::Ping(number) => self.say(link, &PeerMessage::Pong(number), out),
             PeerMessage::Pong(number) => self.lives(peer, number, out),

@@ -3,6 +3,10 @@
 //! whose own disk lacks something of that halts. None of its votes or acknowledgements counts
 //! before it has received this information, because a connection keeps the order of frames.
 //!
+//! A sole voter commits by itself, so after it was set back its log can outgrow what it had promised.
+//! Therefore a promise from before this process is compared with the disk as this process found it. A
+//! member that such a node has forgotten is refused, and replies with the promise.
+//!
 //! So each node judges only itself. It compares a promise, which never expires, with its current
 //! data, so messages may be arbitrarily late. Release 0.1.0 neither sends nor understands promises.
 //! For such a node the other side still judges the handshake ([`Node::suspects`]).
@@ -13,9 +17,9 @@ use alloc::string::String;
 
 use super::job::Work;
 use super::links::Speaker;
-use super::{Action, Actions, Fault, Job, Node};
+use super::{Action, Actions, Fault, Job, LinkId, Node};
 use crate::codec::peer::{Facts, PeerMessage};
-use crate::raft::{DiskId, Forgotten, LogId, NodeId, Promise, Role, Stamp, Term};
+use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise, Raft, Role, Stamp, Term};
 use crate::replica::StateMachine;
 use crate::storage::{DiskError, FoundPromises, WritePromises};
 
@@ -36,7 +40,19 @@ pub(super) struct Promises {
     /// How often it was written.
     writings: u64,
     file: File,
+    /// What the disk held when this process began: its term, vote and last index.
+    at_start: (HardState, LogIndex),
+    /// Whether this node could commit alone then.
+    began_alone: bool,
+    /// The first connection of this process to each disk, up to [`MAX_MET`] of them.
+    met: BTreeMap<DiskId, LinkId>,
 }
+
+/// The most disks whose first connection is remembered. Further ones count as met before.
+const MAX_MET: usize = 1024;
+
+/// The promise that a node stores of its own disk once it was found out. No log can keep it.
+const NEVER_KEPT: LogIndex = LogIndex::MAX;
 
 /// What goes on at the file.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +68,17 @@ impl Promises {
     /// Adds what somebody knows of a disk.
     fn learn(&mut self, disk: DiskId, promise: &Promise) {
         self.is_news |= self.known.entry(disk).or_default().learn(promise);
+    }
+
+    /// Notes what a process begins with.
+    pub(super) fn begin(&mut self, raft: &Raft, own: NodeId, vote: HardState) {
+        self.at_start = (vote, raft.status().last.index);
+        self.began_alone = raft.configuration().voters == [own];
+    }
+
+    /// Whether this process has promised nothing to `witness`, except on the connection `link`.
+    fn is_first(&self, witness: DiskId, link: Option<LinkId>) -> bool {
+        self.met.get(&witness).map_or(self.met.len() < MAX_MET, |first| Some(*first) == link)
     }
 
     fn of(&self, disk: DiskId) -> Option<&Promise> {
@@ -97,7 +124,15 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// The first words on a new connection: what the peer's disk has promised, and what this node's has.
-    pub(super) fn exchange_promises(&mut self, peer: NodeId, disk: DiskId, out: &mut Actions<S>) {
+    pub(super) fn exchange_promises(
+        &mut self,
+        peer: NodeId,
+        (disk, link): (DiskId, LinkId),
+        out: &mut Actions<S>,
+    ) {
+        if self.promises.is_first(disk, None) {
+            self.promises.met.insert(disk, link);
+        }
         if let Some(&promise) = self.promises.of(disk).filter(|_| !planted!("promises-are-not-given-back")) {
             self.send(peer, &PeerMessage::Promised { disk, promise }, out);
         }
@@ -107,18 +142,60 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// Answers the refusal of a member with what its disk has promised.
+    pub(super) fn remind(&mut self, link: LinkId, peer: NodeId, out: &mut Actions<S>) {
+        let disk = self.replica().and_then(|replica| Some(replica.raft().acquaintances().get(&peer)?.disk));
+        if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.promises.of(disk)?))) {
+            self.say(link, &PeerMessage::Promised { disk, promise }, out);
+        }
+    }
+
+    /// Whether the disk `witness` may be a member's that this node has forgotten. A sole voter that
+    /// was set back looks healthy to itself, so it cannot tell that from a removal before its start.
+    pub(super) fn may_have_forgotten(&self, witness: DiskId) -> bool {
+        planted!("sole-voter-stops-its-witnesses" => return false);
+        self.promises.began_alone && self.promises.is_first(witness, None)
+    }
+
     /// A peer says what a disk has promised: its own, or this node's.
     #[cold]
-    pub(super) fn promised(&mut self, peer: NodeId, disk: DiskId, promise: Promise, out: &mut Actions<S>) {
-        if self.identity.is_some_and(|identity| identity.disk == disk) {
-            if let Some(what) = self.forgets(&promise) {
-                // Written down, it stops the next start too, whomever that meets first.
-                self.promises.learn(disk, &promise);
-                let fault = self.set_back(&format!("node {peer}"), what);
-                self.condemn(fault, out);
-            }
-        } else if self.counts(peer) && self.links.speaker(peer).is_some_and(|speaker| speaker.disk == disk) {
+    pub(super) fn promised(
+        &mut self,
+        peer: NodeId,
+        link: LinkId,
+        disk: DiskId,
+        promise: Promise,
+        out: &mut Actions<S>,
+    ) {
+        let Some(speaker) = self.links.speaker(peer) else { return };
+        self.reminded(peer, (speaker.disk, link), disk, promise, out);
+        if speaker.disk == disk && self.counts(peer) {
             self.promises.learn(disk, &promise);
+        }
+    }
+
+    /// Halts if `disk` is this node's, and does not keep the promise that it gave to `witness`.
+    pub(super) fn reminded(
+        &mut self,
+        peer: NodeId,
+        (witness, link): (DiskId, LinkId),
+        disk: DiskId,
+        promise: Promise,
+        out: &mut Actions<S>,
+    ) {
+        if self.identity.is_none_or(|identity| identity.disk != disk) {
+            return;
+        }
+        let (vote, last) = self.promises.at_start;
+        let is_older = self.promises.began_alone && self.promises.is_first(witness, Some(link));
+        let outgrown =
+            promise.forgotten(vote, last).filter(|_| is_older && !planted!("outgrown-promise-is-kept"));
+        if let Some(what) = outgrown.or_else(|| self.forgets(&promise)) {
+            // The record stops the next start too, whichever peer that meets first.
+            let record = if outgrown.is_some() { Promise::of_log(NEVER_KEPT) } else { promise };
+            self.promises.learn(disk, &record);
+            let fault = self.set_back(&format!("node {peer}"), what);
+            self.condemn(fault, out);
         }
     }
 
@@ -213,6 +290,7 @@ impl<S: StateMachine> Node<S> {
     /// `storage_rows` 19: what this directory has forgotten, who says so, and what to do.
     fn set_back(&self, witness: &str, what: Forgotten) -> Fault {
         let what = match what {
+            Forgotten::Entries { held: NEVER_KEPT, .. } => "has broken a promise to another member".into(),
             Forgotten::Entries { held, last } => {
                 format!("had the log up to index {held}, which now ends at {last}")
             }

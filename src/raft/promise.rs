@@ -45,7 +45,7 @@ impl Promise {
 
     /// What of this promise a node has forgotten whose term and vote are `vote` and whose log ends
     /// at `last`.
-    fn forgotten(&self, vote: HardState, last: LogIndex) -> Option<Forgotten> {
+    pub(crate) fn forgotten(&self, vote: HardState, last: LogIndex) -> Option<Forgotten> {
         if self.held > last {
             planted!("forgotten-entries-are-forgiven" => return None);
             Some(Forgotten::Entries { held: self.held, last })
