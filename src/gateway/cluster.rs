@@ -75,7 +75,13 @@ fn serves(node: &Status, id: NodeId) -> bool {
 pub(super) fn split(address: &str) -> (&str, i64) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    (host, port.parse::<u16>().map_or(0, i64::from))
+    // Earlier builds stored any text as an address.
+    (host.split(is_separator).next().unwrap_or(host), port.parse::<u16>().map_or(0, i64::from))
+}
+
+/// Whether a character ends a field in the lines of CLUSTER NODES and INFO.
+pub(super) fn is_separator(c: char) -> bool {
+    c.is_whitespace() || c.is_control() || matches!(c, ',' | '@')
 }
 
 /// The reply to CLUSTER.
@@ -261,6 +267,7 @@ mod tests {
         assert_eq!(split("127.0.0.1:7101"), ("127.0.0.1", 7101));
         assert_eq!(split("[::1]:7101"), ("::1", 7101));
         assert_eq!(split("host"), ("host", 0));
+        assert_eq!(split("host\nforged line:1"), ("host", 1));
         assert_eq!(split("host:99999"), ("host", 0));
         assert_eq!(name(NodeId(255)), format!("{}ff", "0".repeat(38)));
     }

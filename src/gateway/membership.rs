@@ -147,9 +147,9 @@ fn disk_of(argument: &[u8]) -> Result<DiskId, Reply> {
 
 /// An address must stay one field in the lines of CLUSTER NODES and INFO.
 fn text_of(argument: &[u8]) -> Result<String, Reply> {
-    let separates = |c: char| c.is_whitespace() || c.is_control() || matches!(c, ',' | '@');
-    let text =
-        core::str::from_utf8(argument).ok().filter(|text| text.contains(':') && !text.contains(separates));
+    let text = core::str::from_utf8(argument)
+        .ok()
+        .filter(|text| text.contains(':') && !text.contains(super::cluster::is_separator));
     text.map(String::from).ok_or_else(|| {
         Reply::error("ERR an address is HOST:PORT, without spaces, control characters, ',' or '@'")
     })
