@@ -35,9 +35,9 @@ class Session:
             except (ConnectionError, TimeoutError, ClusterDownError, TryAgainError):
                 pass
             except redis.ResponseError as error:
-                if not str(error).startswith("UNDETERMINED"):
+                if not str(error).startswith(("UNDETERMINED", "MISCONF")):
                     raise
-            # Nothing was done, or nobody knows. Another node may know the leader.
+            # The write is still open. To redis-py, LOADING is a ConnectionError too.
             self.nodes.append(self.nodes.pop(0))
             time.sleep(0.05)
 
