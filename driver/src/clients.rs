@@ -482,9 +482,10 @@ impl Clients {
 /// The length of a request's command, in bytes.
 fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
     match event {
-        node::Event::Request { request: Request::Write(command) | Request::Once { command, .. }, .. } => {
-            command.len()
-        }
+        node::Event::Request {
+            request: request @ (Request::Write(_) | Request::Once { .. } | Request::Owned(_)),
+            ..
+        } => quorate::codec::forward::payload(request).len(),
         _ => 0,
     }
 }

@@ -2,13 +2,14 @@
 //! encoded as a fixed header in little-endian, followed by the bytes. One frame contains many of
 //! them.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::frame::FrameError;
 use crate::raft::NodeId;
-use crate::replica::{Outcome, Refused, Request, SessionError};
+use crate::replica::{Outcome, Owned, Refused, Request, SessionError};
 use crate::time::Micros;
 
 /// A client request, forwarded by the node that the client is connected to.
@@ -42,6 +43,11 @@ pub const FORWARDED_HEADER: usize = 60;
 /// Size of the header of an encoded [`Answered`], in bytes.
 pub const ANSWERED_HEADER: usize = 28;
 
+/// Marks the kind of a request whose bytes begin with its owner. Sent from cluster version 6 on.
+const OWNED: u32 = 0x100;
+/// The bytes of an owner.
+const OWNER: usize = 16;
+
 const MALFORMED: FrameError = FrameError::Malformed("a forwarded request ends early or has an unknown kind");
 const MALFORMED_REPLY: FrameError =
     FrameError::Malformed("a forwarded reply ends early or has an unknown kind");
@@ -49,12 +55,12 @@ const MALFORMED_REPLY: FrameError =
 impl Forwarded {
     /// The number of bytes that [`pack`](Self::pack) appends.
     pub fn packed_len(&self) -> usize {
-        FORWARDED_HEADER + payload(&self.request).len()
+        FORWARDED_HEADER + self.request.owner().map_or(0, |_| OWNER) + payload(&self.request).len()
     }
 
     /// Appends the encoded request.
     pub fn pack(&self, out: &mut BytesMut) {
-        let (kind, session, seq, ack) = match &self.request {
+        let (kind, session, seq, ack) = match self.request.unowned() {
             Request::Write(_) => (0, 0, 0, 0),
             Request::Once { session, seq, ack, .. } => (1, *session, *seq, *ack),
             Request::OpenSession { .. } => (2, 0, 0, 0),
@@ -67,21 +73,26 @@ impl Forwarded {
             | Request::Reconfigure(_)
             | Request::Transfer(_)
             | Request::Raise(_)
-            | Request::Barrier => (5, 0, 0, 0),
+            | Request::Barrier
+            | Request::ReadIndex
+            | Request::Owned(_) => (5, 0, 0, 0),
         };
-        let data = payload(&self.request);
-        out.reserve(FORWARDED_HEADER + data.len());
+        let (owner, len) = (self.request.owner(), self.packed_len());
+        out.reserve(len);
         out.put_u64_le(self.id);
         out.put_u64_le(self.connection);
         out.put_u32_le(self.epoch);
-        out.put_u32_le(kind);
+        out.put_u32_le(kind | owner.map_or(0, |_| OWNED));
         out.put_u64_le(self.budget);
         out.put_u64_le(session);
         out.put_u64_le(seq);
         out.put_u64_le(ack);
         // Requests are bounded far below 4 GiB before they are forwarded.
-        out.put_u32_le(data.len() as u32);
-        out.put_slice(data);
+        out.put_u32_le((len - FORWARDED_HEADER) as u32);
+        if let Some(owner) = owner {
+            out.put_u128_le(owner);
+        }
+        out.put_slice(payload(&self.request));
     }
 
     /// Decodes everything in `packed`, as [`pack`](Self::pack) wrote it. The commands share its
@@ -101,8 +112,11 @@ impl Forwarded {
             if rest.len() < len {
                 return Err(MALFORMED);
             }
-            let data = rest.split_to(len);
-            let request = match kind {
+            let mut data = rest.split_to(len);
+            let is_owned = (kind == OWNED | 1 || kind == OWNED | 3) && len >= OWNER;
+            let (kind, owner) =
+                if is_owned { (kind & !OWNED, Some(data.get_u128_le())) } else { (kind, None) };
+            let mut request = match kind {
                 0 => Request::Write(data),
                 1 => Request::Once { session, seq, ack, command: data },
                 2 => Request::OpenSession { nonce: data },
@@ -111,6 +125,9 @@ impl Forwarded {
                 6 => Request::Amend(data),
                 _ => return Err(MALFORMED),
             };
+            if let Some(owner) = owner {
+                request = Request::Owned(Box::new(Owned { owner, request }));
+            }
             all.push(Self { id, connection, epoch, budget, request });
         }
         Ok(all)
@@ -119,7 +136,7 @@ impl Forwarded {
 
 /// The command or query in a request, as bytes.
 pub fn payload(request: &Request) -> &[u8] {
-    match request {
+    match request.unowned() {
         Request::Write(data) | Request::Read(data) | Request::ReadLocal(data) | Request::Amend(data) => data,
         Request::Once { command, .. } => command,
         Request::OpenSession { nonce } => nonce,
@@ -127,7 +144,9 @@ pub fn payload(request: &Request) -> &[u8] {
         | Request::Reconfigure(_)
         | Request::Transfer(_)
         | Request::Raise(_)
-        | Request::Barrier => &[],
+        | Request::Barrier
+        | Request::ReadIndex
+        | Request::Owned(_) => &[],
     }
 }
 
@@ -150,6 +169,7 @@ impl Answered {
             | Outcome::Transferred
             | Outcome::Raised(_)
             | Outcome::Applied(_)
+            | Outcome::ReadIndex(_)
             | Outcome::Refused(Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_)) => (7, 0),
             Outcome::Refused(refused) => (4, refused_code(*refused)),
             Outcome::Undetermined => (6, 0),
@@ -265,6 +285,10 @@ mod tests {
         let all = [
             Request::Write(Bytes::from_static(b"set a 1")),
             Request::Once { session: 7, seq: 9, ack: 8, command: Bytes::from_static(b"incr") },
+            Request::Owned(Box::new(Owned {
+                owner: u128::MAX - 1,
+                request: Request::CloseSession { session: 7 },
+            })),
             Request::OpenSession { nonce: Bytes::from_static(b"nonce") },
             Request::CloseSession { session: 7 },
             Request::Read(Bytes::new()),

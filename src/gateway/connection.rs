@@ -254,12 +254,8 @@ impl Connection {
 
     /// Sends a request to the node, or holds it back until earlier ones allow it.
     pub(super) fn hold(&mut self, data: Data, step: &mut Step<'_>) {
-        if self.refused_up_to.is_some() {
-            self.current.rejected = true;
-            return self.answer_now(reply::after_refusal());
-        }
-        if (self.is_astray || step.context.process.loading)
-            && let Some(reply) = self.refusal(&data.request, step)
+        if (self.refused_up_to.is_some() || self.is_astray || step.context.process.loading)
+            && let Some(reply) = self.refusal(&data, step)
         {
             self.current.rejected = true;
             return self.answer_now(reply);
@@ -277,11 +273,18 @@ impl Connection {
 
     /// Why a request is refused, or `None` if it is accepted.
     #[cold]
-    fn refusal(&self, request: &Request, step: &Step<'_>) -> Option<Reply> {
-        if step.context.process.loading {
-            return Some(Reply::error(reply::LOADING));
+    fn refusal(&mut self, data: &Data, step: &Step<'_>) -> Option<Reply> {
+        let is_loading = step.context.process.loading;
+        if is_loading || self.refused_up_to.is_some() {
+            // The cause may be over before the rest of this command's pipeline is parsed.
+            let is_covered = self.refused_up_to.is_some_and(|mark| self.command_start < mark);
+            let is_needed = data.kind == Kind::Write || matches!(data.then, Then::Watch(_));
+            if is_needed && !is_covered && !planted!("own-refusal-leaves-a-gap") {
+                self.refused_up_to = Some(self.received());
+            }
+            return Some(if is_loading { Reply::error(reply::LOADING) } else { reply::after_refusal() });
         }
-        let writes = matches!(request, Request::Write(_) | Request::Once { .. });
+        let writes = matches!(data.request.unowned(), Request::Write(_) | Request::Once { .. });
         (self.is_astray && writes).then(|| {
             Reply::error(
                 "ERR this connection has selected a database that is not there: there is database 0 only; nothing is written \
@@ -374,12 +377,8 @@ impl Connection {
             Outcome::Undetermined => is_watch,
             _ => false,
         };
-        if is_refusal
-            && self.refused_up_to.is_none()
-            && !(is_watch && planted!("refused-watch-is-no-refusal"))
-        {
-            let received = self.consumed.wrapping_add(self.input.filled().len() as u64);
-            self.refused_up_to = Some(received);
+        if is_refusal && !(is_watch && planted!("refused-watch-is-no-refusal")) {
+            self.refused_up_to = self.refused_up_to.or(Some(self.received()));
         }
         let reply = self.reply_of(then, outcome, waiting.slot, node);
         self.queue.answer(number, reply);
@@ -390,6 +389,11 @@ impl Connection {
         let filter = self.lists.pop_front().unwrap_or_default();
         let reply = Reply::of(|out| write::verbatim(out, &filter.apply(lines)));
         self.queue.answer(number, reply);
+    }
+
+    /// How many bytes of input have arrived.
+    fn received(&self) -> u64 {
+        self.consumed.wrapping_add(self.input.filled().len() as u64)
     }
 
     /// Ends a refusal once all commands that it covers are answered, and starts a new epoch.

@@ -25,6 +25,8 @@ pub struct Process {
     /// Whether the node is still reading its disk, or [awaits its users](Node::awaits_catalog). Data
     /// commands then fail with `LOADING`.
     pub loading: bool,
+    /// Whether the node waits to be added to a cluster, whose users it does not know yet.
+    pub(super) lacks_users: bool,
     /// Whether the node's disk has no space for the log.
     pub disk_full: bool,
     /// Connected clients.
@@ -86,10 +88,16 @@ impl Process {
             self.usage = replica.usage();
             self.access.adopt(replica.catalog());
         }
-        let was_loading =
-            core::mem::replace(&mut self.loading, node.is_recovering() || node.awaits_catalog());
-        if was_loading && !self.loading {
+        let was_outdated = self.may_miss_users();
+        self.loading = node.is_recovering() || node.awaits_catalog();
+        self.lacks_users = node.lacks_catalog();
+        if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }
+    }
+
+    /// Whether the cluster may have users or passwords that are not in force on this node.
+    pub(super) fn may_miss_users(&self) -> bool {
+        self.loading || self.lacks_users
     }
 }

@@ -119,7 +119,9 @@ pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Loo
         Outcome::Reply(bytes) => Reply::Canonical(bytes),
         Outcome::SessionOpened(session) => Reply::of(|out| number(out, session)),
         Outcome::SessionClosed | Outcome::Transferred => Reply::ok(),
-        Outcome::Reconfigured(index) | Outcome::Applied(index) => Reply::of(|out| number(out, index)),
+        Outcome::Reconfigured(index) | Outcome::Applied(index) | Outcome::ReadIndex(index) => {
+            Reply::of(|out| number(out, index))
+        }
         Outcome::Raised(version) => Reply::of(|out| number(out, version.cluster.into())),
         Outcome::Session(error) => Reply::error(session_error(error)),
         Outcome::Refused(Refused::NotLeader(leader)) => match node.members.get(&leader) {

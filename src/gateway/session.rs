@@ -37,7 +37,9 @@ pub(super) fn session(
             }
             Request::OpenSession { nonce: owner.nonce(&nonce, unique) }
         }
-        (_, true, Some(session), 3) => Request::CloseSession { session: owner.claim(number(session)?) },
+        (_, true, Some(session), 3) => {
+            owner.sign(Request::CloseSession { session: owner.claim(number(session)?) })
+        }
         (true, ..) => return Err(of_error(&CommandError::Arity("session|open"))),
         (_, true, ..) => return Err(of_error(&CommandError::Arity("session|close"))),
         _ => {
@@ -68,8 +70,8 @@ pub(super) fn once(arguments: &[Bytes], terms: &Terms<'_>, space: &mut BytesMut)
     let (Some([session, seq, ack]), Some(inner @ [_, ..])) = (arguments.get(1..4), arguments.get(4..)) else {
         return Err(of_error(&CommandError::Arity("once")));
     };
-    let (session, seq, ack) =
-        (terms.login.owner(terms.process).claim(number(session)?), number(seq)?, number(ack)?);
+    let owner = terms.login.owner(terms.process);
+    let (session, seq, ack) = (owner.claim(number(session)?), number(seq)?, number(ack)?);
     let info = inner.first().and_then(|name| terms.commands.find(name));
     let control = inner.first().filter(|_| info.is_none()).and_then(|name| Control::find(name));
     // The error for an unknown command repeats its arguments.
@@ -82,7 +84,7 @@ pub(super) fn once(arguments: &[Bytes], terms: &Terms<'_>, space: &mut BytesMut)
             let bytes = command.len();
             Ok(Data {
                 kind: Kind::Write,
-                request: Request::Once { session, seq, ack, command },
+                request: owner.sign(Request::Once { session, seq, ack, command }),
                 slot,
                 bytes,
                 then: Then::Pass,

@@ -1,13 +1,13 @@
 //! SUBSCRIBE, UNSUBSCRIBE and their relatives, and the messages of a connection.
 //!
-//! A node may lag behind the log, so each change passes a barrier before it is confirmed:
+//! A node may lag behind the log, so each change asks the leader before it is confirmed:
 //!
 //! ```text
-//! SUBSCRIBE     listen ─► barrier ─► confirm               gets the messages behind the barrier's index
-//! UNSUBSCRIBE   barrier ─► stop ─► barrier ─► confirm      has got all messages before the first barrier
+//! SUBSCRIBE     listen ─► read index ─► confirm             gets the messages behind that index
+//! UNSUBSCRIBE   barrier ─► stop ─► read index ─► confirm    has got all messages before the barrier
 //! ```
 //!
-//! After the last barrier, the leader counts the subscribers right.
+//! After the read index, the leader counts the subscribers right.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -202,11 +202,12 @@ impl Connection {
             _ => arguments.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect(),
         };
         let then = Then::Subscribe(Box::new(Change { scope, names, listens, is_node_told: false }));
-        self.hold(Data { kind: Kind::Read, request: Request::Barrier, slot: 0, bytes: 0, then }, step);
+        let request = if listens { Request::ReadIndex } else { Request::Barrier };
+        self.hold(Data { kind: Kind::Read, request, slot: 0, bytes: 0, then }, step);
         None
     }
 
-    /// The first barrier of a change leaves.
+    /// The first request of a change leaves.
     pub(super) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
         self.subscriber.get_or_insert_default().held = Some(Vec::new());
         if change.listens {
@@ -222,18 +223,25 @@ impl Connection {
         }
     }
 
-    /// A barrier of the change `number` has ended. Without a leader the change is made all the same: clients do not
-    /// repeat it, and the node dismisses its subscribers if no leader comes.
+    /// A request of the change `number` has ended. Without a read index, old messages cannot be told from
+    /// new ones, so the connection is closed: clients repeat a SUBSCRIBE after that, and not after an error.
     pub(super) fn continue_change(&mut self, number: u64, outcome: &Outcome, step: &mut Step<'_>) {
         let Some(Then::Subscribe(mut change)) = self.then.remove(&number) else { return };
         if !change.is_node_told {
             self.tell_node(&mut change, step);
             self.then.insert(number, Then::Subscribe(change));
-            return self.send_request(number, Request::Barrier, step);
+            return self.send_request(number, Request::ReadIndex, step);
         }
         let index = match outcome {
-            Outcome::Applied(index) => *index,
-            _ => step.context.node.raft.map_or(0, |raft| raft.commit),
+            Outcome::ReadIndex(index) => *index,
+            _ if planted!("subscription-begins-at-own-commit") => {
+                step.context.node.raft.map_or(0, |raft| raft.commit)
+            }
+            _ if !change.listens => 0,
+            _ => {
+                self.queue.answer(number, Reply::Encoded(Bytes::new()));
+                return self.dismiss();
+            }
         };
         let reply = self.subscriber.get_or_insert_default().change(*change, index, self.protocol);
         self.queue.answer(number, Reply::Encoded(reply.into()));

@@ -147,12 +147,14 @@ impl Harness {
             }
             Request::Amend(amendment) => {
                 self.applied += 1;
-                self.catalog.amend(LogId::new(7, self.applied), amendment, &mut out);
+                self.catalog.amend(LogId::new(7, self.applied), self.process.version, amendment, &mut out);
             }
             Request::Barrier => {
                 self.process.access.adopt(&self.catalog);
                 return Outcome::Applied(self.applied);
             }
+            Request::ReadIndex => return Outcome::ReadIndex(self.applied),
+            Request::Owned(owned) => return self.outcome(&owned.request),
             Request::OpenSession { .. } => return Outcome::SessionOpened(100),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
             Request::Reconfigure(_) => return Outcome::Reconfigured(self.applied),
@@ -220,13 +222,14 @@ impl Harness {
             Request::Write(_) => 'W',
             Request::Read(_) => 'R',
             Request::ReadLocal(_) => 'L',
-            Request::Once { .. } => 'O',
+            Request::Once { .. } | Request::Owned(_) => 'O',
             Request::OpenSession { .. } | Request::CloseSession { .. } => 'S',
             Request::Reconfigure(_)
             | Request::Transfer(_)
             | Request::Raise(_)
             | Request::Amend(_)
-            | Request::Barrier => 'A',
+            | Request::Barrier
+            | Request::ReadIndex => 'A',
         };
         self.requests.iter().map(letter).collect()
     }

@@ -341,8 +341,8 @@ impl Connection {
         let Some(transactions) = self.commands.transactions else { return };
         let (kind, request) = match ((transactions.join)(&watched, &calls), once) {
             (Call::Write(command) | Call::Read(command), Some(OnceNumbers { session, seq, ack })) => {
-                let session = self.login.owner(step.context.process).claim(session);
-                (Kind::Write, Request::Once { session, seq, ack, command })
+                let owner = self.login.owner(step.context.process);
+                (Kind::Write, owner.sign(Request::Once { session: owner.claim(session), seq, ack, command }))
             }
             (Call::Write(command), None) => (Kind::Write, Request::Write(command)),
             (Call::Read(query), None) if self.reads_local && watched.is_empty() => {

@@ -10,8 +10,8 @@ use super::refusals::Refusals;
 use super::tags::Tagged;
 use super::{Action, Actions, LinkId, Node, Phase, RequestId};
 use crate::codec::forward::{Answered, payload};
-use crate::raft::{self, NodeId, PACKED_HEADER, Role, Term};
-use crate::replica::{self, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
+use crate::raft::{self, NodeId, Role, Term};
+use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
 /// Most requests that wait for a leader.
@@ -22,9 +22,6 @@ const HELD_BYTES: usize = 32 << 20;
 
 /// Requests that wait for a leader do so for so many election timeouts: one to notice, one to elect, and as much again.
 const HOLD_TIMEOUTS: u64 = 4;
-
-/// Bytes that an entry may have besides the command: its packed header and the replica's envelope, with room.
-const OVERHEAD: usize = PACKED_HEADER + 128;
 
 /// All requests under way.
 #[derive(Debug, Default)]
@@ -124,9 +121,11 @@ pub(super) fn is_write(request: &Request) -> bool {
         | Request::Once { .. }
         | Request::OpenSession { .. }
         | Request::CloseSession { .. }
+        | Request::Owned(_)
         | Request::Amend(_) => true,
         Request::Read(_)
         | Request::Barrier
+        | Request::ReadIndex
         | Request::ReadLocal(_)
         | Request::Reconfigure(_)
         | Request::Transfer(_)
@@ -140,7 +139,7 @@ fn is_administration(request: &Request) -> bool {
 }
 
 fn write_len(request: &Request) -> usize {
-    if is_write(request) { payload(request).len() + OVERHEAD } else { 0 }
+    if is_write(request) { payload(request).len() + ENTRY_OVERHEAD } else { 0 }
 }
 
 impl Requests {
@@ -286,7 +285,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn check_request(&self, request: &Request) -> Option<Refused> {
-        let long = payload(request).len() + OVERHEAD > self.config.raft.max_entry_bytes;
+        let long = payload(request).len() + ENTRY_OVERHEAD > self.config.raft.max_entry_bytes;
         match request {
             _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
             Request::ReadLocal(_) => self.member.is_none().then_some(Refused::NoLeader),
@@ -361,8 +360,9 @@ impl<S: StateMachine> Node<S> {
                     Err(refused) => self.answer(id, epoch, write, Outcome::Refused(refused), out),
                 },
                 Destination::Link { .. }
-                    if matches!(request, Request::Read(_) | Request::Barrier)
-                        && self.requests.sends_reads.is_none() =>
+                    if request == Request::ReadIndex
+                        || (matches!(request, Request::Read(_) | Request::Barrier)
+                            && self.requests.sends_reads.is_none()) =>
                 {
                     let origin = Origin { from: From::Client(id), epoch, write: 0 };
                     let tag = self.step_request(origin, deadline, request.clone());
@@ -374,7 +374,7 @@ impl<S: StateMachine> Node<S> {
                 Destination::Link { .. } if request == Request::Barrier => {
                     self.answer(id, epoch, write, Outcome::Refused(Refused::TimedOut), out);
                 }
-                Destination::Elsewhere(_) if request == Request::Barrier => {
+                Destination::Elsewhere(_) if matches!(request, Request::Barrier | Request::ReadIndex) => {
                     self.step_request(Origin { from: From::Client(id), epoch, write: 0 }, deadline, request);
                 }
                 Destination::Link { link, term } => {

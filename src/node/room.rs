@@ -33,6 +33,7 @@ impl<S: StateMachine> Node<S> {
 
     /// The disk has done something that may have given the log room, or has shown that it is full: what waited is looked at again.
     pub(super) fn look_for_room(&mut self) {
+        self.timers.replica_woken |= self.replica().is_some_and(|replica| replica.awaits_log_space());
         self.requests.have_waited |= !self.unroomed.is_empty();
         self.inbox.splice(0..0, self.unroomed.drain(..));
     }

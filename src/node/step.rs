@@ -11,7 +11,7 @@ use super::job::Work;
 use super::{Action, Actions, Event, Fault, Job, Member, Node, Note, Phase};
 use crate::codec::peer::PeerMessage;
 use crate::raft::{Message, NodeId, Role, RoleChange, Version};
-use crate::replica::{self, Outcome, Refused, StateMachine};
+use crate::replica::{self, LogSpace, Outcome, Refused, StateMachine};
 use crate::storage::{RaiseIdentity, SaveSnapshot};
 
 impl<S: StateMachine> Node<S> {
@@ -138,6 +138,8 @@ impl<S: StateMachine> Node<S> {
     fn step_events(&mut self, events: impl IntoIterator<Item = replica::Event<S>>, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
         let mut outbox = self.outbox.take().unwrap_or_default();
+        let space = LogSpace { bytes: member.log.room().unwrap_or(0), grows: member.log.makes_room() };
+        member.replica.set_log_space(space);
         member.replica.step_into(self.now, events, &mut outbox);
         // Before the replies: a barrier says that all earlier messages are delivered.
         self.deliver(out);

@@ -120,7 +120,7 @@ pub(crate) use promise::Forgotten;
 pub use promise::Promise;
 pub use transfer::{TransferFailed, TransferId};
 pub use version::{CLUSTER_VERSION, Version};
-pub(crate) use version::{SCRIPTED, STEADY};
+pub(crate) use version::{SCRIPTED, STEADY, VERSION_6};
 
 use alloc::boxed::Box;
 use core::borrow::BorrowMut;
@@ -543,6 +543,11 @@ impl Raft {
     /// [`max_uncommitted_bytes`](Config::max_uncommitted_bytes) the node accepts no more entries.
     pub fn unwritten_bytes(&self) -> usize {
         self.writes.bytes().saturating_add(self.staged_bytes)
+    }
+
+    /// The part of them that the next [`Persist`] will contain.
+    pub(crate) fn staged_bytes(&self) -> usize {
+        self.staged_bytes
     }
 
     /// The state in numbers.

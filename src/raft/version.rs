@@ -8,13 +8,17 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 5;
+pub const CLUSTER_VERSION: u16 = 6;
 
 /// From this cluster version on, log time is elapsed time: see `log_time.rs`.
 pub(crate) const STEADY: u16 = 3;
 
 /// From this cluster version on there are scripts and messages, and a raise ends with a secret.
 pub(crate) const SCRIPTED: u16 = 5;
+
+/// The one gate of everything that release 0.1.4 lacks: see the table in `docs/upgrading.md`. This version
+/// is not frozen, and has no golden files yet.
+pub(crate) const VERSION_6: u16 = 6;
 
 /// What a log may contain, or what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -5,14 +5,14 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::envelope::Envelope;
+use super::envelope::{Envelope, owner_of};
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
 use super::{Catalog, Context, Outcome, SessionId, StateMachine};
 use crate::raft::{
     CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, STEADY,
-    SnapshotMeta, Stamp, Version, offset_of,
+    SnapshotMeta, Stamp, VERSION_6, Version, offset_of,
 };
 use crate::time::Millis;
 
@@ -25,6 +25,15 @@ pub(super) enum Effect {
     Outcome(Outcome),
     /// No client can wait for this entry.
     Nothing,
+}
+
+/// A command's place in a session.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Numbered {
+    pub(super) session: SessionId,
+    pub(super) owner: Option<u128>,
+    pub(super) seq: u64,
+    pub(super) ack: u64,
 }
 
 /// The state after the last applied entry.
@@ -159,14 +168,26 @@ impl<S: StateMachine> Machine<S> {
                 {
                     Err(Fault::Outdated { version: None })
                 }
-                Some(envelope) if !matches!(envelope, Envelope::Amend(_)) || self.has_catalog() => {
-                    Ok(self.run(envelope, out))
+                Some(envelope) if self.admits(envelope, &entry.data) => {
+                    Ok(self.run(envelope, &entry.data, out))
                 }
                 // Release 0.1.0 skips what it does not know, and so it stays in its logs. From version 2 on nothing unknown can stand
                 // here unless a later build knows more: it is to decide.
                 Some(_) | None if self.version.cluster > 1 => Err(Fault::Outdated { version: None }),
                 Some(_) | None => Ok(Effect::Nothing),
             },
+        }
+    }
+
+    /// Whether the cluster's version has this kind of entry.
+    #[inline]
+    fn admits(&self, envelope: Envelope<'_>, data: &[u8]) -> bool {
+        match envelope {
+            Envelope::Amend(_) => self.has_catalog(),
+            Envelope::Once { .. } | Envelope::CloseSession { .. } => {
+                self.has_identities() || owner_of(data).is_none()
+            }
+            Envelope::Write(_) | Envelope::OpenSession { .. } | Envelope::Tick => true,
         }
     }
 
@@ -193,7 +214,7 @@ impl<S: StateMachine> Machine<S> {
         &mut self,
         id: LogId,
         stamp: Stamp,
-        once: Option<(SessionId, u64, u64)>,
+        once: Option<Numbered>,
         out: &mut Vec<u8>,
         run: impl FnOnce(&mut S, Context, &mut Vec<u8>),
     ) {
@@ -209,11 +230,11 @@ impl<S: StateMachine> Machine<S> {
     #[inline]
     fn once(
         &mut self,
-        (session, seq, ack): (SessionId, u64, u64),
+        Numbered { session, owner, seq, ack }: Numbered,
         out: &mut Vec<u8>,
         run: impl FnOnce(&mut S, Context, &mut Vec<u8>),
     ) -> Effect {
-        let (session, context, start) = (self.session(session), self.context(), out.len());
+        let (session, context, start) = (self.session(session, owner), self.context(), out.len());
         match self.sessions.admit(session, seq, ack, self.stamp.cluster_ms) {
             Admission::Run => {
                 run(&mut self.state, context, out);
@@ -234,18 +255,22 @@ impl<S: StateMachine> Machine<S> {
         self.version.cluster >= Catalog::SINCE
     }
 
+    fn has_identities(&self) -> bool {
+        self.version.cluster >= VERSION_6
+    }
+
     pub(super) fn digest(&self) -> u128 {
         self.state.digest().wrapping_add(self.catalog.digest())
     }
 
     /// The session that an entry names. Owners came with the catalog.
-    fn session(&self, named: SessionId) -> SessionId {
-        if self.has_catalog() { self.sessions.claimed(named) } else { named }
+    fn session(&self, named: SessionId, owner: Option<u128>) -> SessionId {
+        if self.has_catalog() { self.sessions.claimed(named, owner) } else { named }
     }
 
     #[cold]
     fn amend(&mut self, amendment: &[u8], out: &mut Vec<u8>) -> Effect {
-        self.catalog.amend(self.applied, amendment, out);
+        self.catalog.amend(self.applied, self.version, amendment, out);
         self.state.limit_memory(self.catalog.memory_limit());
         self.listen(self.is_heard);
         Effect::Written
@@ -333,7 +358,7 @@ impl<S: StateMachine> Machine<S> {
         if S::LOG_TIME { log_ms } else { self.unix.at(log_ms) }
     }
 
-    fn run(&mut self, envelope: Envelope<'_>, out: &mut Vec<u8>) -> Effect {
+    fn run(&mut self, envelope: Envelope<'_>, data: &[u8], out: &mut Vec<u8>) -> Effect {
         let now = self.stamp.cluster_ms;
         match envelope {
             Envelope::Write(command) => {
@@ -341,14 +366,18 @@ impl<S: StateMachine> Machine<S> {
                 Effect::Written
             }
             Envelope::Once { session, seq, ack, command } => {
-                self.once((session, seq, ack), out, |state, context, out| state.apply(context, command, out))
+                let numbered = Numbered { session, owner: owner_of(data), seq, ack };
+                self.once(numbered, out, |state, context, out| state.apply(context, command, out))
             }
             Envelope::OpenSession { max_sessions, limits, nonce } => {
+                if self.has_identities() {
+                    self.sessions.upgrade(nonce);
+                }
                 let opened = self.sessions.open(self.applied.index, max_sessions, limits, nonce, now);
                 Effect::Outcome(opened.map_or_else(Outcome::Session, Outcome::SessionOpened))
             }
             Envelope::CloseSession { session } => {
-                self.sessions.close(self.session(session));
+                self.sessions.close(self.session(session, owner_of(data)));
                 Effect::Outcome(Outcome::SessionClosed)
             }
             Envelope::Tick => Effect::Nothing,
@@ -525,6 +554,42 @@ mod tests {
         }
         assert_eq!(a.machine.state, b.machine.state);
         assert_eq!(a.machine.sessions, b.machine.sessions);
+    }
+
+    /// Opens the session `n` of an owner, and returns its id.
+    fn open(log: &mut Log, owner: Owner) -> SessionId {
+        let nonce = &owner.nonce(b"n", || 0);
+        match log.run(Envelope::OpenSession { max_sessions: 5, limits: LIMITS, nonce }).0 {
+            Effect::Outcome(Outcome::SessionOpened(id)) => id,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Whether an owner may use a session.
+    fn uses(log: &mut Log, owner: Owner, id: SessionId) -> bool {
+        let session = owner.claim(id);
+        let data = match owner.sign(super::super::Request::CloseSession { session }).owner() {
+            Some(long) => Envelope::Once { session, seq: 1, ack: 0, command: b"a" }.encode_owned(long),
+            None => Envelope::Once { session, seq: 1, ack: 0, command: b"a" }.encode(&mut BytesMut::new()),
+        };
+        log.push(EntryKind::Command, data).0 != Effect::Outcome(Outcome::Session(SessionError::Expired))
+    }
+
+    #[test]
+    fn a_session_outlasts_version_6_and_then_belongs_to_one_of_two_users_with_the_same_short_hash() {
+        let mut log = Log::new();
+        log.machine.version = Version::new(Catalog::SINCE, 0);
+        let before = Owner::named(b"app172");
+        assert_eq!(before, Owner::named(b"app310"));
+        let id = open(&mut log, before);
+        log.machine.version = Version::new(VERSION_6, 0);
+        let (one, other) = (Owner::identified(b"app172", 0), Owner::identified(b"app310", 0));
+        assert!(uses(&mut log, one, id));
+        assert_eq!(open(&mut log, one), id);
+        assert!(uses(&mut log, before, id), "through a node that has not applied the raise");
+        for stranger in [other, Owner::identified(b"app172", 9)] {
+            assert!(!uses(&mut log, stranger, id) && open(&mut log, stranger) != id);
+        }
     }
 
     #[test]

@@ -9,6 +9,9 @@
 //! amendment  (name, expected value, new value)*          an empty value means that there is no record
 //! reply      verdict u8 | catalog
 //! ```
+//!
+//! From cluster version 6 on, a new record `user/NAME` gets a companion `identity/NAME` with the index of
+//! its entry, as `u64`. The two are removed together, so a later user of that name is told from this one.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,10 +21,12 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::envelope::take_u64;
 use super::{MemoryLimit, Request};
-use crate::raft::LogId;
+use crate::raft::{LogId, LogIndex, VERSION_6, Version};
 
 /// The bytes before the first record.
 const HEADER: usize = 16;
+/// The names of the records with users' identities begin with this.
+const IDENTITY: &[u8] = b"identity/";
 
 /// The records of a cluster at one index. Clones share their memory.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -62,6 +67,14 @@ impl Catalog {
 
     /// The record with the letters of `notify-keyspace-events`.
     pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
+
+    /// The names of users' records begin with this.
+    pub(crate) const USER: &[u8] = b"user/";
+
+    /// The index of the entry that created a user. 0 if there is none, or it is older than cluster version 6.
+    pub(crate) fn identity(&self, user: &[u8]) -> LogIndex {
+        take_u64(self.get(&[IDENTITY, user].concat())).map_or(0, |(index, _)| index)
+    }
 
     /// The entry that changed it last, or [`LogId::ZERO`].
     pub fn changed(&self) -> LogId {
@@ -120,15 +133,16 @@ impl Catalog {
     }
 
     /// Applies the amendment of the entry `id`, and appends the reply.
-    pub(crate) fn amend(&mut self, id: LogId, amendment: &[u8], out: &mut Vec<u8>) {
-        let verdict = self.amended(id, amendment).map(|new| *self = new).err().unwrap_or(Amended::Done);
+    pub(crate) fn amend(&mut self, id: LogId, version: Version, amendment: &[u8], out: &mut Vec<u8>) {
+        let verdict =
+            self.amended(id, version, amendment).map(|new| *self = new).err().unwrap_or(Amended::Done);
         out.push(verdict as u8);
         out.extend_from_slice(&self.bytes);
     }
 
-    fn amended(&self, id: LogId, mut amendment: &[u8]) -> Result<Self, Amended> {
+    fn amended(&self, id: LogId, version: Version, mut amendment: &[u8]) -> Result<Self, Amended> {
         let mut records: BTreeMap<_, _> = self.iter().collect();
-        let mut changes = false;
+        let (mut changes, mut identities, index) = (false, Vec::new(), id.index.to_le_bytes());
         while !amendment.is_empty() {
             let mut field = || take_field(&mut amendment).ok_or(Amended::Refused);
             let (name, expected, new) = (field()?, field()?, field()?);
@@ -136,7 +150,14 @@ impl Catalog {
                 return Err(Amended::Conflict);
             }
             changes |= new != expected;
+            if let Some(user) = name.strip_prefix(Self::USER)
+                && version.cluster >= VERSION_6
+                && new.is_empty() != expected.is_empty()
+            {
+                identities.push(([IDENTITY, user].concat(), if new.is_empty() { new } else { &index[..] }));
+            }
         }
+        records.extend(identities.iter().map(|(name, value)| (&name[..], *value)));
         if changes { Self::of(id, records).ok_or(Amended::Refused) } else { Ok(self.clone()) }
     }
 }
@@ -191,7 +212,12 @@ mod tests {
     fn amend(catalog: &mut Catalog, seen: &Catalog, changes: &[(&str, &str)]) -> Amended {
         let (mut amendment, mut reply) = (Amendment::default(), Vec::new());
         changes.iter().for_each(|(name, value)| amendment.set(seen, name.as_bytes(), value.as_bytes()));
-        catalog.amend(LogId::new(1, catalog.changed.index + 1), &amendment.0, &mut reply);
+        catalog.amend(
+            LogId::new(1, catalog.changed.index + 1),
+            Version::new(VERSION_6, 0),
+            &amendment.0,
+            &mut reply,
+        );
         let (verdict, after) = Amended::decode(&reply).unwrap();
         assert_eq!(&after, catalog);
         verdict
@@ -220,7 +246,10 @@ mod tests {
         put_fields(&mut bytes, &[b"b", b"1"]);
         assert!(Catalog::decode(&bytes).is_some());
         assert!((1..bytes.len()).all(|cut| cut == HEADER || Catalog::decode(&bytes[..cut]).is_none()));
-        assert_eq!(Catalog::default().amended(LogId::ZERO, &bytes[HEADER..]), Err(Amended::Refused));
+        assert_eq!(
+            Catalog::default().amended(LogId::ZERO, Version::FIRST, &bytes[HEADER..]),
+            Err(Amended::Refused)
+        );
         put_fields(&mut bytes, &[b"a", b"1"]);
         assert!(Catalog::decode(&bytes).is_none());
     }

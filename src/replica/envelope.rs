@@ -12,6 +12,7 @@
 //! 4 CloseSession   4 | session u64
 //! 5 Tick           5
 //! 6 Amend          6 | amendment (see `catalog`), from cluster version 4 on
+//! 7 Owned          7 | owner u128 | Once or CloseSession, from cluster version 6 on
 //! ```
 
 use core::mem;
@@ -20,7 +21,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::session::Limits;
 use super::{MAX_NONCE, Request, SessionId};
-use crate::raft::{Entries, Entry, EntryKind, LogId, Packed};
+use crate::raft::{Entries, Entry, EntryKind, LogId, PACKED_HEADER, Packed};
 
 const WRITE: u8 = 1;
 const ONCE: u8 = 2;
@@ -28,9 +29,16 @@ const OPEN_SESSION: u8 = 3;
 const CLOSE_SESSION: u8 = 4;
 const TICK: u8 = 5;
 const AMEND: u8 = 6;
+const OWNED: u8 = 7;
+
+/// The bytes that an owner adds to an envelope.
+pub(super) const OWNER_LEN: usize = 17;
 
 /// The most bytes that an envelope adds to a command.
 pub(crate) const ENVELOPE_ROOM: usize = 25;
+
+/// The most bytes that an entry has besides its command: its packed header and the envelope.
+pub(crate) const ENTRY_OVERHEAD: usize = PACKED_HEADER + 128;
 
 /// Bytes reserved at a time for the entries of many requests.
 const BLOCK: usize = 16 << 10;
@@ -63,6 +71,7 @@ impl<'a> Envelope<'a> {
     /// What a request asks of the log; `None` for a read.
     pub(super) fn of(request: &'a Request, max_sessions: u64, limits: Limits) -> Option<Self> {
         match request {
+            Request::Owned(owned) => Self::of(&owned.request, max_sessions, limits),
             Request::Write(command) => Some(Self::Write(command)),
             Request::Once { session, seq, ack, command } => {
                 Some(Self::Once { session: *session, seq: *seq, ack: *ack, command })
@@ -72,6 +81,7 @@ impl<'a> Envelope<'a> {
             Request::Amend(amendment) => Some(Self::Amend(amendment)),
             Request::Read(_)
             | Request::Barrier
+            | Request::ReadIndex
             | Request::ReadLocal(_)
             | Request::Reconfigure(_)
             | Request::Transfer(_)
@@ -155,7 +165,21 @@ impl<'a> Envelope<'a> {
         }
     }
 
-    /// Reads an entry's data; `None` when it is not one of ours.
+    /// The entry's data for a request of `owner`.
+    pub(super) fn encode_owned(&self, owner: u128) -> Bytes {
+        let mut data = BytesMut::with_capacity(OWNER_LEN + self.len());
+        data.put_u8(OWNED);
+        data.put_u128_le(owner);
+        self.put(&mut data);
+        data.freeze()
+    }
+
+    #[inline(never)]
+    fn decode_owned(data: &'a [u8]) -> Option<Self> {
+        Self::decode(data.get(OWNER_LEN..).filter(|inner| matches!(inner, [ONCE | CLOSE_SESSION, ..]))?)
+    }
+
+    /// Reads an entry's data, without its [owner](owner_of); `None` when it is not one of ours.
     pub(super) fn decode(data: &'a [u8]) -> Option<Self> {
         let (&code, rest) = data.split_first()?;
         match code {
@@ -180,9 +204,16 @@ impl<'a> Envelope<'a> {
             }
             TICK => rest.is_empty().then_some(Self::Tick),
             AMEND => Some(Self::Amend(rest)),
+            OWNED => Self::decode_owned(data),
             _ => None,
         }
     }
+}
+
+/// The owner that an entry's data names.
+#[inline]
+pub(super) fn owner_of(data: &[u8]) -> Option<u128> {
+    data.strip_prefix(&[OWNED])?.first_chunk().copied().map(u128::from_le_bytes)
 }
 
 /// The last of `entries` that amends the catalog.

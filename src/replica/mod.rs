@@ -52,12 +52,15 @@ pub(crate) use apply::EXPIRED_BY_ENTRY;
 pub(crate) use apply::EXPIRED_BY_TICK;
 pub use catalog::{Amended, Amendment, Catalog};
 pub use config::Config;
+pub(crate) use envelope::ENTRY_OVERHEAD;
 pub(crate) use envelope::{ENVELOPE_ROOM, last_amendment};
 pub use event::{Event, Tag};
+pub use owner::Owned;
 pub(crate) use owner::Owner;
 pub use policy::Saves;
 pub use replay::Replay;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId};
+pub(crate) use scripts::LogSpace;
 pub use scripts::{Ran, Runner};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{

@@ -1,27 +1,56 @@
-//! Binds a session to the user who opened it, from cluster version 4 on. Session ids are log indexes and
-//! easy to guess. Without an owner, one user could read the kept replies of another, or use up its numbers.
+//! Binds a session to the user who opened it. Session ids are log indexes and easy to guess. Without an
+//! owner, one user could read the kept replies of another, or use up its numbers.
 //!
-//! The gateway names the owner within the released requests: at the start of the nonce when a session is
-//! opened, and in the highest 16 bits of the id when it is used.
+//! An owner is a hash of the user's name and [identity](super::Catalog::identity). The gateway names it when
+//! a session is opened, and whenever it is used:
+//!
+//! | from cluster version | bits | in the nonce | in a request |
+//! | --- | --- | --- | --- |
+//! | 4 | 16 | `MARK`, the owner, a hash of the client's nonce | the highest bits of the id |
+//! | 6 | 128 more | behind all that | [`Owned`] |
+//!
+//! The long form is compared where both session and request have it, so sessions outlast the upgrade.
+
+use alloc::boxed::Box;
 
 use bytes::Bytes;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 
-use super::SessionId;
+use super::{Request, SessionId};
+use crate::raft::LogIndex;
 
 /// Begins the nonce of a session that has an owner.
 const MARK: &[u8] = b"\xffowned by\xff";
-
+/// The length of such a nonce without the long form.
+const SHORT_NONCE: usize = MARK.len() + 2 + 16;
 /// The bits of a log index in a session id.
 const INDEX_BITS: u32 = 48;
 
-/// A hash of a user's name, or 0 for the default user.
+/// A request of a session, with the user who sends it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Owned {
+    /// The long form of the owner.
+    pub(crate) owner: u128,
+    pub(crate) request: Request,
+}
+
+/// The owner of a session. The default one stands for the default user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Owner(u16);
+pub(crate) struct Owner {
+    short: u16,
+    long: Option<u128>,
+}
 
 impl Owner {
+    /// A user before cluster version 6.
     pub(crate) fn named(name: &[u8]) -> Self {
-        Self((xxh3_64(name) as u16).max(1))
+        Self { long: None, ..Self::identified(name, 0) }
+    }
+
+    /// A user from then on.
+    pub(crate) fn identified(name: &[u8], identity: LogIndex) -> Self {
+        let long = Some(xxh3_128_with_seed(name, identity));
+        Self { short: (xxh3_64_with_seed(name, identity) as u16).max(1), long }
     }
 
     /// The nonce that opens a session of this owner. `unique` stands in for an empty one.
@@ -30,20 +59,44 @@ impl Owner {
             return Bytes::copy_from_slice(chosen);
         }
         let name = if chosen.is_empty() { unique() } else { xxh3_128(chosen) };
-        [MARK, &self.0.to_le_bytes(), &name.to_le_bytes()].concat().into()
+        let mut nonce = [MARK, &self.short.to_le_bytes(), &name.to_le_bytes()].concat();
+        nonce.extend(self.long.into_iter().flat_map(u128::to_le_bytes));
+        nonce.into()
     }
 
     /// The id by which this owner uses a session. An id that names an owner already names no session.
     pub(crate) fn claim(self, id: SessionId) -> SessionId {
-        if id >> INDEX_BITS == 0 { id | u64::from(self.0) << INDEX_BITS } else { 0 }
+        if id >> INDEX_BITS == 0 { id | u64::from(self.short) << INDEX_BITS } else { 0 }
     }
 
-    /// The owner and the session of a [`claim`](Self::claim).
-    pub(super) fn of_claim(claim: SessionId) -> (Self, SessionId) {
-        (Self((claim >> INDEX_BITS) as u16), claim & ((1 << INDEX_BITS) - 1))
+    /// Adds the long form to a request that has a [`claim`](Self::claim).
+    pub(crate) fn sign(self, request: Request) -> Request {
+        match self.long {
+            Some(owner) => Request::Owned(Box::new(Owned { owner, request })),
+            None => request,
+        }
+    }
+
+    /// The owner and the session of a request.
+    pub(super) fn of_claim(claim: SessionId, long: Option<u128>) -> (Self, SessionId) {
+        (Self { short: (claim >> INDEX_BITS) as u16, long }, claim & ((1 << INDEX_BITS) - 1))
     }
 
     pub(super) fn of_nonce(nonce: &[u8]) -> Self {
-        Self(nonce.strip_prefix(MARK).and_then(<[u8]>::first_chunk).map_or(0, |it| u16::from_le_bytes(*it)))
+        let Some(short) = nonce.strip_prefix(MARK).and_then(<[u8]>::first_chunk) else {
+            return Self::default();
+        };
+        let long = nonce.get(SHORT_NONCE..).and_then(|rest| rest.try_into().ok()).map(u128::from_le_bytes);
+        Self { short: u16::from_le_bytes(*short), long }
+    }
+
+    /// The nonce that the same user and name had before cluster version 6.
+    pub(super) fn short_nonce(nonce: &[u8]) -> Option<&[u8]> {
+        Self::of_nonce(nonce).long.and(nonce.get(..SHORT_NONCE))
+    }
+
+    /// Whether a request of `other` may use a session of this owner.
+    pub(super) fn admits(self, other: Self) -> bool {
+        self.short == other.short && self.long.zip(other.long).is_none_or(|(ours, theirs)| ours == theirs)
     }
 }

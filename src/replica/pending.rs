@@ -72,6 +72,8 @@ pub(super) struct Pending {
     reads: VecDeque<Read>,
     /// Waiting for an index to be applied, in its order.
     ready: VecDeque<Read>,
+    /// Waiting for the index of their round, and not for its application. In order of the rounds.
+    indexes: VecDeque<(ReadId, Waiter)>,
     /// Transfers of leadership under way: few, each ended by the core within an election timeout or so.
     transfers: VecDeque<(TransferId, Waiter)>,
     /// No deadline is earlier than this. It is exact after a sweep, and only ever too early.
@@ -83,7 +85,8 @@ pub(super) struct Pending {
 impl Pending {
     /// How many wait.
     pub(super) fn len(&self) -> usize {
-        self.proposed.len() + self.writes.len() + self.reads.len() + self.ready.len() + self.transfers.len()
+        let reads = self.reads.len() + self.ready.len() + self.indexes.len();
+        self.proposed.len() + self.writes.len() + reads + self.transfers.len()
     }
 
     /// When [`expire`](Self::expire) should be called.
@@ -174,6 +177,19 @@ impl Pending {
         self.reads.push_back(Read { at: round, waiter, query: query.into() });
     }
 
+    /// A request for the index of `round`, the last one opened.
+    pub(super) fn ask_index(&mut self, round: ReadId, waiter: Waiter) {
+        self.note(waiter.deadline);
+        self.indexes.push_back((round, waiter));
+    }
+
+    /// The next request for the index of `round`, which has ended; to be called until `None`.
+    #[inline]
+    pub(super) fn index_ended(&mut self, round: ReadId) -> Option<Tag> {
+        let at = self.indexes.binary_search_by_key(&round, |&(round, _)| round).ok()?;
+        self.indexes.remove(at).map(|(_, waiter)| waiter.tag)
+    }
+
     /// A read of whatever is applied.
     pub(super) fn read_local(&mut self, waiter: Waiter, query: Bytes) {
         self.note(waiter.deadline);
@@ -199,7 +215,9 @@ impl Pending {
 
     /// The next read of a round that the core gave up; to be called until `None`.
     pub(super) fn round_aborted(&mut self, round: ReadId) -> Option<Tag> {
-        let at = self.reads.binary_search_by_key(&round, |read| read.at).ok()?;
+        let Ok(at) = self.reads.binary_search_by_key(&round, |read| read.at) else {
+            return self.index_ended(round);
+        };
         self.reads.remove(at).map(|read| read.waiter.tag)
     }
 
@@ -252,6 +270,7 @@ impl Pending {
         self.writes.retain(|write| stays(&write.waiter, Outcome::Undetermined));
         self.reads.retain(|read| stays(&read.waiter, Outcome::Refused(Refused::TimedOut)));
         self.ready.retain(|read| stays(&read.waiter, Outcome::Refused(Refused::TimedOut)));
+        self.indexes.retain(|(_, waiter)| stays(waiter, Outcome::Refused(Refused::TimedOut)));
         self.proposed.retain(|(_, waiter)| stays(waiter, Outcome::Undetermined));
         self.transfers.retain(|(_, waiter)| stays(waiter, Outcome::Undetermined));
         self.soonest = soonest;
@@ -264,8 +283,9 @@ impl Pending {
         let unknown = unknown.chain(self.writes.drain(..).map(|write| write.waiter));
         let unknown = unknown.chain(self.transfers.drain(..).map(|(_, waiter)| waiter));
         ended.extend(unknown.map(|waiter| (waiter.tag, Outcome::Undetermined)));
-        let reads = self.reads.drain(..).chain(self.ready.drain(..));
-        ended.extend(reads.map(|read| (read.waiter.tag, Outcome::Refused(Refused::Stopping))));
+        let reads = self.reads.drain(..).chain(self.ready.drain(..)).map(|read| read.waiter);
+        let reads = reads.chain(self.indexes.drain(..).map(|(_, waiter)| waiter));
+        ended.extend(reads.map(|waiter| (waiter.tag, Outcome::Refused(Refused::Stopping))));
         self.soonest = None;
     }
 

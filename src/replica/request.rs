@@ -1,7 +1,10 @@
 //! What a client asks of a replica, and how it ends.
 
+use alloc::boxed::Box;
+
 use bytes::Bytes;
 
+use super::Owned;
 use crate::raft::{Change, ChangeRefused, LogIndex, NodeId, TransferFailed, Version};
 
 /// The id of a session: the log index of the entry that opened it.
@@ -51,6 +54,32 @@ pub enum Request {
     /// Wait until this very node has applied everything that was acknowledged before the request: a
     /// linearizable read without a query (dissertation, section 6.4).
     Barrier,
+    /// Ask the leader for an index that covers everything that was acknowledged before the request. Unlike
+    /// a [`Barrier`](Self::Barrier), it does not wait until this node has applied that.
+    ReadIndex,
+    /// A [`Once`](Self::Once) or [`CloseSession`](Self::CloseSession) in the name of a user. Only
+    /// [connections](crate::gateway::Connection) make these, from cluster version 6 on.
+    Owned(Box<Owned>),
+}
+
+impl Request {
+    /// The request without its owner.
+    #[inline]
+    pub(crate) fn unowned(&self) -> &Self {
+        if let Self::Owned(owned) = self { &owned.request } else { self }
+    }
+
+    /// The same, to change it.
+    #[inline]
+    pub(crate) fn unowned_mut(&mut self) -> &mut Self {
+        if let Self::Owned(owned) = self { &mut owned.request } else { self }
+    }
+
+    /// The [identity](Owned::owner) of its user, if it names one.
+    #[inline]
+    pub(crate) fn owner(&self) -> Option<u128> {
+        if let Self::Owned(owned) = self { Some(owned.owner) } else { None }
+    }
 }
 
 /// How a request ended. Each request gets exactly one outcome.
@@ -72,6 +101,8 @@ pub enum Outcome {
     Raised(Version),
     /// Done: this node has passed the barrier, and applied the log at least up to this index.
     Applied(LogIndex),
+    /// Done: everything that was acknowledged before the request has this index at most.
+    ReadIndex(LogIndex),
     /// The rules of sessions refused the command. It did not run this time.
     Session(SessionError),
     /// Not done.

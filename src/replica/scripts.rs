@@ -10,6 +10,7 @@
 //! 3. A fork is dropped if the log does not continue it: in another term, or once the state has passed it.
 //!
 //! Scripts wait in a queue, because a step has time for only so many. Later writes wait behind them.
+//! Effects may be much longer than their request, so the log's space is checked when the queue is left.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -18,9 +19,11 @@ use core::{fmt, mem};
 
 use bytes::Bytes;
 
-use super::apply::Machine;
+use super::apply::{Machine, Numbered};
 use super::pending::Waiter;
-use super::{Action, Actions, Context, Garbage, Life, Outcome, Refused, Replica, Request, StateMachine};
+use super::{
+    Action, Actions, Context, ENTRY_OVERHEAD, Garbage, Life, Outcome, Refused, Replica, Request, StateMachine,
+};
 use crate::pubsub::{Audience, Message};
 use crate::raft::{self, LogId, LogIndex, SCRIPTED, Stamp};
 use crate::time::{Micros, Now};
@@ -64,6 +67,15 @@ pub struct Ran {
     pub work: u64,
 }
 
+/// The space that the log has on its disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LogSpace {
+    /// For the entries of one step.
+    pub(crate) bytes: u64,
+    /// Whether more is being allocated. Otherwise the disk is full when these are used.
+    pub(crate) grows: bool,
+}
+
 /// The state as of the end of the leader's log.
 struct Ahead<S> {
     machine: Machine<S>,
@@ -79,6 +91,9 @@ pub(super) struct Scripts<S> {
     pub(super) messages: Vec<(LogIndex, Message)>,
     pub(super) queue: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
+    space: LogSpace,
+    /// Whether the first of the queue waits until the log's space has grown.
+    awaits_space: bool,
     ahead: Option<Box<Ahead<S>>>,
     /// All writes pass the queue until this index is applied.
     queues_until: LogIndex,
@@ -94,6 +109,8 @@ impl<S> Default for Scripts<S> {
             messages: Vec::new(),
             queue: VecDeque::new(),
             queued_bytes: 0,
+            space: LogSpace { bytes: u64::MAX, grows: false },
+            awaits_space: false,
             ahead: None,
             queues_until: 0,
             unread: Vec::new(),
@@ -108,7 +125,7 @@ impl<S> fmt::Debug for Scripts<S> {
 }
 
 fn command_of(request: &Request) -> &[u8] {
-    match request {
+    match request.unowned() {
         Request::Write(command) | Request::Once { command, .. } => command,
         _ => &[],
     }
@@ -130,6 +147,18 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.audience = audience;
     }
 
+    /// Reports the log's space before a step.
+    #[inline]
+    pub(crate) fn set_log_space(&mut self, space: LogSpace) {
+        self.scripts.awaits_space &= space.grows && space.bytes <= self.scripts.space.bytes;
+        self.scripts.space = space;
+    }
+
+    /// Whether it needs a step when the log's space changes.
+    pub(crate) fn awaits_log_space(&self) -> bool {
+        self.scripts.awaits_space
+    }
+
     pub(crate) fn take_messages(&mut self) -> Vec<(LogIndex, Message)> {
         mem::take(&mut self.scripts.messages)
     }
@@ -146,16 +175,17 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queue.push_back((waiter, request));
     }
 
-    /// Whether a new leader has yet to apply what earlier ones have left.
-    fn is_catching_up(&self) -> bool {
-        self.life == Life::Running
-            && self.raft.next_entry().is_some_and(|(next, _)| next.term != self.machine.applied.term)
+    /// Whether the queue stands still: a new leader has yet to apply what earlier ones have left, or the
+    /// log's next segment is being created.
+    fn is_queue_held(&self) -> bool {
+        let waits = |next: LogId| next.term != self.machine.applied.term || self.scripts.awaits_space;
+        self.life == Life::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }
 
     /// When the queue needs a step.
     pub(super) fn wake_for_scripts(&self) -> Option<Micros> {
         self.scripts.queue.front()?;
-        if self.is_catching_up() {
+        if self.is_queue_held() {
             self.scripts.queue.iter().map(|(waiter, _)| waiter.deadline).min()
         } else {
             Some(self.mono)
@@ -168,11 +198,18 @@ impl<S: StateMachine> Replica<S> {
         if !planted!("script-overlooks-its-step") {
             self.feed_core(now, core);
         }
-        while !self.is_catching_up()
+        while !self.is_queue_held()
             && let Some((waiter, mut request)) = self.scripts.queue.pop_front()
         {
             let bytes = command_of(&request).len();
-            let prepared = self.prepare(&waiter, &mut request, out);
+            let as_sent = self.scripts.space.grows.then(|| request.clone());
+            let mut prepared = self.prepare(&waiter, &mut request, out);
+            if prepared == Ok(true) && !self.has_space_for(&request) {
+                // The script runs again when there is space.
+                self.drop_fork(out);
+                self.scripts.awaits_space = as_sent.is_some();
+                prepared = as_sent.map(|as_sent| request = as_sent).map(|()| false).ok_or(Refused::DiskFull);
+            }
             if prepared == Ok(false) {
                 self.scripts.queue.push_front((waiter, request));
                 break;
@@ -194,6 +231,15 @@ impl<S: StateMachine> Replica<S> {
         self.bound_queue();
     }
 
+    /// Whether the log can take the entry of `request` besides those of this step. A core that does not
+    /// lead appends nothing.
+    fn has_space_for(&self, request: &Request) -> bool {
+        let bytes = self.raft.staged_bytes() + command_of(request).len() + ENTRY_OVERHEAD;
+        bytes as u64 <= self.scripts.space.bytes
+            || self.raft.next_entry().is_none()
+            || planted!("effects-need-no-space")
+    }
+
     fn feed_core(&mut self, now: Now, core: &mut raft::Actions) {
         self.raft.feed(now, &mut self.inbox, core);
         self.inbox.clear();
@@ -213,6 +259,7 @@ impl<S: StateMachine> Replica<S> {
             scripts.queued_bytes -= command_of(&request).len();
             self.replies.ended(waiter.tag, Outcome::Refused(Refused::Busy));
         }
+        scripts.awaits_space &= !scripts.queue.is_empty();
     }
 
     pub(super) fn refuse_queued(&mut self, refused: Refused, mut which: impl FnMut(&Waiter) -> bool) {
@@ -237,9 +284,12 @@ impl<S: StateMachine> Replica<S> {
             return Err(Refused::Stopping);
         }
         self.check_admission(waiter.deadline).map_err(|_| Refused::Busy)?;
-        let (once, script) = match request {
+        let owner = request.owner();
+        let (once, script) = match request.unowned_mut() {
             Request::Write(command) => (None, command),
-            Request::Once { session, seq, ack, command } => (Some((*session, *seq, *ack)), command),
+            &mut Request::Once { session, seq, ack, ref mut command } => {
+                (Some(Numbered { session, owner, seq, ack }), command)
+            }
             _ => return Ok(true),
         };
         // A core that does not lead refuses it as it is.
@@ -295,13 +345,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Runs a script as the entry `id` of the fork. `None` if the cluster's version has no scripts.
-    fn run_ahead(
-        &mut self,
-        id: LogId,
-        stamp: Stamp,
-        once: Option<(u64, u64, u64)>,
-        script: &Bytes,
-    ) -> Option<Ran> {
+    fn run_ahead(&mut self, id: LogId, stamp: Stamp, once: Option<Numbered>, script: &Bytes) -> Option<Ran> {
         let Scripts { runner, ahead, audience, unread, .. } = &mut self.scripts;
         let (runner, ahead) =
             (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.cluster >= SCRIPTED)?);

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{SessionError, SessionId};
+use super::{Owner, SessionError, SessionId};
 use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 use crate::time::Millis;
@@ -94,11 +94,21 @@ impl Sessions {
         self.live.len()
     }
 
-    /// The session that an [`Owner`](super::Owner) claims. If it is another's: 0, which no session has.
-    pub(super) fn claimed(&self, claim: SessionId) -> SessionId {
-        let (owner, id) = super::Owner::of_claim(claim);
-        let is_owned = self.live.get(&id).is_some_and(|live| super::Owner::of_nonce(&live.nonce) == owner);
+    /// The session that an [`Owner`] claims. If it is another's: 0, which no session has.
+    pub(super) fn claimed(&self, claim: SessionId, owner: Option<u128>) -> SessionId {
+        let (owner, id) = Owner::of_claim(claim, owner);
+        let is_owned = self.live.get(&id).is_some_and(|live| Owner::of_nonce(&live.nonce).admits(owner));
         if is_owned { id } else { 0 }
+    }
+
+    /// Gives `nonce` to the session that its user opened by the same name before cluster version 6.
+    pub(super) fn upgrade(&mut self, nonce: &[u8]) {
+        let Some(&id) = Owner::short_nonce(nonce).and_then(|short| self.by_nonce.get(short)) else { return };
+        if let Some(old) = self.live.get(&id).filter(|_| self.by_nonce.get(nonce).is_none()) {
+            let session = Session { nonce: Arc::from(nonce), ..Session::clone(old) };
+            self.remove(id);
+            self.insert(id, session);
+        }
     }
 
     /// Ends sessions that are idle for too long at `now`, some at a time. Called for every entry before it is applied.

@@ -6,7 +6,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::envelope::{Envelope, wrap_in_place};
+use super::envelope::{Envelope, OWNER_LEN, wrap_in_place};
 use super::pending::Waiter;
 use super::session::Limits;
 use super::{
@@ -150,6 +150,12 @@ impl<S: StateMachine> Replica<S> {
             }
             Request::Read(query) => self.read(waiter, Some(query)),
             Request::Barrier => self.read(waiter, None),
+            Request::ReadIndex => {
+                let round = self.join_round(deadline)?;
+                self.pending.ask_index(round, waiter);
+                Ok(())
+            }
+
             Request::Amend(_) if !self.machine.has_catalog() => Err(Refused::NotRaised),
             Request::Reconfigure(change) => {
                 self.check_admission(deadline)?;
@@ -180,16 +186,22 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Joins the batch's round of reads.
     #[inline]
     fn read(&mut self, waiter: Waiter, query: Option<Bytes>) -> Result<(), Refused> {
-        self.check_admission(waiter.deadline)?;
+        let round = self.join_round(waiter.deadline)?;
+        self.pending.read(round, waiter, query);
+        Ok(())
+    }
+
+    /// Admits a request to the batch's round of reads.
+    #[inline]
+    fn join_round(&mut self, deadline: Micros) -> Result<raft::ReadId, Refused> {
+        self.check_admission(deadline)?;
         let round = self.round.unwrap_or_else(|| self.pending.open_round());
         if self.round.replace(round).is_none() {
             self.inbox.push(raft::Event::Read { read: round });
         }
-        self.pending.read(round, waiter, query);
-        Ok(())
+        Ok(round)
     }
 
     pub(super) fn check_admission(&self, deadline: Micros) -> Result<(), Refused> {
@@ -219,14 +231,18 @@ impl<S: StateMachine> Replica<S> {
         };
         let max_sessions = self.config.max_sessions as u64;
         let envelope = Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?;
-        if !envelope.is_well_formed() || envelope.len() > self.config.raft.max_entry_bytes {
+        let owner = request.owner();
+        if !envelope.is_well_formed()
+            || envelope.len() + owner.map_or(0, |_| OWNER_LEN) > self.config.raft.max_entry_bytes
+        {
             return Err(Refused::TooLarge);
         }
         self.check_room()?;
         let data = match wrap_in_place(&mut request) {
             Some(data) => data,
             None => {
-                Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?.encode(&mut self.entries)
+                let envelope = Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?;
+                owner.map_or_else(|| envelope.encode(&mut self.entries), |owner| envelope.encode_owned(owner))
             }
         };
         let proposal = self.pending.propose(waiter);
@@ -301,6 +317,9 @@ impl<S: StateMachine> Replica<S> {
                 let at = self.raft.read_time();
                 if at.time > 0 && self.read_times.back() != Some(&at) {
                     self.read_times.push_back(at);
+                }
+                while let Some(tag) = self.pending.index_ended(read) {
+                    self.replies.ended(tag, Outcome::ReadIndex(index));
                 }
                 self.pending.round_ready(read, index.max(at.index));
                 self.answer_reads(out);

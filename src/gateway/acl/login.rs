@@ -17,6 +17,7 @@ use crate::gateway::control::Verb;
 use crate::gateway::reply::{self, Reply, of_error};
 use crate::gateway::{Connection, Process, Step, help};
 use crate::kv::{CommandError, Group};
+use crate::raft::VERSION_6;
 use crate::replica::{Catalog, Owner};
 use crate::time::Micros;
 
@@ -68,8 +69,14 @@ impl Login {
 
     /// The owner of this connection's sessions.
     pub(crate) fn owner(&self, process: &Process) -> Owner {
-        let has_one = process.version.cluster >= Catalog::SINCE && self.name() != DEFAULT;
-        if has_one { Owner::named(self.name()) } else { Owner::default() }
+        let user = self.user.as_ref().filter(|user| user.name != DEFAULT);
+        match (user, process.version.cluster) {
+            (Some(user), VERSION_6..) if !planted!("owner-has-16-bits") => {
+                Owner::identified(&user.name, user.identity)
+            }
+            (Some(user), Catalog::SINCE..) => Owner::named(&user.name),
+            _ => Owner::default(),
+        }
     }
 }
 
@@ -79,7 +86,9 @@ impl Connection {
     pub(in crate::gateway) fn renew_login(&mut self, step: &Step<'_>) {
         let access = &step.context.process.access;
         let Some(old) = &self.login.user else { return self.log_out(step) };
-        let Some(new) = access.user(&old.name) else {
+        // One step may apply both the deletion of a user and the creation of a namesake.
+        let is_same = |new: &Arc<User>| new.identity == old.identity || planted!("namesake-inherits-logins");
+        let Some(new) = access.user(&old.name).filter(is_same) else {
             self.set_user(None, step);
             return self.dismiss();
         };
@@ -123,7 +132,7 @@ impl Connection {
         let process = step.context.process;
         let done = match arguments {
             [_, _]
-                if !process.loading
+                if !process.may_miss_users()
                     && process.access.user(DEFAULT).is_some_and(|it| !it.needs_password()) =>
             {
                 Err(Reply::error(
@@ -149,7 +158,7 @@ impl Connection {
             self.record(Reason::Auth, b"AUTH", name, step);
             self.audit(name, "AUTH", false, false, step);
             // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
-            let may_be_right = process.loading && !process.access.is_in_file(name);
+            let may_be_right = process.may_miss_users() && !process.access.is_in_file(name);
             let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
             return Err(Reply::error(if may_be_right { reply::LOADING } else { wrong }));
         };
@@ -178,7 +187,11 @@ impl Connection {
             None if self.login.is_in_reserve => Err(self.turn_away().into()),
             None => Err("NOAUTH Authentication required.".into()),
             // Its rights may be outdated. Requests for the node are refused elsewhere.
-            Some(user) if process.loading && subject.is_admin() && !process.access.is_in_file(&user.name) => {
+            Some(user)
+                if process.may_miss_users()
+                    && subject.is_admin()
+                    && !process.access.is_in_file(&user.name) =>
+            {
                 Err(reply::LOADING.into())
             }
             Some(_) if self.login.is_unrestricted => Ok(()),

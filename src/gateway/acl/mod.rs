@@ -34,7 +34,7 @@ use refusals::Refusals;
 pub(super) const DEFAULT: &[u8] = b"default";
 
 /// The names of users' records in the catalog begin with this. Their values are rules.
-const RECORD: &[u8] = b"user/";
+const RECORD: &[u8] = Catalog::USER;
 
 type Users = BTreeMap<Vec<u8>, Arc<User>>;
 
@@ -119,7 +119,11 @@ impl Access {
         if let Some(user) = self.file.borrow().0.get(name).or(parsed.get(name)) {
             return Some(Arc::clone(user));
         }
-        let user = Arc::new(User::stored(name, self.catalog.borrow().get(&record_of(name)))?);
+        let catalog = self.catalog.borrow();
+        let mut user = User::stored(name, catalog.get(&record_of(name)))?;
+        // The default user exists before its record does.
+        user.identity = if name == DEFAULT { 0 } else { catalog.identity(name) };
+        let user = Arc::new(user);
         parsed.insert(name.into(), Arc::clone(&user));
         Some(user)
     }

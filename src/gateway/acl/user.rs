@@ -18,6 +18,8 @@ const MATCHING_STEPS: u64 = 4_000_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct User {
     pub(super) name: Vec<u8>,
+    /// Tells it from earlier and later users of that name: see `Catalog::identity`. 0 for a user of a file.
+    pub(super) identity: u64,
     is_on: bool,
     accepts_any: bool,
     passwords: Vec<Hash>,

@@ -115,6 +115,32 @@ fn a_change_holds_for_the_next_command_and_builds_on_what_this_node_has_missed()
 }
 
 #[test]
+fn a_login_ends_with_its_user_although_a_namesake_follows_in_the_same_step() {
+    for deletes in [false, true] {
+        let mut h = Harness::raised("");
+        h.process.version = Version::new(crate::raft::VERSION_6, 0);
+        assert_eq!(h.run("acl setuser app on >leaked +get;auth app leaked"), "+OK|+OK|");
+        for rules in [&b""[..], b"on nopass ~* +@all"].into_iter().skip(usize::from(!deletes)) {
+            let mut amendment = crate::replica::Amendment::default();
+            amendment.set(&h.catalog, b"user/app", rules);
+            h.outcome(&amendment.into_request());
+        }
+        h.process.access.adopt(&h.catalog);
+        assert_eq!((&h.run("get secret")[..], h.closed), if deletes { ("", true) } else { ("$-1|", false) });
+    }
+}
+
+#[test]
+fn a_node_that_waits_to_be_added_takes_orders_only_from_users_of_its_file() {
+    let mut h = Harness::raised("user admin on >p +@all");
+    h.process.lacks_users = true;
+    for command in ["config set maxclients 5", "client kill type normal", "auth app p"] {
+        assert!(h.run(command).starts_with("-LOADING"), "{command}");
+    }
+    assert_eq!(h.run("ping;auth admin p;acl log reset"), "+PONG|+OK|+OK|");
+}
+
+#[test]
 fn a_login_outlasts_a_new_password_unless_the_node_had_missed_it() {
     let mut h = Harness::raised("");
     assert_eq!(h.run("config set requirepass p;ping"), "+OK|+PONG|");

@@ -260,3 +260,25 @@ fn nobody_can_tell_whether_commands_were_joined() {
         assert_eq!(replies[0], replies[2], "{script}");
     }
 }
+
+/// The client reads slowly, so the cause of the refusal is over before its second write is parsed.
+#[test]
+fn a_write_that_the_gateway_refuses_stops_its_pipeline() {
+    for is_loading in [true, false] {
+        let mut h = Harness::with(&Settings { output_soft_limit: 1, max_joined: 0, ..Settings::default() });
+        h.process.loading = is_loading;
+        if !is_loading {
+            h.feed(b"SET a 1\r\nSET b 1\r\n");
+            h.answer(Outcome::Refused(Refused::Busy));
+            h.output();
+        }
+        h.feed(b"SET balance 0\r\nSET paid yes\r\n");
+        h.process.loading = false;
+        for _ in 0..3 {
+            h.settle();
+            h.output();
+            h.step(Event::Wake);
+        }
+        assert_eq!(h.say("EXISTS balance paid\r\n"), ":0\r\n", "loading: {is_loading}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Subscribers that read too slowly.
+//! Where a subscription begins, and subscribers that read too slowly.
 
 use super::*;
 use crate::gateway::Push;
@@ -24,4 +24,22 @@ fn a_subscriber_is_closed_when_8_mib_have_waited_for_a_minute() {
         }
         assert_eq!(deliver(&mut h, 1, 1), catches_up);
     }
+}
+
+#[test]
+fn a_subscription_begins_at_the_index_of_the_leader_or_not_at_all() {
+    let subscribed = |outcome| {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        h.feed(b"SUBSCRIBE news\r\nPING\r\n");
+        assert_eq!(h.requests[0].2, Request::ReadIndex);
+        h.answer(outcome);
+        let confirmed = h.text().contains("subscribe");
+        // The message has index 100, and this node has committed 41.
+        assert!(deliver(&mut h, 0, 1));
+        (confirmed, h.text().contains("message"), h.closed)
+    };
+    assert_eq!(subscribed(Outcome::ReadIndex(99)), (true, true, false));
+    assert_eq!(subscribed(Outcome::ReadIndex(100)), (true, false, false));
+    assert_eq!(subscribed(Outcome::Refused(replica::Refused::TimedOut)), (false, false, true));
 }

@@ -17,6 +17,13 @@ pub(super) struct Asking {
     pub(super) request: Request,
 }
 
+impl Asking {
+    /// Whether it needs this node's state. A read index does not, however slow the node is.
+    fn needs_state(&self) -> bool {
+        self.request != Request::ReadIndex
+    }
+}
+
 impl Requests {
     /// Reads of this node's clients in its replica.
     fn client_reads(&self) -> usize {
@@ -39,7 +46,7 @@ impl<S: StateMachine> Node<S> {
         if planted!("slow-reads-stay") {
             return;
         }
-        let Some((_, first)) = self.requests.asking.first_key_value() else { return };
+        let Some(first) = self.requests.asking.values().find(|asking| asking.needs_state()) else { return };
         let (now, patience) = (self.now.mono, self.patience());
         let due = first.since.saturating_add(patience);
         if due > now {
@@ -56,9 +63,12 @@ impl<S: StateMachine> Node<S> {
 
     /// Asks all reads again that wait for this node's replica. Its late answers to them are ignored.
     pub(super) fn give_up_own_reads(&mut self) {
-        for (tag, Asking { deadline, request, .. }) in core::mem::take(&mut self.requests.asking) {
-            if let Some(Origin { from: From::Client(id), epoch, .. }) = self.requests.local.remove(tag) {
-                self.ask_again(id, epoch, deadline, request);
+        for (tag, asking) in core::mem::take(&mut self.requests.asking) {
+            if !asking.needs_state() {
+                self.requests.asking.insert(tag, asking);
+            } else if let Some(Origin { from: From::Client(id), epoch, .. }) = self.requests.local.remove(tag)
+            {
+                self.ask_again(id, epoch, asking.deadline, asking.request);
             }
         }
     }

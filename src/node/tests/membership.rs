@@ -37,6 +37,22 @@ fn changed(outcome: &Outcome) -> bool {
 }
 
 #[test]
+fn a_node_lacks_the_users_of_its_cluster_until_it_is_added() {
+    let mut world = World::running(3);
+    world.add(4, joiner(4, 77, &[1, 2, 3]));
+    world.start(4);
+    world.run_for(1_000_000);
+    let mut process = crate::gateway::Process::default();
+    process.follow(world.node(4));
+    assert!(world.node(4).lacks_catalog() && !process.loading && !world.node(1).lacks_catalog());
+    let logins = process.access.generation();
+    assert!(changed(&change(&mut world, vec![add(4, 77)])));
+    world.run_until(5_000_000, |world| !world.node(4).lacks_catalog());
+    process.follow(world.node(4));
+    assert!(process.access.generation() > logins, "they are judged again");
+}
+
+#[test]
 pub(super) fn a_leader_that_stops_hands_over_first_and_answers_what_it_took() {
     let mut world = World::running(3);
     let leader = world.leader();

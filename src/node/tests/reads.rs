@@ -47,3 +47,19 @@ fn after_a_read_that_is_asked_again_later_ones_are_asked_again() {
     let answers = [first, second].map(|read| world.answer(follower, read));
     assert!(matches!(&answers[0], Outcome::Reply(_)) && answers[0] == answers[1], "{answers:?}");
 }
+
+#[test]
+fn a_follower_that_cannot_apply_the_log_gets_the_read_index() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.machine(follower).disk.full = true;
+    while !world.node(follower).is_disk_full() {
+        world.write_through(leader, &[b'a'; 30 << 10]);
+        world.run_for(100_000);
+    }
+    (0..3).for_each(|_| _ = world.write_through(leader, &[b'a'; 100 << 10]));
+    let [barrier, index] = [Request::Barrier, Request::ReadIndex].map(|request| world.ask(follower, request));
+    assert_eq!(world.answer(follower, barrier), Outcome::Refused(Refused::TimedOut));
+    let commit = world.node(leader).replica().unwrap().status().commit;
+    assert_eq!(world.answer(follower, index), Outcome::ReadIndex(commit));
+}

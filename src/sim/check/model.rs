@@ -189,7 +189,9 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::Transfer(_)
             | Request::Raise(_)
             | Request::Amend(_)
-            | Request::Barrier => {}
+            | Request::Barrier
+            | Request::ReadIndex
+            | Request::Owned(_) => {}
         }
         out.into()
     }

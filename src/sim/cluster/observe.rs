@@ -45,13 +45,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// A batch goes to the log lane.
     pub(super) fn observe_batch(&mut self, node: NodeId, batch: &DiskBatch) {
-        self.trace.event(self.now, node, || {
-            let written = batch.ops.iter().map(|op| match op {
-                DiskOp::WriteAt { data, .. } => data.iter().map(Bytes::len).sum(),
-                _ => 0,
-            });
-            What::Persist { batch: batch.id, bytes: written.sum() }
-        });
+        self.trace.event(self.now, node, || What::Persist { batch: batch.id, bytes: written_bytes(batch) });
     }
 
     /// The network has decided about a frame.
@@ -131,6 +125,14 @@ impl<S: StateMachine> Cluster<S> {
     }
 }
 
+pub(super) fn written_bytes(batch: &DiskBatch) -> usize {
+    let written = batch.ops.iter().map(|op| match op {
+        DiskOp::WriteAt { data, .. } => data.iter().map(Bytes::len).sum(),
+        _ => 0,
+    });
+    written.sum()
+}
+
 /// The kind of a request and the state machine's bytes.
 fn request_in_words(request: &Request) -> Vec<Bytes> {
     let words;
@@ -141,6 +143,8 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::CloseSession { .. } => ("close-session", b""),
         Request::Amend(amendment) => ("amend", amendment),
         Request::Barrier => ("barrier", b""),
+        Request::ReadIndex => ("read-index", b""),
+        Request::Owned(owned) => return request_in_words(&owned.request),
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {

@@ -183,6 +183,11 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("outgrown-promise-is-kept", Node, "a sole voter that was set back writes on until its log is as long as it had promised", "set back"),
     bug("sole-voter-stops-its-witnesses", Node, "a healthy member believes a node that was set back that it was removed", "halted"),
     bug("script-evicts-at-its-first-write", Kv, "a key that a script has read is evicted before the script writes it", "model"),
+    bug("effects-need-no-space", Replica, "the effects of a script are appended although the full disk has no space for them", "space"),
+    bug("subscription-begins-at-own-commit", Gateway, "a subscriber at a follower that lags gets old messages", "messages"),
     bug("latest-heartbeat-tells-the-time", Raft, "a paused voter takes an old heartbeat for new, and log time loses the pause", "lifetimes"),
     bug("idle-mark-lacks-the-commit", Storage, "a lone survivor does not know that its last amendment is committed, and serves no backup", "backup"),
+    bug("namesake-inherits-logins", Gateway, "the connection of a deleted user goes on as a new user of that name", "rights"),
+    bug("owner-has-16-bits", Replica, "two users whose names have the same short hash share a session", "sessions"),
+    bug("own-refusal-leaves-a-gap", Gateway, "the gateway itself refuses a write, and the rest of its pipeline runs when the cause is over", "writes"),
 ];

@@ -166,7 +166,9 @@ impl<'a, M: Model> Sweep<'a, M> {
                 | Request::Transfer(_)
                 | Request::Raise(_)
                 | Request::Amend(_)
-                | Request::Barrier,
+                | Request::Barrier
+                | Request::ReadIndex
+                | Request::Owned(_),
             )
             | None => {}
         }
