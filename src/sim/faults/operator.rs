@@ -60,6 +60,11 @@ impl Operator {
         self.agenda.next_at().into_iter().chain(self.tidies_at).min()
     }
 
+    /// Whether it waits for no answer.
+    pub(in crate::sim) fn is_idle(&self) -> bool {
+        self.asked.is_empty()
+    }
+
     /// Does what is due.
     pub fn act<S: StateMachine>(&mut self, cluster: &mut Cluster<S>, nemesis: &mut Nemesis) -> Checked<()> {
         self.listen(cluster);

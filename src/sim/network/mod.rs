@@ -104,6 +104,10 @@ pub struct Network {
     cuts: Cuts,
     /// Until when a direction holds what is sent.
     clogs: BTreeMap<(NodeId, NodeId), Micros>,
+    /// The bytes per second of each direction, if they are limited.
+    bandwidth: Option<u64>,
+    /// Until when a direction is busy with the frames that were sent.
+    busy: BTreeMap<(NodeId, NodeId), Micros>,
     /// Two nodes, ascending, of whose next connection the first word is late, and by how much.
     held: Option<(NodeId, NodeId, Micros)>,
     ends: BTreeMap<LinkId, End>,
@@ -121,6 +125,8 @@ impl Network {
             broken_by_cuts: 62,
             cuts: Cuts::new(),
             clogs: BTreeMap::new(),
+            bandwidth: None,
+            busy: BTreeMap::new(),
             held: None,
             ends: BTreeMap::new(),
             last_link: 0,
@@ -147,6 +153,12 @@ impl Network {
     /// Sets the weather of one direction between two nodes.
     pub fn set_weather_from(&mut self, from: NodeId, to: NodeId, weather: Weather) {
         self.set_weather_in(Region::direction(from, to), weather);
+    }
+
+    /// Limits each direction between two nodes to so many bytes per second, or lifts the limit. A frame
+    /// then waits for those before it.
+    pub fn limit_bandwidth(&mut self, bytes_per_second: Option<u64>) {
+        self.bandwidth = bytes_per_second;
     }
 
     /// Cuts one direction. Frames sent from now on do not arrive.
@@ -313,6 +325,7 @@ impl Network {
         }
         // Even a loose frame comes after the ordered ones, such as the handshake, that it was sent after.
         let soonest = self.release(now, from, peer, weather).max(last);
+        let soonest = self.transmit(soonest, (from, peer), parcel.bytes);
         let at = match parcel.care {
             Care::Ordered => smallvec![(now + weather.delay(&mut self.rng)).max(soonest)],
             Care::Loose => self.loose_arrivals(now, weather, soonest),
@@ -367,6 +380,14 @@ impl Network {
         }
         self.counts.clogged += 1;
         until
+    }
+
+    /// When the last byte of a frame has left, if the first one may at `from`.
+    fn transmit(&mut self, from: Micros, direction: (NodeId, NodeId), bytes: usize) -> Micros {
+        let Some(bandwidth) = self.bandwidth else { return from };
+        let busy = self.busy.entry(direction).or_default();
+        *busy = from.max(*busy) + bytes as u64 * 1_000_000 / bandwidth.max(1);
+        *busy
     }
 
     fn loose_arrivals(&mut self, now: Micros, weather: Weather, soonest: Micros) -> SmallVec<[Micros; 2]> {
