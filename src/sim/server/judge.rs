@@ -1,0 +1,234 @@
+//! Compares what clients saw with what the log has done. Each function checks one promise.
+
+use std::collections::BTreeMap;
+use std::format;
+use std::string::String;
+use std::vec::Vec;
+
+use super::MS;
+use super::clients::{Ask, Call, Conversation, History};
+use super::model::{Log, State};
+use crate::codec::resp::Value;
+use crate::raft::LogIndex;
+use crate::sim::Tally;
+use crate::time::Micros;
+
+/// By how many milliseconds log time may part from true time within an episode: drift, and the way of a
+/// heartbeat and a vote.
+const TOLERANCE: i64 = 20;
+
+type Verdict = Result<(), String>;
+
+pub(super) fn all(history: &History, log: &Log, steady: &[(Micros, Micros)], tally: &mut Tally) -> Verdict {
+    tally.add_many("keys evicted", log.evictions);
+    let mut owners = BTreeMap::new();
+    for conversation in history.values() {
+        let mut check = || {
+            writes(conversation, log, tally)?;
+            order(conversation, log, tally)?;
+            rights(conversation, log, tally)?;
+            sessions(conversation, log, &mut owners, tally)?;
+            messages(conversation, log, tally)
+        };
+        check().map_err(|what| format!("{what}, at {:?}", conversation.node))?;
+    }
+    steady.iter().try_for_each(|span| lifetimes(history, log, *span, tally))
+}
+
+/// Whether a reply says that nothing was done, and that the command may be sent again.
+fn is_refusal(reply: &Value) -> bool {
+    matches!(reply.error_code(), Some(b"TRYAGAIN" | b"CLUSTERDOWN" | b"MISCONF" | b"LOADING"))
+}
+
+/// Where the write of a call ran.
+fn index_of(call: &Call, log: &Log) -> Option<LogIndex> {
+    let Ask::Write { number, is_once: false } = call.ask else { return None };
+    log.ran.get(&number).map(|(index, _)| *index)
+}
+
+fn states(log: &Log, from: LogIndex, to: LogIndex) -> &[State] {
+    log.states.get(from as usize..=to as usize).unwrap_or_default()
+}
+
+/// An acknowledged write is in the log with its reply. A refused one is not, nor is the rest of its pipeline.
+fn writes(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
+    let mut broken = None;
+    for call in &conversation.calls {
+        let Ask::Write { number, is_once } = call.ask else { continue };
+        let (reply, ran) = (call.answer.as_ref().map(|(reply, _)| reply), log.ran.get(&number));
+        let refusal = broken.filter(|(batch, _)| *batch == call.batch).map(|(_, reply)| reply);
+        let (met, is_right) = match (reply, ran) {
+            _ if refusal.is_some() && !is_once && ran.is_some() => ("", false),
+            (None, _) => ("writes: connection lost", true),
+            (Some(reply), _) if reply.error_code() == Some(b"UNDETERMINED") => ("writes: undetermined", true),
+            (Some(reply), _) if is_refusal(reply) => {
+                broken = Some((call.batch, refusal.unwrap_or(reply)));
+                let is_full = reply.error_code() == Some(b"MISCONF");
+                (if is_full { "writes: disk full" } else { "writes: refused" }, is_once || ran.is_none())
+            }
+            (Some(reply), Some((_, None))) => ("writes: acknowledged", matches!(reply, Value::Integer(_))),
+            (Some(reply), Some((_, Some(expected)))) => ("writes: acknowledged", reply == expected),
+            (Some(Value::Error(text)), None) if text.starts_with(b"ERR the script") => {
+                ("writes: aborted", true)
+            }
+            (Some(reply), None) => {
+                let is_logged = log.out_of_memory.iter().any(|index| is_once || *index > call.sent.committed);
+                ("writes: out of memory", reply.error_code() == Some(b"OOM") && is_logged)
+            }
+        };
+        if !is_right {
+            let behind = refusal.map_or_else(String::new, |refusal| format!(" behind {refusal:?}"));
+            return Err(format!("writes: operation {number} got {reply:?}{behind}, and the log has {ran:?}"));
+        }
+        tally.add(met);
+    }
+    Ok(())
+}
+
+/// The calls of a connection take effect in their order, each between its sending and its reply.
+fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
+    let mut reached = 0;
+    for call in &conversation.calls {
+        let Some((reply, answered)) = call.answer.as_ref().filter(|(reply, _)| !is_refusal(reply)) else {
+            continue;
+        };
+        if let Ask::Read(read) = &call.ask {
+            let from = reached.max(call.sent.committed);
+            let fits = |state: &State| state.read(read).as_ref() == Some(reply);
+            let Some(found) = states(log, from, answered.committed).iter().position(fits) else {
+                let to = answered.committed;
+                return Err(format!("order: {read:?} got {reply:?}, which no state from {from} to {to} has"));
+            };
+            reached = from + found as LogIndex;
+            tally.add("reads answered");
+        } else if let Some(index) = index_of(call, log).filter(|_| reply.error_code().is_none()) {
+            if index < reached {
+                return Err(format!(
+                    "order: {:?} ran at {index}, and an earlier call at {reached}",
+                    call.ask
+                ));
+            }
+            reached = index;
+        }
+    }
+    Ok(())
+}
+
+/// The place in `USERS` of a connection's user, and the index at which that was created.
+fn user_of(conversation: &Conversation, log: &Log) -> Result<Option<(usize, LogIndex)>, String> {
+    let Some((user, grant)) = conversation.login() else { return Ok(None) };
+    let found = log.states.iter().find_map(|state| state.users[user].filter(|it| it.grant == grant));
+    Ok(Some((
+        user,
+        found.ok_or_else(|| format!("rights: password {grant} was accepted, and never set"))?.born,
+    )))
+}
+
+/// A command is judged by rules of the very user who logged in, and by none older than its node has applied.
+fn rights(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
+    let Some((user, born)) = user_of(conversation, log)? else { return Ok(()) };
+    for call in &conversation.calls {
+        let Some((reply, answered)) = &call.answer else { continue };
+        let is_denied = reply.error_code() == Some(b"NOPERM");
+        let grant = match call.ask {
+            Ask::LogIn { grant, .. } | Ask::Key { grant } if is_denied || reply.error_code().is_none() => {
+                Some(grant)
+            }
+            _ => None,
+        };
+        let explains = |state: &State| {
+            let fits = |own| grant.is_none_or(|grant| (grant != own) == is_denied);
+            state.users[user].is_some_and(|it| it.born == born && fits(it.grant))
+        };
+        if !states(log, call.sent.applied, answered.committed).iter().any(explains) {
+            return Err(format!(
+                "rights: the user of index {born} got {reply:?} for {:?}, {:?}",
+                call.ask, call.sent
+            ));
+        }
+        tally.add(if is_denied { "rights: denied" } else { "rights: granted" });
+    }
+    Ok(())
+}
+
+/// No two users open or use the same session.
+fn sessions(
+    conversation: &Conversation,
+    log: &Log,
+    owners: &mut BTreeMap<i64, LogIndex>,
+    tally: &mut Tally,
+) -> Verdict {
+    let Some((_, born)) = user_of(conversation, log)? else { return Ok(()) };
+    for call in &conversation.calls {
+        match (&call.ask, call.answer.as_ref().map(|(reply, _)| reply)) {
+            (Ask::OpenSession, Some(&Value::Integer(id)))
+            | (&Ask::UseSession(id), Some(Value::Integer(_))) => {
+                let owner = *owners.entry(id).or_insert(born);
+                if owner != born {
+                    return Err(format!(
+                        "sessions: the users of index {owner} and {born} share session {id}"
+                    ));
+                }
+                tally.add("sessions: own");
+            }
+            (Ask::UseSession(_), Some(reply)) if reply.error_code() == Some(b"SESSIONEXPIRED") => {
+                tally.add("sessions: another's")
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// A subscriber gets no message from before SUBSCRIBE, and each one from the confirmation on, once and in
+/// order, until it is closed. The deletion of its user closes it.
+fn messages(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
+    let got = &conversation.messages;
+    let Some(call) = conversation.calls.iter().find(|call| matches!(call.ask, Ask::Subscribe)) else {
+        return Ok(());
+    };
+    let Some((Value::Array(_), confirmed)) = &call.answer else { return Ok(()) };
+    let behind = |index| log.messages.partition_point(|(at, _)| *at <= index);
+    let (earliest, latest) = (behind(call.sent.committed), behind(confirmed.committed));
+    let first = got.first().map_or(Some(latest), |first| log.messages.iter().position(|(_, it)| it == first));
+    let Some(first) = first.filter(|first| (earliest..=latest).contains(first)) else {
+        return Err(format!(
+            "messages: the first was the log's {first:?}, and not one from {earliest} to {latest}"
+        ));
+    };
+    let due: Vec<usize> = log.messages[first..].iter().map(|(_, number)| *number).collect();
+    if !due.starts_with(got) || (conversation.is_open && due.len() > got.len()) {
+        let right = due.iter().zip(got).take_while(|(due, got)| due == got).count();
+        return Err(format!("messages: {:?} came where {:?} was due", got.get(right), due.get(right)));
+    }
+    if let Some((user, born)) = user_of(conversation, log)?
+        && let Some((last, _)) = log.messages[first..first + got.len()].last()
+        && log.states[*last as usize].users[user].is_none_or(|it| it.born != born)
+    {
+        return Err(format!("rights: the user of index {born} got the message of {last} after its deletion"));
+    }
+    tally.add_many("messages delivered", got.len() as u64);
+    Ok(())
+}
+
+/// Between `from` and `to`, log time passes as true time does, and so do the lifetimes that the model counts by it.
+fn lifetimes(history: &History, log: &Log, (from, to): (Micros, Micros), tally: &mut Tally) -> Verdict {
+    // By how much log time is ahead of true time, at least and at most.
+    let (mut least, mut most) = (i64::MIN, i64::MAX);
+    for call in history.values().flat_map(|conversation| &conversation.calls) {
+        let Some((index, (reply, answered))) = index_of(call, log).zip(call.answer.as_ref()) else {
+            continue;
+        };
+        if reply.error_code().is_none() && from <= call.sent.at && answered.at <= to {
+            let ahead = |at: Micros| log.states[index as usize].time as i64 - (at / MS) as i64;
+            (least, most) = (least.max(ahead(answered.at)), most.min(ahead(call.sent.at)));
+            tally.add("writes timed");
+        }
+    }
+    match least.saturating_sub(most) {
+        parted if parted > TOLERANCE => {
+            Err(format!("lifetimes: log time and true time have parted by {parted} ms"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,194 @@
+//! Replays the committed log by the manual's rules: what each write must have answered, and which state,
+//! users and messages there were at each index.
+
+use std::collections::BTreeMap;
+use std::string::String;
+use std::vec::Vec;
+use std::{format, vec};
+
+use super::clients::USERS;
+use super::ops::{KEYS, Op, Part, mark_in, words};
+use crate::codec::resp::{Value, write};
+use crate::kv::{COMMANDS, OOM, pipelined};
+use crate::raft::{LogIndex, Version};
+use crate::replica::{Catalog, Context, Request, request_of};
+use crate::sim::Committed;
+use crate::sim::check::{KvModel, KvOp, Model};
+use crate::time::Millis;
+
+/// What a key counts for `maxmemory` besides its name and value.
+const PER_KEY: u64 = 96;
+
+/// A user of the catalog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct User {
+    /// The index at which it was created.
+    pub(super) born: LogIndex,
+    /// The number of its password and of its one key.
+    pub(super) grant: u64,
+}
+
+/// The state after an entry.
+#[derive(Debug, Clone, Default)]
+pub(super) struct State {
+    keys: KvModel,
+    catalog: Catalog,
+    pub(super) time: Millis,
+    index: LogIndex,
+    /// In the order of [`USERS`].
+    pub(super) users: [Option<User>; USERS.len()],
+}
+
+/// What the log has done.
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    /// By index, from 0.
+    pub(super) states: Vec<State>,
+    /// The operations that ran, by their numbers: where, and with which reply. That of PUBLISH is unknown.
+    pub(super) ran: BTreeMap<usize, (LogIndex, Option<Value>)>,
+    /// Index and number of each message.
+    pub(super) messages: Vec<(LogIndex, usize)>,
+    /// The entries of transactions with scripts that were refused for `maxmemory`. They have no mark.
+    pub(super) out_of_memory: Vec<LogIndex>,
+    pub(super) evictions: u64,
+}
+
+impl Log {
+    /// Fails if a write ran twice, or if a script in the log has not seen exactly the entries before it.
+    pub(super) fn replay(entries: &[Committed], ops: &[Op]) -> Result<Self, String> {
+        let mut state = State::default();
+        let mut log = Self { states: vec![state.clone()], ..Self::default() };
+        for entry in entries {
+            (state.index, state.time) = (entry.id.index, entry.stamp.unix_ms);
+            match entry.command.as_deref().and_then(request_of) {
+                Some(Request::Write(all)) => {
+                    let commands = pipelined(&all).unwrap_or_else(|| vec![all]);
+                    commands.iter().try_for_each(|command| log.apply(&mut state, command, false, ops))?;
+                }
+                Some(Request::Once { command, .. }) => log.apply(&mut state, &command, true, ops)?,
+                Some(Request::Amend(amendment)) => {
+                    // Before version 6 the catalog knows no identities, so `born` is the model's own.
+                    state.catalog.amend(entry.id, Version::FIRST, &amendment, &mut Vec::new());
+                    state.follow_users();
+                }
+                _ => {}
+            }
+            log.states.push(state.clone());
+        }
+        Ok(log)
+    }
+
+    fn apply(&mut self, state: &mut State, command: &[u8], is_once: bool, ops: &[Op]) -> Result<(), String> {
+        let index = state.index;
+        let Some(number) = mark_in(command) else {
+            if command.trim_ascii_end().ends_with(OOM.as_bytes()) {
+                if state.make_room(&mut self.evictions) {
+                    return Err(format!("model: entry {index} says OOM, and there is room"));
+                }
+                self.out_of_memory.push(index);
+            }
+            return Ok(());
+        };
+        if self.ran.contains_key(&number) {
+            return if is_once { Ok(()) } else { Err(format!("exactly once: operation {number} ran twice")) };
+        }
+        let op = &ops[number];
+        let reply = self.run(state, op, number);
+        let mut bytes = Vec::new();
+        reply.iter().for_each(|reply| write::value(&mut bytes, reply));
+        if op.has_script() && (op.aborts() || !command.ends_with(&bytes)) {
+            let end = command[command.len().saturating_sub(200)..].escape_ascii();
+            return Err(format!("model: entry {index} ends with {end}, and there {op:?} gives {reply:?}"));
+        }
+        self.ran.insert(number, (index, reply));
+        Ok(())
+    }
+
+    /// Keys are evicted before an operation, and the size at that moment decides about all its commands.
+    fn run(&mut self, state: &mut State, op: &Op, number: usize) -> Option<Value> {
+        let grows =
+            op.parts().iter().any(|part| matches!(part, Part::Command(line) if has_flag(line, "denyoom")));
+        let has_room = !(grows || op.has_script()) || state.make_room(&mut self.evictions);
+        if grows && !has_room {
+            return Some(Value::Error(OOM.into()));
+        }
+        let (index, mut replies) = (state.index, Vec::new());
+        for part in op.parts() {
+            replies.extend(state.run(part, has_room, || self.messages.push((index, number))));
+        }
+        if matches!(op, Op::Multi(_)) { Some(Value::Array(replies)) } else { replies.pop() }
+    }
+}
+
+fn has_flag(line: &str, flag: &str) -> bool {
+    let name = line.split(' ').next().unwrap_or_default();
+    COMMANDS.iter().any(|info| info.name.eq_ignore_ascii_case(name) && info.flags.contains(&flag))
+}
+
+impl State {
+    /// The reply to a read.
+    pub(super) fn read(&self, part: &Part) -> Option<Value> {
+        self.clone().run(part, true, || {})
+    }
+
+    fn run(&mut self, part: &Part, has_room: bool, mut publish: impl FnMut()) -> Option<Value> {
+        let mut call = |line: &str| {
+            if line.starts_with("PUBLISH") {
+                publish();
+                return None;
+            }
+            Some(self.say(line))
+        };
+        match part {
+            Part::Command(line) => call(line),
+            Part::Script(lines) => {
+                // As in Redis, a script that has begun to write may finish.
+                let mut may_grow = has_room;
+                let replies = lines.iter().filter_map(|line| {
+                    if !may_grow && has_flag(line, "denyoom") {
+                        return Some(Value::Error(OOM.into()));
+                    }
+                    may_grow |= has_flag(line, "write");
+                    call(line)
+                });
+                Some(Value::Array(replies.collect()))
+            }
+        }
+    }
+
+    fn say(&mut self, line: &str) -> Value {
+        self.keys.step(Context::at(self.index, self.time), &KvOp::Command(words(line)))
+    }
+
+    fn number(&mut self, command: &str, key: &str) -> i64 {
+        if let Value::Integer(number) = self.say(&format!("{command} {key}")) { number } else { 0 }
+    }
+
+    /// Evicts what the policy allows. Returns whether the data is within `maxmemory` then.
+    fn make_room(&mut self, evictions: &mut u64) -> bool {
+        let limit = self.catalog.memory_limit();
+        if limit.bytes == 0 {
+            return true;
+        }
+        loop {
+            let keys = KEYS.map(|key| (self.number("PTTL", key), key, self.number("STRLEN", key) as u64));
+            let present = keys.iter().filter(|(left, ..)| *left != -2);
+            if present.map(|(_, key, len)| key.len() as u64 + len + PER_KEY).sum::<u64>() <= limit.bytes {
+                return true;
+            }
+            let Some((_, key, _)) = keys.iter().filter(|(left, ..)| limit.evicts && *left >= 0).min() else {
+                return false;
+            };
+            self.number("DEL", key);
+            *evictions += 1;
+        }
+    }
+
+    fn follow_users(&mut self) {
+        for (name, user) in USERS.iter().zip(&mut self.users) {
+            let rules = String::from_utf8_lossy(self.catalog.get(format!("user/{name}").as_bytes()));
+            let grant = rules.split(' ').find_map(|rule| rule.strip_prefix("~own:")?.parse().ok());
+            *user = grant.map(|grant| User { born: user.map_or(self.index, |user| user.born), grant });
+        }
+    }
+}
