@@ -21,6 +21,7 @@
 //!
 //! * **To test this project:** `quorate sim --runs 1000`. See [the page on
 //!   testing](crate::docs::testing).
+//! * **To test the whole server**, with users, scripts and restores: `quorate sim --server`. See [`server`].
 //! * **To test a state machine of your own:** [`check_machine`] for its rules, and [`hunt`] for whole
 //!   clusters of it. See [`conformance`].
 //! * **To test a driver's disk:** [`check_disk`].
@@ -43,6 +44,7 @@ pub mod planted;
 pub mod queue;
 pub mod run;
 pub mod scripts;
+pub mod server;
 pub mod shrink;
 pub mod tally;
 pub mod trace;

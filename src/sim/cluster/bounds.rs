@@ -20,7 +20,9 @@ impl<S: StateMachine> Cluster<S> {
     /// Gives a new node what a server sets beside its configuration.
     pub(super) fn set_up(&self, node: &mut crate::node::Node<S>) {
         node.set_thrifty(true);
-        (self.equip)(node);
+        if let Some(equip) = self.equip {
+            equip(node);
+        }
         if let Some(cost) = self.entry_cost {
             node.measure_log_by_restart(cost);
         }

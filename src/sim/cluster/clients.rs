@@ -2,26 +2,23 @@
 //! Connections split the bytes arbitrarily and break when the node's process ends.
 
 use std::boxed::Box;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::string::String;
 use std::vec::Vec;
 
 use bytes::Bytes;
 
+use super::gateways::Gateway;
 use super::pipeline::{Ask, Ended, Pipeline};
 use super::settings::addresses;
 use super::{Cluster, Happening};
 use crate::client::{self, CallId, CallKind, Clerk, ClerkError};
 use crate::codec::resp::Value;
-use crate::gateway::{self, Connection, Context};
-use crate::node::{Event, RequestId};
+
 use crate::raft::NodeId;
-use crate::replica::{Outcome, SessionError, SessionId, StateMachine};
+use crate::replica::{SessionId, StateMachine};
 use crate::sim::census::met;
 use crate::time::Micros;
-
-/// The bytes of two or three short commands.
-const SHORT_JOINED: usize = 64;
 
 /// Names a clerk of a cluster.
 pub type ClerkId = usize;
@@ -33,6 +30,8 @@ pub(super) enum Wire {
     Connects { clerk: ClerkId, link: client::LinkId, endpoint: String },
     /// Bytes of a clerk arrive at the gateway.
     Asks { connection: u64 },
+    /// A slow client reads again.
+    Reads { connection: u64 },
     /// A clerk has closed its end.
     Ends { connection: u64 },
     /// Something reaches a clerk.
@@ -45,11 +44,13 @@ pub(super) enum Wire {
 #[derive(Debug)]
 pub(super) struct Client {
     caller: Caller,
-    links: BTreeMap<client::LinkId, u64>,
+    pub(super) links: BTreeMap<client::LinkId, u64>,
     /// Connections that broke: what is still on its way to the clerk is lost.
     broken: BTreeSet<client::LinkId>,
     /// The only nodes that it reaches; `None` for all.
-    reach: Option<BTreeSet<NodeId>>,
+    pub(super) reach: Option<BTreeSet<NodeId>>,
+    /// Whether it reads a few bytes at a time.
+    pub(super) is_slow: bool,
     /// Calls that have not ended, with their names in the log once they have one.
     open: BTreeMap<CallId, Option<(SessionId, u64)>>,
     done: BTreeMap<CallId, Result<Value, ClerkError>>,
@@ -60,6 +61,8 @@ pub(super) struct Client {
 enum Caller {
     Clerk(Box<Clerk>),
     Pipeline(Box<Pipeline>),
+    /// A scenario reads and writes the bytes of its one connection.
+    Socket,
 }
 
 /// A call that has ended.
@@ -82,20 +85,6 @@ pub struct Finished {
     pub broken: Option<&'static str>,
 }
 
-/// The node's end of a connection.
-#[derive(Debug)]
-pub(super) struct Gateway {
-    pub(super) node: NodeId,
-    connection: Connection,
-    clerk: ClerkId,
-    link: client::LinkId,
-    /// What the clerk has written and the gateway has not read, in order: a stopped process reads it later.
-    pipe: VecDeque<Bytes>,
-    /// When the last bytes arrive, in each direction: later ones come later.
-    asked: Micros,
-    answered: Micros,
-}
-
 impl Client {
     fn new(caller: Caller) -> Self {
         Self {
@@ -103,6 +92,7 @@ impl Client {
             links: BTreeMap::new(),
             broken: BTreeSet::new(),
             reach: None,
+            is_slow: false,
             open: BTreeMap::new(),
             done: BTreeMap::new(),
         }
@@ -138,6 +128,27 @@ impl<S: StateMachine> Cluster<S> {
         let pipeline = Pipeline::new(config.endpoints, config.seed as u64);
         self.clients.push(Client::new(Caller::Pipeline(Box::new(pipeline))));
         self.clients.len() - 1
+    }
+
+    /// Opens a connection to `node`, whose bytes the caller writes and reads.
+    pub(in crate::sim) fn open_socket(&mut self, node: NodeId, is_slow: bool) -> ClerkId {
+        self.clients.push(Client { is_slow, ..Client::new(Caller::Socket) });
+        let socket = self.clients.len() - 1;
+        self.accept(socket, 0, &addresses(node).client);
+        socket
+    }
+
+    pub(in crate::sim) fn write_socket(&mut self, socket: ClerkId, bytes: Bytes) {
+        self.ask_gateway(socket, 0, bytes);
+    }
+
+    pub(in crate::sim) fn close_socket(&mut self, socket: ClerkId) {
+        self.perform_for_clerk(socket, std::vec![client::Action::Close { link: 0 }]);
+    }
+
+    /// What has arrived at sockets since the last call. `None` is the end of a connection.
+    pub(in crate::sim) fn read_sockets(&mut self) -> Vec<(ClerkId, Option<Bytes>)> {
+        core::mem::take(&mut self.received)
     }
 
     /// The settings of a clerk that knows all nodes.
@@ -204,6 +215,7 @@ impl<S: StateMachine> Cluster<S> {
         let now = self.now;
         let calls: Vec<CallId> = match &mut self.clients[clerk].caller {
             Caller::Pipeline(pipeline) => pipeline.send(now, asks, &mut out),
+            Caller::Socket => Vec::new(),
             Caller::Clerk(caller) => {
                 let call = |ask: &Ask| {
                     let Ask::Command(kind, words) = ask else { panic!("a clerk has no MULTI: {ask:?}") };
@@ -229,15 +241,8 @@ impl<S: StateMachine> Cluster<S> {
     pub(super) fn wire(&mut self, wire: Wire) {
         match wire {
             Wire::Connects { clerk, link, endpoint } => self.accept(clerk, link, &endpoint),
-            Wire::Asks { connection } => {
-                if let Some(gateway) = self.gateways.get_mut(&connection)
-                    && let Some(bytes) = gateway.pipe.pop_front()
-                {
-                    gateway.connection.space(bytes.len())[..bytes.len()].copy_from_slice(&bytes);
-                    gateway.connection.advance(bytes.len());
-                    self.step_gateway(connection, gateway::Event::Input);
-                }
-            }
+            Wire::Asks { connection } => self.read_gateway(connection),
+            Wire::Reads { connection } => self.write_gateway(connection),
             Wire::Ends { connection } => {
                 self.end_gateway(connection);
             }
@@ -250,6 +255,11 @@ impl<S: StateMachine> Cluster<S> {
                 let mut out = Vec::new();
                 match &mut self.clients[clerk].caller {
                     Caller::Clerk(caller) => caller.step(self.now, event, &mut out),
+                    Caller::Socket => match event {
+                        client::Event::Received { bytes, .. } => self.received.push((clerk, Some(bytes))),
+                        client::Event::Disconnected { .. } => self.received.push((clerk, None)),
+                        client::Event::Connected { .. } | client::Event::Wake => {}
+                    },
                     Caller::Pipeline(pipeline) => {
                         for ended in pipeline.step(self.now, event, &mut out) {
                             self.call_ended(clerk, ended);
@@ -258,124 +268,12 @@ impl<S: StateMachine> Cluster<S> {
                 }
                 self.perform_for_clerk(clerk, out);
             }
-            Wire::GatewayWakes { connection } => {
-                let Some(gateway) = self.gateways.get(&connection) else { return };
-                let clock = self.machines.get(&gateway.node).map(|machine| machine.clock);
-                let local = clock.unwrap_or_default().read(self.now).mono;
-                if gateway.connection.wake_at().is_some_and(|at| at <= local) {
-                    self.step_gateway(connection, gateway::Event::Wake);
-                }
-            }
-        }
-    }
-
-    /// The node's answer to a request of a gateway's; `false` when it is not a gateway's.
-    ///
-    /// # Errors
-    ///
-    /// When the clerk at the other end still waits for what this answer says that it has acknowledged.
-    pub(super) fn answer_gateway(&mut self, request: RequestId, outcome: &Outcome) -> Result<bool, String> {
-        let known = self.gateways.contains_key(&request.connection);
-        if let (Some(gateway), Outcome::Session(SessionError::Stale)) =
-            (self.gateways.get(&request.connection), outcome)
-            && self.clients[gateway.clerk].links.contains_key(&gateway.link)
-        {
-            return Err("sessions: a reply that the client waits for counts as acknowledged".into());
-        }
-        if known {
-            let (number, outcome) = (request.number, outcome.clone());
-            self.step_gateway(request.connection, gateway::Event::Reply { number, outcome });
-        }
-        Ok(known || self.ended_gateways.contains(&request.connection))
-    }
-
-    /// The process of `node` ended, and its connections with it.
-    pub(super) fn gateways_lost(&mut self, node: NodeId) {
-        let lost: Vec<u64> =
-            self.gateways.iter().filter(|(_, gateway)| gateway.node == node).map(|(&id, _)| id).collect();
-        for connection in lost {
-            self.end_gateway(connection);
-        }
-    }
-
-    fn accept(&mut self, clerk: ClerkId, link: client::LinkId, endpoint: &str) {
-        let reach = &self.clients[clerk].reach;
-        let found = self.machines.iter().find(|(id, machine)| {
-            machine.is_up()
-                && addresses(**id).client == endpoint
-                && reach.as_ref().is_none_or(|nodes| nodes.contains(id))
-        });
-        let Some((&node, machine)) = found else {
-            self.tell_clerk(self.now, clerk, client::Event::Disconnected { link });
-            return;
-        };
-        self.last_request += 1;
-        let id = self.last_request;
-        let local = machine.clock.read(self.now);
-        let defaults = gateway::Settings::default();
-        let settings = gateway::Settings {
-            // As the command has it: who does not forward, redirects.
-            redirect: !machine.config.forward,
-            // What is one entry on one connection is several on the next, and many on the third.
-            max_joined: [defaults.max_joined, SHORT_JOINED, 0][(id % 3) as usize],
-            ..defaults
-        };
-        let connection = Connection::new(id, "clerk:1", local, &settings);
-        self.clients[clerk].links.insert(link, id);
-        self.gateways.insert(
-            id,
-            Gateway {
-                node,
-                connection,
-                clerk,
-                link,
-                pipe: VecDeque::new(),
-                asked: self.now,
-                answered: self.now,
-            },
-        );
-        self.tell_clerk(self.now, clerk, client::Event::Connected { link });
-    }
-
-    fn step_gateway(&mut self, connection: u64, event: gateway::Event) {
-        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
-        let node = gateway.node;
-        let Some(machine) = self.machines.get_mut(&node) else { return };
-        let (clock, life) = (machine.clock, machine.lives);
-        let Some(running) = &mut machine.process else { return };
-        let context = Context { node: &running.status(), process: &self.process };
-        let mut out = gateway::Actions::new();
-        gateway.connection.step(clock.read(self.now), event, &context, &mut out);
-        let wake = gateway.connection.wake_at();
-        let written = gateway.connection.take_output();
-        self.answer_clerk(connection, written.into());
-        if !self.gateways.contains_key(&connection) {
-            return;
-        }
-        if let Some(at) = wake {
-            let at = clock.when(at).max(self.now);
-            self.queue.push(at, Happening::Wire(Wire::GatewayWakes { connection }));
-        }
-        while let Some(action) = out.pop() {
-            match action {
-                gateway::Action::Request { id, epoch, request } => {
-                    self.deliver(node, life, Event::Request { id, epoch, deadline: None, request });
-                }
-                gateway::Action::ListClients => {
-                    self.step_gateway(connection, gateway::Event::Clients(Vec::new()));
-                }
-                gateway::Action::TakeSnapshot => self.deliver(node, life, Event::TakeSnapshot),
-                // The simulated process takes no orders.
-                gateway::Action::Order { .. }
-                | gateway::Action::Audit { .. }
-                | gateway::Action::Listen { .. } => {}
-                gateway::Action::Close => self.end_gateway(connection),
-            }
+            Wire::GatewayWakes { connection } => self.wake_gateway(connection),
         }
     }
 
     /// Sends bytes to the clerk, in one piece or two.
-    fn answer_clerk(&mut self, connection: u64, mut bytes: Bytes) {
+    pub(super) fn answer_clerk(&mut self, connection: u64, mut bytes: Bytes) {
         if bytes.is_empty() {
             return;
         }
@@ -407,16 +305,7 @@ impl<S: StateMachine> Cluster<S> {
         self.break_connection(connection);
     }
 
-    /// The gateway's end is gone; its node, if it still runs, and the clerk hear of it.
-    fn end_gateway(&mut self, connection: u64) {
-        let Some(gateway) = self.gateways.remove(&connection) else { return };
-        self.ended_gateways.insert(connection);
-        let life = self.machines.get(&gateway.node).map_or(0, |machine| machine.lives);
-        self.deliver(gateway.node, life, Event::ConnectionClosed { connection });
-        self.tell_clerk(gateway.answered, gateway.clerk, client::Event::Disconnected { link: gateway.link });
-    }
-
-    fn tell_clerk(&mut self, at: Micros, clerk: ClerkId, event: client::Event) {
+    pub(super) fn tell_clerk(&mut self, at: Micros, clerk: ClerkId, event: client::Event) {
         self.queue.push(at.max(self.now), Happening::Wire(Wire::Clerk { clerk, event }));
     }
 

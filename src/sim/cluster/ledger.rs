@@ -273,10 +273,7 @@ impl Ledger {
             let (Some(entry), Some(chain)) = (entry, log.chain(self, index)) else {
                 return Err(format!("commitment: {index} is committed and in no log"));
             };
-            let command = (entry.kind == EntryKind::Command).then(|| entry.data.clone());
-            let offset = offset_set_by(entry, !self.offsets.is_empty());
-            self.offsets.extend(offset.map(|offset| (index, offset)));
-            self.committed.push(Committed { id: entry.id, stamp: entry.stamp, command, at: now, chain });
+            self.push_committed(entry, chain, now);
         }
         let (Some(committed), Some(chain)) = (self.committed_at(commit), log.chain(self, commit)) else {
             return Ok(());
@@ -288,6 +285,31 @@ impl Ledger {
             ));
         }
         Ok(())
+    }
+
+    fn push_committed(&mut self, entry: &Entry, chain: Chain, now: Micros) {
+        let command = (entry.kind == EntryKind::Command).then(|| entry.data.clone());
+        let offset = offset_set_by(entry, !self.offsets.is_empty());
+        self.offsets.extend(offset.map(|offset| (entry.id.index, offset)));
+        self.committed.push(Committed { id: entry.id, stamp: entry.stamp, command, at: now, chain });
+    }
+
+    /// Forgets all behind index `kept`, and commits `entries` there. The log then has one configuration.
+    pub(super) fn refound(
+        &mut self,
+        kept: LogIndex,
+        entries: &[Entry],
+        members: (LogId, Configuration),
+        now: Micros,
+    ) {
+        self.committed.truncate(kept as usize);
+        self.offsets.retain(|(index, _)| *index <= kept);
+        for entry in entries {
+            self.push_committed(entry, link(self.committed.last().map_or(0, |last| last.chain), entry), now);
+        }
+        self.seen = self.committed.iter().map(|entry| [(entry.id.term, entry.chain)].into()).collect();
+        self.configurations = [members].into();
+        self.by_term.clear();
     }
 
     /// A leader of `term` has shown `commit`.

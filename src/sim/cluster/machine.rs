@@ -7,6 +7,7 @@ use std::vec::Vec;
 use super::Happening;
 use super::counting::{Failures, Shown};
 use super::lanes::{JobLane, LogLane};
+use crate::gateway;
 use crate::node::{self, Actions, Event, Fault, Node, Status};
 use crate::replica::StateMachine;
 use crate::rng::Rng;
@@ -57,6 +58,8 @@ pub struct Machine<S: StateMachine> {
     pub config: node::Config,
     /// Whether it belongs to the cluster's nodes: a spare one does not.
     pub(super) is_enrolled: bool,
+    /// Whether the checkers look at it.
+    pub(super) is_watched: bool,
     /// The process is paused until then. Events for it wait.
     pub paused_until: Micros,
     /// What waits until it goes on, in order.
@@ -86,6 +89,10 @@ pub struct Machine<S: StateMachine> {
 #[derive(Debug)]
 pub(super) struct Process<S: StateMachine> {
     pub(super) node: Node<S>,
+    /// What its connections share.
+    pub(super) shared: gateway::Process,
+    /// The generation of the users that all of them have seen.
+    pub(super) users_seen: u64,
     pub(super) inbox: Vec<Event<S>>,
     pub(super) log: LogLane,
     pub(super) log_busy: bool,
@@ -106,6 +113,8 @@ impl<S: StateMachine> Process<S> {
     pub(super) fn new(node: Node<S>) -> Self {
         Self {
             node,
+            shared: gateway::Process::default(),
+            users_seen: 0,
             inbox: Vec::new(),
             log: LogLane::default(),
             log_busy: false,
@@ -125,9 +134,9 @@ impl<S: StateMachine> Process<S> {
         self.node.step_into(now, events, actions);
     }
 
-    /// What the node says of itself: it changes in a step, and at no other time.
-    pub(super) fn status(&mut self) -> &Status {
-        self.status.get_or_insert_with(|| self.node.status())
+    /// What a connection can read. The node's status changes in a step, and at no other time.
+    pub(super) fn context(&mut self) -> (&Status, &gateway::Process) {
+        (self.status.get_or_insert_with(|| self.node.status()), &self.shared)
     }
 }
 
@@ -140,6 +149,7 @@ impl<S: StateMachine> Machine<S> {
             clock,
             config,
             is_enrolled,
+            is_watched: true,
             paused_until: 0,
             postponed: Vec::new(),
             slowness: 100,

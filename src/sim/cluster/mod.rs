@@ -11,6 +11,7 @@ mod clients;
 mod connections;
 mod copies;
 mod counting;
+mod gateways;
 mod lanes;
 mod ledger;
 mod machine;
@@ -19,6 +20,7 @@ mod observe;
 mod perform;
 mod pipeline;
 mod promises;
+mod refounding;
 mod safety;
 mod settings;
 mod watch;
@@ -28,6 +30,7 @@ pub use ledger::Committed;
 pub use machine::{Crash, Machine, Moment};
 pub(crate) use majority::short_half;
 pub use pipeline::Ask;
+pub(in crate::sim) use refounding::Remnant;
 pub(crate) use safety::Breach;
 pub use settings::Settings;
 
@@ -37,7 +40,8 @@ use std::vec::Vec;
 
 use bytes::Bytes;
 
-use self::clients::{Client, Gateway, Wire};
+use self::clients::{Client, Wire};
+use self::gateways::Gateway;
 use self::promises::Promises;
 use self::safety::Safety;
 use super::census::met;
@@ -47,7 +51,7 @@ use super::queue::Queue;
 use super::tally::Tally;
 use super::trace::{MessageId, Trace, What};
 use crate::codec::frame::Decoder;
-use crate::gateway;
+
 use crate::node::{Event, Fault, LinkId, Node, RequestId, Status};
 use crate::raft::{Configuration, Member, NodeId, Role};
 use crate::replica::{Outcome, Replica, Request, StateMachine};
@@ -141,10 +145,10 @@ pub struct Cluster<S: StateMachine> {
     times: Times,
     /// For nodes that are started from now on.
     entry_cost: Option<u64>,
-    /// What is done to each node before its first step.
-    pub(super) equip: fn(&mut Node<S>),
-    /// The messages for subscribers, by their connections. `None` dismisses one.
-    pub(super) delivered: Vec<(u64, Option<crate::pubsub::Delivery>)>,
+    /// What makes a node a [whole server](Self::serve_all).
+    equip: Option<fn(&mut Node<S>)>,
+    /// What has arrived at [sockets](Self::open_socket).
+    received: Vec<(ClerkId, Option<Bytes>)>,
     /// Everything that happened.
     pub trace: Trace,
     /// Takes every frame that is sent. One for all of them: each has space of its own to fill.
@@ -155,8 +159,7 @@ pub struct Cluster<S: StateMachine> {
     clients: Vec<Client>,
     finished: Vec<Finished>,
     gateways: BTreeMap<u64, Gateway>,
-    /// What all gateways take for their process. Nobody asks for its statistics.
-    process: gateway::Process,
+
     /// Connections that may still be answered by a node that has not heard of their end.
     ended_gateways: BTreeSet<u64>,
     /// For what the world decides; nodes and disks have their own.
@@ -186,8 +189,8 @@ impl<S: StateMachine> Cluster<S> {
             promises: Promises::default(),
             times: Times::default(),
             entry_cost: None,
-            equip: |_| {},
-            delivered: Vec::new(),
+            equip: None,
+            received: Vec::new(),
             trace: Trace::default(),
             frames: Decoder::new(MAX_FRAME),
             pending: BTreeMap::new(),
@@ -196,7 +199,7 @@ impl<S: StateMachine> Cluster<S> {
             clients: Vec::new(),
             finished: Vec::new(),
             gateways: BTreeMap::new(),
-            process: gateway::Process::default(),
+
             ended_gateways: BTreeSet::new(),
             rng,
         }
@@ -237,13 +240,11 @@ impl<S: StateMachine> Cluster<S> {
         let others = members.members.keys().filter(|id| **id != node);
         let founders = others.map(|&id| (id, settings::addresses(id))).collect();
         let machine = self.machine(node);
-        let disk = machine.config.fresh_disk;
         machine.config.founders = founders;
         machine.is_enrolled = true;
         machine.fault = None;
         self.start(node)?;
-        let crate::node::Addresses { peer, client } = settings::addresses(node);
-        Ok(Member { disk, peer_address: peer, client_address: client })
+        Ok(self.member(node))
     }
 
     /// Removes a machine from the cluster after its process has ended.
@@ -331,6 +332,7 @@ impl<S: StateMachine> Cluster<S> {
         self.machine(node).process = Some(machine::Process::new(started));
         self.trace.event(now, node, || What::Start { life });
         self.trace.record(now, node, "start", &[], String::new);
+        self.follow_node(node);
         self.perform(node, &mut actions)
     }
 

@@ -94,6 +94,7 @@ impl<S: StateMachine> Cluster<S> {
         process.step(local, events, &mut actions);
         self.observe_step(node);
         self.watch_step(node)?;
+        self.follow_node(node);
         self.perform(node, &mut actions)
     }
 
@@ -108,6 +109,7 @@ impl<S: StateMachine> Cluster<S> {
     fn perform_one(&mut self, node: NodeId, action: Action<S>) -> Checked<()> {
         if let Action::Log(batch) = &action {
             self.observe_batch(node, batch);
+            self.watch_batch(node, batch)?;
         }
         let Some(process) = &mut self.machine(node).process else { return Ok(()) };
         match action {
@@ -148,10 +150,8 @@ impl<S: StateMachine> Cluster<S> {
                 self.trace.event(self.now, node, || What::Note { text: note.0.clone() });
                 self.machine(node).note(note.0);
             }
-            Action::Deliver { to, delivery } => {
-                self.delivered.extend(to.iter().map(|to| (*to, Some((*delivery).clone()))))
-            }
-            Action::Dismiss { connection } => self.delivered.push((connection, None)),
+            Action::Deliver { to, delivery } => self.deliver_message(node, &to, *delivery),
+            Action::Dismiss { connection } => self.step_gateway(connection, crate::gateway::Event::Kill),
             Action::Discard(garbage) => drop(garbage),
             Action::Stopped => self.end(node, super::Crash::Process),
             Action::Halt(fault) => {

@@ -7,7 +7,7 @@ use std::vec::Vec;
 
 use super::ledger::{Committed, Ledger, Log};
 use super::majority::{short_half, short_of_all};
-use crate::raft::{Configuration, DiskId, LogId, LogIndex, NodeId, Raft, Role, Status, Term};
+use crate::raft::{Configuration, DiskId, Entry, LogId, LogIndex, NodeId, Raft, Role, Status, Term};
 use crate::time::Micros;
 
 /// Digests are compared at this many of the latest applied indexes.
@@ -98,6 +98,23 @@ impl Safety {
         if let Some(disk) = self.known.get(&node).and_then(|known| known.disk) {
             self.disks.entry(disk).or_default().set_back = true;
         }
+    }
+
+    /// A new cluster goes on from the state at `last`. It keeps what was committed before `uncommitted`,
+    /// the digests too: the restored state must be the one that the old nodes had.
+    pub(super) fn refound(
+        &mut self,
+        last: LogId,
+        uncommitted: &[Entry],
+        members: Configuration,
+        now: Micros,
+    ) {
+        let Self { mut ledger, mut digests, .. } = core::mem::take(self);
+        let kept = last.index - uncommitted.len() as LogIndex;
+        digests.retain(|index, _| *index <= kept);
+        ledger.refound(kept, uncommitted, (last, members.clone()), now);
+        *self =
+            Self { ledger, digests, committed: last.index, configuration: Some(members), ..Self::default() };
     }
 
     /// Whether this life of the node has not shown its core yet.

@@ -6,6 +6,7 @@ use std::string::String;
 use std::vec::Vec;
 
 use super::majority::{short_half, short_of_all};
+use super::observe::written_bytes;
 use super::promises::PROMISING;
 use super::safety::{Breach, Step};
 use super::{Checked, Cluster, Committed};
@@ -18,7 +19,7 @@ use crate::sim::check::Times;
 use crate::sim::disk::Disk;
 use crate::sim::network::{Care, Parcel};
 use crate::sim::own_alarms_count;
-use crate::storage::{Opened, Recovery};
+use crate::storage::{DiskBatch, DiskOp, FileName, Opened, Recovery};
 
 /// Whether a halt for this reason is a violation where it is not expected.
 pub(super) fn counts(fault: &Fault) -> bool {
@@ -30,6 +31,9 @@ const LONG_LOG: u64 = 256;
 
 /// ... it does so after about one in so many steps: a run may not cost the square of what it writes.
 const LONG_LOG_STEPS: u64 = 64;
+
+/// More bytes than the core's own entries and a snapshot switch take in one record.
+const OWN_BYTES: usize = 4 << 10;
 
 impl<S: StateMachine> Cluster<S> {
     /// All committed entries, in order from index 1.
@@ -103,7 +107,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// A node has taken a batch.
     pub(super) fn watch_step(&mut self, node: NodeId) -> Checked<()> {
-        if !self.settings.watched {
+        if !self.settings.watched || !self.machines[&node].is_watched {
             return Ok(());
         }
         let now = self.now;
@@ -181,6 +185,20 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
+    /// A leader admits no write for which its log has no allocated space (`storage_rows` 7). Only its own
+    /// short entries may begin a segment that was not made ahead.
+    pub(super) fn watch_batch(&self, node: NodeId, batch: &DiskBatch) -> Checked<()> {
+        let is_unallocated =
+            batch.ops.iter().any(|op| matches!(op, DiskOp::Create { file: FileName::Segment(_) }));
+        let bytes = written_bytes(batch);
+        if is_unallocated && bytes > OWN_BYTES && self.machines[&node].node().is_some_and(|it| it.leads()) {
+            return Err(
+                self.violation(node, std::format!("space: {bytes} bytes are admitted, and not allocated"))
+            );
+        }
+        Ok(())
+    }
+
     /// A frame leaves a node.
     pub(super) fn watch_frame(
         &mut self,
@@ -190,7 +208,7 @@ impl<S: StateMachine> Cluster<S> {
         payload: &Bytes,
     ) -> Checked<()> {
         // Most frames promise nothing, and need not be read for it.
-        let is_watched = self.settings.watched && !self.is_copy(node);
+        let is_watched = self.settings.watched && self.machines[&node].is_watched && !self.is_copy(node);
         if !is_watched || parcel.care == Care::Ordered || !PROMISING.contains(parcel.kind) {
             return Ok(());
         }

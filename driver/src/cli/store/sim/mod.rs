@@ -27,7 +27,8 @@ time. The same seed always gives the same run.
 usage: quorate sim [--seed N] [--runs N] [FLAGS]     random runs
        quorate sim --lab [--seeds N] [NAME …]        the tests of the MIT lab
        quorate sim --lifetimes [--seeds N]           whether keys live as long as was asked, with wrong clocks
-       quorate sim --scripts [--seeds N]             scripts and messages through failovers
+       quorate sim --server [--seeds N]              the whole server: users, scripts, subscribers, limits and
+                                                     restores (--scripts is the same)
        quorate sim --exhaustive [--nodes N]          every interleaving of a few cores
        quorate sim --planted [--seeds N] [NAME …]    known bugs, which the checkers must find (needs a
                                                      build with --features planted-bugs); with the
@@ -49,7 +50,7 @@ the lab
 
 all of them
   --jobs N          number of parallel runs (number of processors)
-  --seeds N         seeds for each lab test, --lifetimes and --scripts (1000); maximum seeds for
+  --seeds N         seeds for each lab test, --lifetimes and --server (1000); maximum seeds for
                     each planted bug (10000)
   --depth N         maximum steps of an exploration (no limit)
 
@@ -65,7 +66,7 @@ enum Mode {
     Runs,
     Lab,
     Lifetimes,
-    Scripts,
+    Server,
     Exhaustive,
     Planted,
 }
@@ -137,7 +138,7 @@ pub(super) fn run(parser: lexopt::Parser) -> Result<(), Failure> {
         Mode::Runs => runs::run(&options),
         Mode::Lab => lab::run(&options),
         Mode::Lifetimes => series::run("lifetimes", quorate::sim::lifetimes::run, &options),
-        Mode::Scripts => series::run("scripts", quorate::sim::scripts::run, &options),
+        Mode::Server => series::run("server", quorate::sim::server::run, &options),
         Mode::Exhaustive => exhaustive::run(&options),
         #[cfg(feature = "planted-bugs")]
         Mode::Planted => planted::run(&options),
@@ -179,7 +180,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             "help" => return Ok(None),
             "lab" => options.mode = Mode::Lab,
             "lifetimes" => options.mode = Mode::Lifetimes,
-            "scripts" => options.mode = Mode::Scripts,
+            "server" | "scripts" => options.mode = Mode::Server,
             "exhaustive" => options.mode = Mode::Exhaustive,
             "planted" => options.mode = Mode::Planted,
             "markdown" => options.markdown = true,
@@ -197,7 +198,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             _ => return Err(refused(Long(&name).unexpected())),
         }
     }
-    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Scripts) && !options.names.is_empty() {
+    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Server) && !options.names.is_empty() {
         return Err(Usage(format!("there is nothing to name here: '{}'", options.names.join(" "))));
     }
     Ok(Some(options))

@@ -1,0 +1,254 @@
+//! The node's end of each client connection: the driver's part between a socket and its
+//! [`Connection`].
+
+use std::collections::{BTreeSet, VecDeque};
+use std::string::String;
+use std::vec::Vec;
+
+use bytes::Bytes;
+
+use super::clients::{ClerkId, Wire};
+use super::settings::addresses;
+use super::{Cluster, Happening};
+use crate::client;
+use crate::codec::resp::write;
+use crate::gateway::{self, Connection, Order, Push};
+use crate::node::{Event, Node, RequestId};
+use crate::pubsub::Delivery;
+use crate::raft::NodeId;
+use crate::replica::{Outcome, SessionError, StateMachine, View};
+use crate::time::Micros;
+
+/// The bytes of two or three short commands.
+const SHORT_JOINED: usize = 64;
+
+/// A slow client reads so many bytes at a time, with such pauses. Its gateway takes no commands while
+/// that much output waits.
+const SLOW_BYTES: usize = 100;
+const SLOW_PAUSE: Micros = 10_000;
+
+/// The node's end of a connection.
+#[derive(Debug)]
+pub(super) struct Gateway {
+    pub(super) node: NodeId,
+    connection: Connection,
+    pub(super) clerk: ClerkId,
+    pub(super) link: client::LinkId,
+    /// What the clerk has written and the gateway has not read, in order: a stopped process reads it later.
+    pub(super) pipe: VecDeque<Bytes>,
+    /// How many of these have arrived while the connection wanted no input.
+    unread: usize,
+    /// When the last bytes arrive, in each direction: later ones come later.
+    pub(super) asked: Micros,
+    pub(super) answered: Micros,
+    /// For a slow client: when it reads again.
+    reads_at: Option<Micros>,
+    /// Whether it ends once its output is written.
+    is_closing: bool,
+}
+
+impl<S: StateMachine> Cluster<S> {
+    /// Makes whole servers of the nodes that are started from now on: their connections know users, take
+    /// orders and get messages. `equip` is done to each node before its first step.
+    pub(in crate::sim) fn serve_all(&mut self, equip: fn(&mut Node<S>)) {
+        self.equip = Some(equip);
+    }
+
+    pub(super) fn accept(&mut self, clerk: ClerkId, link: client::LinkId, endpoint: &str) {
+        let client = &self.clients[clerk];
+        let found = self.machines.iter().find(|(id, machine)| {
+            machine.is_up()
+                && addresses(**id).client == endpoint
+                && client.reach.as_ref().is_none_or(|nodes| nodes.contains(id))
+        });
+        let Some((&node, machine)) = found else {
+            self.tell_clerk(self.now, clerk, client::Event::Disconnected { link });
+            return;
+        };
+        self.last_request += 1;
+        let (id, now, defaults) = (self.last_request, self.now, gateway::Settings::default());
+        let settings = gateway::Settings {
+            // As in the command: a node that does not forward redirects.
+            redirect: !machine.config.forward,
+            // What is one entry on one connection is several on the next, and many on the third.
+            max_joined: [defaults.max_joined, SHORT_JOINED, 0][(id % 3) as usize],
+            output_soft_limit: if client.is_slow { SLOW_BYTES } else { defaults.output_soft_limit },
+            ..defaults
+        };
+        let gateway = Gateway {
+            node,
+            connection: Connection::new(id, "clerk:1", machine.clock.read(now), &settings),
+            clerk,
+            link,
+            pipe: VecDeque::new(),
+            unread: 0,
+            asked: now,
+            answered: now,
+            reads_at: client.is_slow.then_some(now),
+            is_closing: false,
+        };
+        self.clients[clerk].links.insert(link, id);
+        self.gateways.insert(id, gateway);
+        self.tell_clerk(now, clerk, client::Event::Connected { link });
+    }
+
+    /// The next bytes of a client have arrived.
+    pub(super) fn read_gateway(&mut self, connection: u64) {
+        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
+        if !gateway.connection.wants_input() {
+            gateway.unread += 1;
+        } else if let Some(bytes) = gateway.pipe.pop_front() {
+            gateway.connection.space(bytes.len())[..bytes.len()].copy_from_slice(&bytes);
+            gateway.connection.advance(bytes.len());
+            self.step_gateway(connection, gateway::Event::Input);
+        }
+    }
+
+    pub(super) fn wake_gateway(&mut self, connection: u64) {
+        let Some(gateway) = self.gateways.get(&connection) else { return };
+        let clock = self.machines.get(&gateway.node).map(|machine| machine.clock);
+        let local = clock.unwrap_or_default().read(self.now).mono;
+        if gateway.connection.wake_at().is_some_and(|at| at <= local) {
+            self.step_gateway(connection, gateway::Event::Wake);
+        }
+    }
+
+    /// The node's answer to a request of a gateway's; `false` when it is not a gateway's.
+    ///
+    /// # Errors
+    ///
+    /// When the clerk at the other end still waits for what this answer says that it has acknowledged.
+    pub(super) fn answer_gateway(&mut self, request: RequestId, outcome: &Outcome) -> Result<bool, String> {
+        let known = self.gateways.contains_key(&request.connection);
+        if let (Some(gateway), Outcome::Session(SessionError::Stale)) =
+            (self.gateways.get(&request.connection), outcome)
+            && self.clients[gateway.clerk].links.contains_key(&gateway.link)
+        {
+            return Err("sessions: a reply that the client waits for counts as acknowledged".into());
+        }
+        if known {
+            let (number, outcome) = (request.number, outcome.clone());
+            self.step_gateway(request.connection, gateway::Event::Reply { number, outcome });
+        }
+        Ok(known || self.ended_gateways.contains(&request.connection))
+    }
+
+    /// Lets the connections of a whole server see its last step, before its actions are performed.
+    pub(super) fn follow_node(&mut self, node: NodeId) {
+        let is_whole = self.equip.is_some();
+        let Some(process) = self.machine(node).process.as_mut().filter(|_| is_whole) else { return };
+
+        (process.shared.takes_orders, process.shared.delivers) = (true, true);
+        process.shared.follow(&process.node);
+        let users = process.shared.access.generation();
+        if core::mem::replace(&mut process.users_seen, users) != users {
+            self.gateways_of(node).into_iter().for_each(|id| self.step_gateway(id, gateway::Event::Wake));
+        }
+    }
+
+    pub(super) fn deliver_message(&mut self, node: NodeId, to: &BTreeSet<u64>, delivery: Delivery) {
+        let (now, push) = (self.machines[&node].clock.read(self.now), Push::new(delivery));
+        for &connection in to {
+            match self.gateways.get_mut(&connection).map(|gateway| gateway.connection.deliver(now, &push)) {
+                Some(true) => self.write_gateway(connection),
+                Some(false) => self.end_gateway(connection),
+                None => {}
+            }
+        }
+    }
+
+    pub(super) fn step_gateway(&mut self, connection: u64, event: gateway::Event) {
+        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
+        let node = gateway.node;
+        let Some(machine) = self.machines.get_mut(&node) else { return };
+        let (now, life) = (machine.clock.read(self.now), machine.lives);
+        let Some(running) = &mut machine.process else { return };
+        let ((status, process), mut out) = (running.context(), gateway::Actions::new());
+        gateway.connection.step(now, event, &gateway::Context { node: &status, process }, &mut out);
+        self.write_gateway(connection);
+        while let Some(action) = out.pop().filter(|_| self.gateways.contains_key(&connection)) {
+            match action {
+                gateway::Action::Request { id, epoch, request } => {
+                    self.deliver(node, life, Event::Request { id, epoch, deadline: None, request });
+                }
+                gateway::Action::ListClients => {
+                    self.step_gateway(connection, gateway::Event::Clients(Vec::new()));
+                }
+                gateway::Action::TakeSnapshot => self.deliver(node, life, Event::TakeSnapshot),
+                gateway::Action::Listen { topic, listens } => {
+                    self.deliver(node, life, Event::Listen { connection, topic, listens });
+                }
+                gateway::Action::Order { id, order } => {
+                    let outcome = Outcome::Reply(self.perform_order(node, &order).into());
+                    self.step_gateway(connection, gateway::Event::Reply { number: id.number, outcome });
+                }
+                gateway::Action::Audit { .. } => {}
+                gateway::Action::Close => {
+                    self.gateways.entry(connection).and_modify(|gateway| gateway.is_closing = true);
+                    self.write_gateway(connection);
+                }
+            }
+        }
+    }
+
+    /// A backup is the reply to SNAPSHOT OPEN itself: its pieces are the driver's business.
+    fn perform_order(&self, node: NodeId, order: &Order) -> Vec<u8> {
+        let (mut reply, mut bytes) = (Vec::new(), Vec::new());
+        let running = self.machines[&node].node().filter(|_| *order == Order::OpenBackup);
+        match running.and_then(Node::backup) {
+            Some(mut backup) => {
+                while backup.read(64 << 10, &mut bytes) {}
+                write::bulk(&mut reply, &bytes);
+            }
+            None => write::error(&mut reply, "ERR the simulated driver cannot do that"),
+        }
+        reply
+    }
+
+    /// Writes as much output as the client takes now, and plans what follows from that.
+    pub(super) fn write_gateway(&mut self, connection: u64) {
+        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
+        let written = match gateway.reads_at {
+            None => gateway.connection.take_output(),
+            Some(at) if at > self.now || gateway.connection.output().is_empty() => Vec::new(),
+            Some(_) => {
+                let piece: Vec<u8> = gateway.connection.output().iter().copied().take(SLOW_BYTES).collect();
+                gateway.connection.written(piece.len());
+                gateway.reads_at = Some(self.now + SLOW_PAUSE);
+                self.queue.push(self.now + SLOW_PAUSE, Happening::Wire(Wire::Reads { connection }));
+                piece
+            }
+        };
+        self.answer_clerk(connection, written.into());
+        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
+        if gateway.is_closing && gateway.connection.output().is_empty() {
+            return self.end_gateway(connection);
+        }
+        if let Some(at) = gateway.connection.wake_at() {
+            let at = self.machines[&gateway.node].clock.when(at).max(self.now);
+            self.queue.push(at, Happening::Wire(Wire::GatewayWakes { connection }));
+        }
+        if gateway.unread > 0 && gateway.connection.wants_input() {
+            gateway.unread -= 1;
+            self.queue.push(self.now, Happening::Wire(Wire::Asks { connection }));
+        }
+    }
+
+    fn gateways_of(&self, node: NodeId) -> Vec<u64> {
+        self.gateways.iter().filter(|(_, gateway)| gateway.node == node).map(|(&id, _)| id).collect()
+    }
+
+    /// The process of `node` ended, and its connections with it.
+    pub(super) fn gateways_lost(&mut self, node: NodeId) {
+        self.gateways_of(node).into_iter().for_each(|connection| self.end_gateway(connection));
+    }
+
+    /// The gateway's end is gone; its node, if it still runs, and the clerk hear of it.
+    pub(super) fn end_gateway(&mut self, connection: u64) {
+        let Some(gateway) = self.gateways.remove(&connection) else { return };
+        self.ended_gateways.insert(connection);
+        let life = self.machines.get(&gateway.node).map_or(0, |machine| machine.lives);
+        self.deliver(gateway.node, life, Event::ConnectionClosed { connection });
+        self.tell_clerk(gateway.answered, gateway.clerk, client::Event::Disconnected { link: gateway.link });
+    }
+}

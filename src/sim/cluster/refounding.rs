@@ -1,0 +1,108 @@
+//! A cluster's second life: what `quorate snapshot restore` and `quorate recover` do, and what the checkers
+//! keep of the first one.
+
+use std::format;
+use std::string::{String, ToString};
+use std::vec::Vec;
+
+use super::settings::addresses;
+use super::{Checked, Cluster};
+use crate::node::Addresses;
+use crate::raft::{Configuration, Entry, LogId, Member, NodeId, Term};
+use crate::replica::{Replay, ReplicaRestorer, Restorer, StateMachine};
+use crate::rng::Rng;
+use crate::sim::disk::Disk;
+use crate::storage::{
+    BackupReader, FileName, LoadSnapshot, Opened, RaiseIdentity, Recovery, Refounding, Remains,
+};
+
+/// What is left of a cluster.
+#[derive(Debug)]
+pub(in crate::sim) struct Remnant<S: StateMachine> {
+    replay: Replay<S>,
+    term: Term,
+    /// The last entries in it, which the old cluster may not have committed.
+    uncommitted: Vec<Entry>,
+}
+
+impl<S: StateMachine> Remnant<S> {
+    pub(in crate::sim) fn of_backup(bytes: &[u8]) -> Result<Self, String> {
+        let mut restorer = ReplicaRestorer::new();
+        let mut reader = BackupReader::new(|state| restorer.push(state));
+        let meta = reader.push(bytes).and_then(|()| reader.finish()).map_err(|error| error.to_string())?;
+        let replay = restorer.finish().map_err(|error| error.to_string())?.into();
+        Ok(Self { replay, term: meta.point.last.term, uncommitted: Vec::new() })
+    }
+
+    fn of_directory(disk: &mut Disk) -> Result<Self, String> {
+        let (mut recovery, rng) = (Recovery::inspecting(), &mut Rng::new(0));
+        disk.run(&mut recovery, rng);
+        let Opened::Formed { identity, recovered, .. } =
+            recovery.take().map_err(|error| error.to_string())?
+        else {
+            return Err("the directory belongs to no cluster".into());
+        };
+        let restored = recovered.snapshot.as_ref().map(|meta| {
+            let file = FileName::snapshot(meta.id.last);
+            let mut load = LoadSnapshot::new(&identity, meta.clone(), file, ReplicaRestorer::new());
+            disk.run(&mut load, rng);
+            load.take().map_err(|error| error.to_string())
+        });
+        let mut replay = Replay::new(recovered.snapshot.as_ref(), restored.transpose()?)
+            .map_err(|error| error.to_string())?;
+        replay.apply(&recovered.entries).map_err(|fault| fault.to_string())?;
+        let uncommitted = recovered.entries.iter().filter(|entry| entry.id.index > recovered.commit);
+        Ok(Self { replay, term: recovered.vote.term, uncommitted: uncommitted.cloned().collect() })
+    }
+
+    pub(in crate::sim) fn last(&self) -> LogId {
+        self.replay.applied()
+    }
+}
+
+impl<S: StateMachine> Cluster<S> {
+    /// Reads the directory of a node that is down.
+    pub(in crate::sim) fn remnant_of(&mut self, node: NodeId) -> Checked<Remnant<S>> {
+        let remnant = Remnant::of_directory(&mut self.machine(node).disk.clone());
+        remnant.map_err(|what| self.violation(node, format!("recover: {what}")))
+    }
+
+    /// Empties the disk of a machine, and lists `founders` in its settings.
+    pub(in crate::sim) fn reinstall(&mut self, node: NodeId, founders: &[NodeId]) {
+        self.wipe(node);
+        self.machine(node).config.founders = founders.iter().map(|&id| (id, addresses(id))).collect();
+    }
+
+    /// How a machine is added, with the disk that it has.
+    pub(in crate::sim) fn member(&mut self, node: NodeId) -> Member {
+        let Addresses { peer: peer_address, client: client_address } = addresses(node);
+        Member { disk: self.machine(node).config.fresh_disk, peer_address, client_address }
+    }
+
+    /// Whether `image` is of the disk that the machine has.
+    pub(in crate::sim) fn has_same_disk(&self, node: NodeId, image: &Disk) -> bool {
+        self.found_on(node, image).map(|found| found.disk) == self.disk_of(node)
+    }
+
+    /// Founds a cluster of one on the empty disk of `node`. No node of the old cluster may run any more.
+    pub(in crate::sim) fn refound(&mut self, node: NodeId, remnant: Remnant<S>) -> Checked<()> {
+        let Remnant { replay, term, uncommitted } = remnant;
+        let (member, cluster, last) = (self.member(node), self.rng.next_u64().into(), replay.applied());
+        let Member { peer_address, client_address, .. } = member.clone();
+        let remains =
+            Remains { term, last, stamp: replay.stamp(), view: replay.view(), peer_address, client_address };
+        let machine = self.machine(node);
+        let mut refounding = Refounding::new(machine.config.storage(), cluster, remains);
+        machine.disk.run(&mut refounding, &mut machine.rng);
+        machine.disk.run(&mut RaiseIdentity::new(), &mut machine.rng);
+        refounding.take().map_err(|error| self.violation(node, format!("restore: {error}")))?;
+        self.promises = Default::default();
+        self.safety.refound(last, &uncommitted, Configuration::of_voters([(node, member)].into()), self.now);
+        Ok(())
+    }
+
+    /// Exempts a node from the checkers: it is going to write a log of its own, which is lost.
+    pub(in crate::sim) fn leave_unwatched(&mut self, node: NodeId) {
+        self.machine(node).is_watched = false;
+    }
+}

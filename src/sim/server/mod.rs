@@ -1,0 +1,184 @@
+//! The whole server as its clients meet it: RESP bytes go through [`Connection`](crate::gateway::Connection)s
+//! to nodes that have users, `maxmemory`, scripts and subscribers.
+//!
+//! ```text
+//!  episodes ─► cluster ◄─ bytes ─► clients ─► history ─┐
+//!                 └─► committed log ─► model ──────────┴─► judge
+//! ```
+//!
+//! | file | job | a new feature adds |
+//! | --- | --- | --- |
+//! | `ops` | the commands, scripts and transactions of clients | its commands |
+//! | `clients` | connections, and the history of their calls | a kind of client |
+//! | `episodes` | what happens to the cluster | a situation |
+//! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
+//! | `judge` | compares history and model | its promises |
+//!
+//! [The page on testing](crate::docs::testing#the-whole-server) lists the promises.
+
+mod clients;
+mod episodes;
+mod judge;
+mod model;
+mod ops;
+#[cfg(test)]
+mod tests;
+
+use std::boxed::Box;
+use std::format;
+use std::string::String;
+use std::vec::Vec;
+
+use super::faults::Quirk;
+use super::{Checked, Cluster, Disk, Settings, Tally, Violation};
+use crate::codec::resp::Value;
+use crate::kv::KvStore;
+use crate::raft::{CLUSTER_VERSION, NodeId};
+use crate::rng::Rng;
+use crate::script::Engine;
+use crate::time::Micros;
+use clients::Clients;
+
+const MS: Micros = 1_000;
+const SECOND: Micros = 1_000 * MS;
+
+/// How long a healthy cluster may take for anything.
+const PATIENCE: Micros = 20 * SECOND;
+
+/// Runs one seed, and returns what it has met.
+///
+/// # Errors
+///
+/// A promise was broken.
+pub fn run(seed: u64) -> Checked<Tally> {
+    let mut run = Run::new(seed)?;
+    run.storm()?;
+    for _ in 0..=run.rng.below(3) {
+        run.episode()?;
+    }
+    run.judge()?;
+    run.set_back()?;
+    Ok(run.tally)
+}
+
+struct Run {
+    cluster: Cluster<KvStore>,
+    clients: Clients,
+    rng: Rng,
+    /// Whether the clients send anything.
+    is_busy: bool,
+    /// When log time must keep pace with true time.
+    steady: Vec<(Micros, Micros)>,
+    /// The directory of a node that is the only member, and the length of its log.
+    alone: Option<(NodeId, Disk, u64)>,
+    tally: Tally,
+}
+
+impl Run {
+    fn new(seed: u64) -> Checked<Self> {
+        let mut rng = Rng::stream(seed, 500);
+        let mut cluster = Cluster::new(settings(seed, &mut rng));
+        cluster.serve_all(|node| node.run_scripts(Box::new(Engine::new(ops::Toy, Default::default()))));
+        cluster.start_all()?;
+        let is_raised = |cluster: &mut Cluster<KvStore>| {
+            let replica = cluster.leader().and_then(|leader| cluster.replica(leader));
+            replica.is_some_and(|replica| replica.version().cluster == CLUSTER_VERSION)
+        };
+        cluster.run_until(PATIENCE, is_raised)?;
+        let (clients, steady, tally) = (Clients::new(seed), Vec::new(), Tally::default());
+        let mut run = Self { cluster, clients, rng, is_busy: false, steady, alone: None, tally };
+        if let Value::Integer(session) = run.insist(NodeId(1), "SESSION OPEN all")? {
+            run.clients.session = session;
+        }
+        run.is_busy = true;
+        Ok(run)
+    }
+
+    /// Lets a moment pass: a few hundred microseconds within a burst of clients, or the gap between two.
+    fn tick(&mut self) -> Checked<()> {
+        if self.is_busy {
+            self.clients.act(&mut self.cluster);
+        }
+        let is_gap = !self.is_busy || self.rng.chance(1, 6);
+        self.cluster.run_for(self.rng.below(if is_gap { 60 * MS } else { 300 }))?;
+        self.clients.receive(&mut self.cluster).map_err(|what| self.violation(what))
+    }
+
+    fn pass(&mut self, lasts: Micros) -> Checked<()> {
+        let end = self.cluster.now() + lasts;
+        while self.cluster.now() < end {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Lets time pass until `attempt` succeeds. A healthy cluster must get there.
+    fn until<T>(
+        &mut self,
+        what: &str,
+        mut attempt: impl FnMut(&mut Self) -> Checked<Option<T>>,
+    ) -> Checked<T> {
+        let end = self.cluster.now() + PATIENCE;
+        while self.cluster.now() < end {
+            if let Some(result) = attempt(self)? {
+                return Ok(result);
+            }
+            self.tick()?;
+        }
+        let mut text = format!("liveness: {what} did not succeed in {} s", PATIENCE / SECOND);
+        for node in self.cluster.nodes() {
+            let (status, machine) =
+                (self.cluster.replica(node).map(|it| it.status()), self.cluster.machine(node));
+            text += &format!(
+                "\n  {node:?}: {status:?}, {:?}, last line: {:?}",
+                machine.fault,
+                machine.notes.last()
+            );
+        }
+        Err(self.violation(text))
+    }
+
+    /// Sends a command on a new connection. `None` if that ends without a reply.
+    fn ask(&mut self, node: NodeId, line: &str) -> Checked<Option<Value>> {
+        let call = self.clients.ask_once(&mut self.cluster, node, line);
+        self.until(&format!("{line} at {node:?}"), |run| Ok(run.clients.take_result(&mut run.cluster, call)))
+    }
+
+    /// Repeats a command until its reply is no error.
+    fn insist(&mut self, node: NodeId, line: &str) -> Checked<Value> {
+        let is_done = |reply: &Value| reply.error_code().is_none();
+        self.until(&format!("{line} at {node:?}"), |run| Ok(run.ask(node, line)?.filter(is_done)))
+    }
+
+    /// Waits for all replies, and judges the history since the cluster was founded.
+    fn judge(&mut self) -> Checked<()> {
+        self.is_busy = false;
+        self.until("the last reply", |run| Ok(run.clients.are_answered().then_some(())))?;
+        self.pass(SECOND)?;
+        let history = self.clients.end(&mut self.cluster);
+        let steady = core::mem::take(&mut self.steady);
+        model::Log::replay(self.cluster.committed(), &self.clients.ops)
+            .and_then(|log| judge::all(&history, &log, &steady, &mut self.tally))
+            .map_err(|what| self.violation(what))
+    }
+
+    fn violation(&self, what: String) -> Violation {
+        self.cluster.violation(NodeId(0), what)
+    }
+}
+
+fn settings(seed: u64, rng: &mut Rng) -> Settings {
+    let mut settings = Settings::new(seed, if rng.chance(1, 3) { 5 } else { 3 });
+    settings.spares = 2;
+    for quirk in [Quirk::LittleUncommitted, Quirk::HastyElections, Quirk::ShortRequests, Quirk::NoTrailing] {
+        if rng.chance(1, 2) {
+            quirk.apply(&mut settings);
+        }
+    }
+    let node = &mut settings.node;
+    (node.session_window, node.session_reply_bytes) = (1 << 20, 1 << 20);
+    // Writes often wait for the next of such small segments.
+    node.segment_bytes >>= 2 * rng.below(2);
+    node.snapshot_log_bytes = Some(if rng.chance(1, 2) { 32 << 10 } else { 1 << 20 });
+    settings
+}
