@@ -9,9 +9,9 @@ use crate::codec::frame::{Decoder, FRAME_HEADER};
 use crate::codec::input::Input;
 use crate::codec::peer::PeerMessage;
 use crate::codec::resp::{
-    ProtocolError, ReplyParser, RequestLimits, RequestParser, downgrade, is_whole_reply,
+    ProtocolError, ReplyParser, RequestLimits, RequestParser, downgrade, is_whole_reply, reply_length,
 };
-use crate::kv::{Call, KvStore, parse};
+use crate::kv::{Call, KvStore, parse, unanswered};
 use crate::raft::{self, Configuration, Entries, Entry, EntryKind, LogId, NodeId, Recovered, Stamp};
 use crate::replica::{self, Context, Replica, Restorer, StateMachine};
 use crate::time::Now;
@@ -137,8 +137,10 @@ fn commands(mut source: Source<'_>) {
         out.clear();
         index += 1;
         let context = Context::at(index, u64::from(choice));
+        let mut most_replies = 1;
         if choice % 2 == 0 {
             let Some(command) = source.bytes(255) else { return };
+            most_replies = commands_in(command);
             if choice % 4 == 0 {
                 store.apply(context, command, &mut out);
             } else {
@@ -154,7 +156,19 @@ fn commands(mut source: Source<'_>) {
                 None => return,
             }
         }
-        assert!(out.is_empty() || is_whole_reply(&out), "one whole reply: {:?}", out.escape_ascii());
+        let mut rest = &out[..];
+        for _ in 0..most_replies {
+            rest = &rest[reply_length(rest).ok().flatten().unwrap_or(0)..];
+        }
+        assert!(rest.is_empty(), "at most one whole reply for each command: {}", out.escape_ascii());
+    }
+}
+
+/// A pipeline of writes (0x41) or of reads (0xc1) has several commands, and a reply for each.
+fn commands_in(packed: &[u8]) -> usize {
+    match packed {
+        [0x41 | 0xc1, ..] => 1 + (1..).take_while(|&before| unanswered(packed, before).is_some()).count(),
+        _ => 1,
     }
 }
 
