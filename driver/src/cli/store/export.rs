@@ -41,18 +41,18 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
         return Err(Usage(format!("{} is the backup itself: name another file", to.display())).into());
     }
     let (mut output, mut keys) = (Output::create(to.as_ref(), format == Format::Rdb)?, 0_u64);
-    let mut rdb = (format == Format::Rdb).then(|| rdb::Writer::begin(&mut output));
+    let mut rdb = (format == Format::Rdb).then(|| rdb::Writer::begin(&mut |bytes| output.write(bytes)));
     with_file(from, |file| {
         dump::scan(file, &mut |item| {
             keys += 1;
             match &mut rdb {
-                Some(rdb) => rdb.add(item, &mut output),
+                Some(rdb) => rdb.add(item, &mut |bytes| output.write(bytes)),
                 None => output.write(json::line(item).as_bytes()),
             }
         })
     })?;
     if let Some(rdb) = rdb {
-        rdb.end(&mut output);
+        rdb.end(&mut |bytes| output.write(bytes));
     }
     let report = if output.is_file() { say } else { complain };
     output.commit()?;

@@ -8,7 +8,6 @@ use crc::{CRC_64_REDIS, Crc, Digest, Table};
 use quorate::kv::Item;
 
 use super::{Entry, Visit};
-use crate::cli::snapshot::Output;
 
 static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
@@ -250,13 +249,13 @@ fn unpack(mut packed: &[u8], len: u64) -> Option<Vec<u8>> {
 pub(crate) struct Writer(Digest<'static, u64, Table<16>>);
 
 impl Writer {
-    pub(crate) fn begin(out: &mut Output) -> Self {
+    pub(crate) fn begin(out: &mut impl FnMut(&[u8])) -> Self {
         let mut writer = Self(CRC.digest());
         writer.put(&[b"REDIS0006", &[SELECT, 0]], out);
         writer
     }
 
-    pub(crate) fn add(&mut self, item: Item<'_>, out: &mut Output) {
+    pub(crate) fn add(&mut self, item: Item<'_>, out: &mut impl FnMut(&[u8])) {
         if let Some(at) = item.expires_at {
             self.put(&[&[EXPIRY_MS], &at.to_le_bytes()], out);
         }
@@ -270,15 +269,15 @@ impl Writer {
         }
     }
 
-    pub(crate) fn end(mut self, out: &mut Output) {
+    pub(crate) fn end(mut self, out: &mut impl FnMut(&[u8])) {
         self.put(&[&[END]], out);
-        out.write(&self.0.finalize().to_le_bytes());
+        out(&self.0.finalize().to_le_bytes());
     }
 
-    fn put(&mut self, pieces: &[&[u8]], out: &mut Output) {
+    fn put(&mut self, pieces: &[&[u8]], out: &mut impl FnMut(&[u8])) {
         for piece in pieces {
             self.0.update(piece);
-            out.write(piece);
+            out(piece);
         }
     }
 }
