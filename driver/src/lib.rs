@@ -72,6 +72,13 @@ pub mod event_loop;
 mod farewells;
 mod flags;
 pub mod fleet;
+/// The bodies of the fuzz targets for this crate's parsers. See `quorate::sim::fuzz`.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod fuzz {
+    pub use crate::cli::store::dump::fuzz::{aof, rdb};
+    pub use crate::lua::fuzz::{lua_cmsgpack, lua_patterns, lua_struct};
+}
 mod handle;
 mod http;
 #[doc(hidden)]

@@ -26,7 +26,7 @@ pub struct Process {
     /// commands then fail with `LOADING`.
     pub loading: bool,
     /// Whether the node waits to be added to a cluster, whose users it does not know yet.
-    pub(super) lacks_users: bool,
+    pub(crate) lacks_users: bool,
     /// Whether the node's disk has no space for the log.
     pub disk_full: bool,
     /// Connected clients.

@@ -20,7 +20,7 @@ mod serve;
 mod snapshot;
 mod status;
 #[cfg(feature = "cli")]
-mod store;
+pub(crate) mod store;
 mod temporary;
 
 use std::borrow::Cow;

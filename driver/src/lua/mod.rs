@@ -14,6 +14,8 @@ mod bit;
 mod budget;
 mod cjson;
 mod cmsgpack;
+#[cfg(feature = "cli")]
+pub(crate) mod fuzz;
 mod pattern;
 mod redis;
 mod strings;

@@ -4,17 +4,29 @@
 //! Each takes arbitrary bytes and panics if a promise is broken: no byte from a peer, a client or a
 //! disk may panic the process or break an invariant of the core.
 
+mod acl_rules;
 mod cluster;
+mod connection;
 mod core_messages;
 mod decoders;
 mod recovery;
+mod server;
 
+pub use acl_rules::acl_rules;
 pub use cluster::cluster;
+pub use connection::connection;
 pub use core_messages::core_messages;
 pub use decoders::decoders;
 pub use recovery::recovery;
 
 use crate::raft::{LogIndex, Term};
+use crate::script::Script;
+
+/// A script for the driver's targets, which run its interpreter without a node.
+#[doc(hidden)]
+pub fn script<'a>(sha: &'a [u8; 20], body: &'a [u8]) -> Script<'a> {
+    Script { sha, body }
+}
 
 /// Choices made by bytes. When they run out, the run is over.
 struct Source<'a>(&'a [u8]);

@@ -2,7 +2,7 @@
 
 mod bench;
 mod demo;
-mod dump;
+pub(crate) mod dump;
 mod export;
 mod import;
 mod key;

@@ -1,6 +1,7 @@
 //! Files with keys: Redis's RDB and AOF, JSON, and backups. The first bytes tell which it is.
 
 mod aof;
+pub(crate) mod fuzz;
 pub(super) mod json;
 pub(super) mod rdb;
 

@@ -1,0 +1,119 @@
+//! Fuzz targets for the libraries that parse a script's strings. Each runs a script of this directory
+//! in the sandbox, as a client's EVAL would.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mlua::{Function, LuaOptions, StdLib};
+use quorate::codec::resp::Value;
+use quorate::script::{Abort, Host, Interpreter};
+use quorate::sim::fuzz::script;
+
+use super::Lua;
+
+/// A number that stands for a script's SHA-1, and its text.
+type Check = (u8, &'static str);
+
+const PATTERNS: Check = (1, include_str!("patterns.lua"));
+const CMSGPACK: Check = (2, include_str!("cmsgpack.lua"));
+const STRUCT: Check = (3, include_str!("struct.lua"));
+
+/// No check with bounded work takes so long, even on a busy machine.
+const AMPLE: Duration = Duration::from_secs(20);
+
+/// The time for a search that may take years.
+const SHORT: Duration = Duration::from_millis(2);
+
+/// The most tries of a search that Lua's own matcher gets, because nothing can interrupt it.
+const MOST_TRIES: f64 = 200_000.0;
+
+thread_local! {
+    /// [`PATTERNS`] in a Lua that has the string library of C.
+    static REFERENCE: (Function, mlua::Lua) = {
+        let lua = mlua::Lua::new_with(StdLib::TABLE | StdLib::STRING, LuaOptions::new()).expect("a Lua");
+        (lua.load(format!("local ARGV = {{...}} {}", PATTERNS.1)).into_function().expect("a script"), lua)
+    };
+}
+
+/// Searches and replaces. After one byte for a position, the lines of `data` are a pattern, a
+/// replacement and the text.
+///
+/// # Panics
+/// If a result differs from that of Lua's own matcher.
+pub fn lua_patterns(data: &[u8]) {
+    let Some((position, rest)) = data.split_first() else { return };
+    let [pattern, template, text] = lines(rest);
+    let position = (position.cast_signed() / 4).to_string();
+    let arguments = [text, pattern, template, position.as_bytes()];
+    // A pattern of Lua 5.1 cannot contain a zero: C takes it for the end.
+    if tries(pattern, text) > MOST_TRIES || pattern.contains(&0) {
+        // The fuzzer's own timeout notices a search that the budget does not end.
+        let _ = run(PATTERNS, &arguments, SHORT);
+        return;
+    }
+    let ours = match run(PATTERNS, &arguments, AMPLE) {
+        Ok(Value::Array(results)) => results,
+        other => panic!("the script fails: {other:?}"),
+    };
+    let ours: Vec<_> =
+        ours.iter().map(|it| it.text().expect("a string").escape_ascii().to_string()).collect();
+    let theirs: Vec<_> = REFERENCE.with(|(function, lua)| {
+        let [a, b, c, d] = arguments.map(|it| lua.create_string(it).expect("a string"));
+        let results: Vec<mlua::String> = function.call((a, b, c, d)).expect("the script runs");
+        results.iter().map(|it| it.as_bytes().escape_ascii().to_string()).collect()
+    });
+    if ours[0] == "error" {
+        // C notices a mistake only when the search reaches it. But every match does.
+        assert!(matches!(&*theirs[0], "error" | "nil"), "a valid pattern is refused: {theirs:?}");
+    } else {
+        assert_eq!(ours, theirs, "ours differ from those of C");
+    }
+}
+
+/// An upper bound for the tries of a search: the ways to share `text` among the start and the repetitions.
+fn tries(pattern: &[u8], text: &[u8]) -> f64 {
+    let choices = 1 + pattern.iter().filter(|byte| b"*+-?".contains(byte)).count();
+    (1..=choices).map(|nth| (text.len() + nth) as f64 / nth as f64).product()
+}
+
+/// Unpacks `data` as MessagePack, and packs the values again.
+///
+/// # Panics
+/// If `cmsgpack.lua` finds a broken promise, or meets a limit of scripts.
+pub fn lua_cmsgpack(data: &[u8]) {
+    assert_eq!(run(CMSGPACK, &[data], AMPLE), Ok(Value::Null));
+}
+
+/// Unpacks and packs. The lines of `data` are a format, a position and the bytes.
+///
+/// # Panics
+/// If `struct.lua` finds a broken promise, or meets a limit of scripts.
+pub fn lua_struct(data: &[u8]) {
+    assert_eq!(run(STRUCT, &lines(data), AMPLE), Ok(Value::Null));
+}
+
+/// Two lines, and the rest.
+fn lines(data: &[u8]) -> [&[u8]; 3] {
+    let mut lines = data.splitn(3, |byte| *byte == b'\n');
+    [(); 3].map(|()| lines.next().unwrap_or_default())
+}
+
+fn run((id, body): Check, arguments: &[&[u8]], limit: Duration) -> Result<Value, Abort> {
+    let arguments: Vec<_> = arguments.iter().copied().map(Bytes::copy_from_slice).collect();
+    let (mut lua, mut reply) = (Lua::new(limit), Vec::new());
+    lua.begin();
+    lua.run(script(&[id; 20], body.as_bytes()), &[], &arguments, &mut NoStore, &mut reply)?;
+    Ok(Value::parse(&reply.into()).expect("a whole reply"))
+}
+
+struct NoStore;
+
+impl Host for NoStore {
+    fn call(&mut self, _: &[Bytes], _: &mut Vec<u8>) -> Result<(), Abort> {
+        unreachable!("no check calls a command")
+    }
+
+    fn may_call(&self, _: &[Bytes]) -> Option<bool> {
+        None
+    }
+}

@@ -1,0 +1,35 @@
+//! Replays the corpus of the fuzzers for the driver's parsers.
+#![cfg(feature = "cli")]
+
+#[path = "../../tests/corpus/mod.rs"]
+mod corpus;
+
+use corpus::replay;
+use quorate_driver::fuzz;
+
+const CORPUS: &str = "../fuzz/corpus";
+
+#[test]
+fn aof() {
+    replay(CORPUS, "aof", fuzz::aof);
+}
+
+#[test]
+fn lua_cmsgpack() {
+    replay(CORPUS, "lua_cmsgpack", fuzz::lua_cmsgpack);
+}
+
+#[test]
+fn lua_patterns() {
+    replay(CORPUS, "lua_patterns", fuzz::lua_patterns);
+}
+
+#[test]
+fn lua_struct() {
+    replay(CORPUS, "lua_struct", fuzz::lua_struct);
+}
+
+#[test]
+fn rdb() {
+    replay(CORPUS, "rdb", fuzz::rdb);
+}

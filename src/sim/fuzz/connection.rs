@@ -1,0 +1,124 @@
+//! Arbitrary bytes from a client, in arbitrary pieces.
+
+use std::vec::Vec;
+
+use super::server::{Server, replies};
+use crate::codec::input::Input;
+use crate::codec::resp::{RequestLimits, RequestParser, Value};
+use crate::gateway::{Event, Settings};
+use crate::raft::NodeId;
+use crate::replica::{Outcome, Refused, StateMachine};
+use crate::rng::Rng;
+
+/// A run is given up once its data or its output is longer. A few bytes can ask for gigabytes.
+const MOST_BYTES: usize = 256 << 10;
+
+/// How the client and the node behave. In each run, the node answers after a random delay.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pace {
+    /// All bytes arrive at once, and output is written whole.
+    Whole,
+    /// Bytes arrive and leave in pieces.
+    Ragged,
+    /// The same, and some requests fail.
+    Failing,
+}
+
+/// Sends `data` through a connection three times. Its first two bytes choose limits and timing.
+///
+/// # Panics
+/// If the connection panics or gets stuck, if a reply is missing or not whole, or if the replies
+/// depend on limits, on timing or on how the bytes are split.
+pub fn connection(data: &[u8]) {
+    let [limits, seed, bytes @ ..] = data else { return };
+    let choice = |shift: u8| usize::from(limits >> shift & 3);
+    let tight = Settings {
+        max_pipeline: [1024, 1, 2, 5][choice(0)],
+        max_joined: [16 << 10, 0, 20, 100][choice(2)],
+        output_soft_limit: [1 << 20, 1, 30, 500][choice(4)],
+        redirect: choice(6) == 3,
+        ..Settings::default()
+    };
+    let rng = &mut Rng::new((*seed).into());
+    let Some(whole) = run(bytes, &Settings::default(), Pace::Whole, rng) else { return };
+    let Some(ragged) = run(bytes, &tight, Pace::Ragged, rng) else { return };
+    assert_eq!(whole, ragged, "the replies depend on limits, timing or pieces");
+    run(bytes, &tight, Pace::Failing, rng);
+}
+
+/// The replies until the connection closes, or `None` if the run is given up.
+fn run(bytes: &[u8], settings: &Settings, pace: Pace, rng: &mut Rng) -> Option<Vec<Value>> {
+    let (mut server, mut rest, mut output) = (Server::new(settings), bytes, Vec::new());
+    let piece = |rng: &mut Rng, len: usize| match pace {
+        Pace::Whole => len,
+        Pace::Ragged | Pace::Failing => {
+            let most = [1, 8, 64, 4096][rng.below(4) as usize];
+            len.min(1 + rng.below(most) as usize)
+        }
+    };
+    loop {
+        let can_read = !rest.is_empty() && server.connection.wants_input();
+        let can_write = !server.connection.output().is_empty();
+        let can_wake = server.connection.wake_at() == Some(0);
+        if !(can_read || can_write || can_wake) && server.pending.is_empty() {
+            break;
+        }
+        match rng.below(4) {
+            0 if can_read => server.feed(rest.split_off(..piece(rng, rest.len()))?),
+            1 if can_write => {
+                let len = piece(rng, server.connection.output().len());
+                output.extend_from_slice(&server.connection.output()[..len]);
+                server.connection.written(len);
+            }
+            2 if can_wake => server.step(Event::Wake),
+            3 => server.answer((pace == Pace::Failing && rng.chance(1, 3)).then(|| failure(rng))),
+            _ => {}
+        }
+        let stored = server.store.usage().bytes.unwrap_or(0) as usize;
+        if stored.max(output.len() + server.connection.output().len()) > MOST_BYTES {
+            return None;
+        }
+    }
+    let answered = server.connection.commands_answered();
+    if !server.is_closed {
+        assert!(rest.is_empty(), "the connection is stuck: it waits for nothing, and reads no input");
+        assert_eq!(answered, commands_in(bytes), "each whole command is answered");
+        server.step(Event::InputEnded);
+        assert!(server.is_closed && server.connection.output().is_empty(), "it ends with its input");
+    }
+    let mut replies = replies(output);
+    // SUBSCRIBE confirms each of its channels.
+    assert!(server.has_subscribed || replies.len() as u64 == answered, "one reply for each command");
+    replies.iter_mut().for_each(mask);
+    Some(replies)
+}
+
+fn failure(rng: &mut Rng) -> Outcome {
+    match rng.below(4) {
+        0 => Outcome::Refused(Refused::Busy),
+        1 => Outcome::Refused(Refused::NotLeader(NodeId(2))),
+        2 => Outcome::Refused(Refused::DiskFull),
+        _ => Outcome::Undetermined,
+    }
+}
+
+fn commands_in(bytes: &[u8]) -> u64 {
+    let (mut parser, mut input) = (RequestParser::new(RequestLimits::default()), Input::new(64));
+    input.space(bytes.len(), 0)[..bytes.len()].copy_from_slice(bytes);
+    input.advance(bytes.len());
+    (0..).take_while(|_| parser.parse(&mut input, &mut Vec::new()) == Ok(true)).count() as u64
+}
+
+/// Removes the texts that describe timing: those of INFO, and the lines of CLIENT LIST.
+fn mask(reply: &mut Value) {
+    match reply {
+        Value::Bulk(text) | Value::Verbatim(_, text)
+            if text.starts_with(b"# ") || text.starts_with(b"id=") =>
+        {
+            text.clear();
+        }
+        Value::Array(items) => items.iter_mut().for_each(mask),
+        Value::Map(pairs) => pairs.iter_mut().for_each(|(_, value)| mask(value)),
+        _ => {}
+    }
+}
