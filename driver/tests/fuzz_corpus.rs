@@ -33,3 +33,9 @@ fn lua_struct() {
 fn rdb() {
     replay(CORPUS, "rdb", fuzz::rdb);
 }
+
+/// With Lua's API checks this aborts the process: see `lua-src` in the workspace's `Cargo.toml`.
+#[test]
+fn pcall_returns_more_than_twenty_values() {
+    fuzz::lua_cmsgpack(&[1; 30]);
+}
