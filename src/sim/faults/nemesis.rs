@@ -151,6 +151,8 @@ impl Nemesis {
             self.agenda.push(cluster.now() + LOOK, Deed::Look);
         }
         self.traps.clear();
+        // Their starts went with the agenda, and a node that counts as starting is never started again.
+        self.starting.clear();
         self.mend(cluster)?;
         self.end_copies(cluster);
         Ok(())
@@ -472,6 +474,20 @@ pub(super) mod tests {
         nemesis.end(&mut cluster).expect("keeps its promises");
         assert_eq!(state(&mut cluster), before);
         assert!(!cluster.network.has_cuts() && cluster.network.clients == ClientWeather::FAIR);
+    }
+
+    #[test]
+    fn a_node_that_was_down_at_the_end_is_started_again_when_it_halts_later() {
+        let mut cluster = formed(3);
+        let kill = Fault::Kill { who: Who::Node(0), crash: Crash::Process, down: 100 * SECOND };
+        let mut nemesis = befalls(&mut cluster, 1, &[kill]);
+        nemesis.end(&mut cluster).expect("keeps its promises");
+        cluster.crash(NodeId(1), Crash::Process);
+        for _ in 0..10 {
+            cluster.run_for(SECOND).expect("keeps its promises");
+            nemesis.act(&mut cluster).expect("keeps its promises");
+        }
+        assert!(cluster.is_up(NodeId(1)));
     }
 
     /// Seed 10308 of ten minutes: what a stopped process had to do still waited for the end that its pause would have had.
