@@ -74,7 +74,11 @@ fn can_talk<S: StateMachine>(cluster: &Cluster<S>) -> bool {
         };
         cluster.is_undisturbed(node) && nodes.iter().all(reaches)
     };
-    cluster.configurations().all(|configuration| short_half(configuration, is_well).is_none())
+    cluster.configurations().all(|configuration| {
+        // A node whose disk was replaced is not the voter of that id.
+        let is_voter = |node| cluster.disk_of(node) == Some(configuration.members[&node].disk);
+        short_half(configuration, |node| is_voter(node) && is_well(node)).is_none()
+    })
 }
 
 #[cfg(test)]
@@ -118,5 +122,16 @@ mod tests {
         assert!(what.starts_with("silence: nobody leads, and nothing is committed after "), "{what}");
         let bound = ELECTIONS * 2 * usual + HANDSHAKES;
         assert!((bound..bound + SECOND).contains(&after), "{after} is not soon after {bound}");
+    }
+
+    #[test]
+    fn a_node_with_an_empty_disk_completes_no_majority() {
+        let mut cluster = formed(3);
+        cluster.run_for(SECOND).expect("keeps its promises");
+        cluster.crash(NodeId(1), Crash::Process);
+        assert!(can_talk(&cluster));
+        cluster.wipe(NodeId(2));
+        cluster.start(NodeId(2)).expect("starts");
+        assert!(!can_talk(&cluster));
     }
 }
