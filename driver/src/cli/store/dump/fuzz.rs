@@ -143,9 +143,9 @@ fn rewrite(keys: &[Key]) -> Vec<u8> {
     let mut file = Vec::new();
     for Key { db, key, value, expires_at, .. } in keys {
         write::request(&mut file, &["SELECT", &db.to_string()]);
-        write::request(&mut file, &[b"SET", &key[..], value]);
+        write::request(&mut file, &[&b"SET"[..], &key[..], value]);
         if let Some(at) = expires_at {
-            write::request(&mut file, &[b"PEXPIREAT", &key[..], at.to_string().as_bytes()]);
+            write::request(&mut file, &[&b"PEXPIREAT"[..], &key[..], at.to_string().as_bytes()]);
         }
     }
     file
