@@ -1,3 +1,4 @@
+#![cfg_attr(doc, doc = include_str!("docs/links.md"))]
 #![doc = include_str!("docs/front.md")]
 #![no_std]
 #![forbid(unsafe_code)]

@@ -1,101 +1,63 @@
-//! The manual, one page a module.
+//! The manual, one page a module. Read the pages of a part in this order:
+//!
+//! * **Using the store:** [Redis compatibility](redis_compatibility), [Exactly once](exactly_once),
+//!   [Scripts](scripts), [Messages](messages), [Time](time).
+//! * **Running it:** [Operations](operations), [Settings](settings), [Security](security),
+//!   [Users and limits](users), [Backup](backup), [Upgrading](upgrading), [Faults of disks](storage_rows),
+//!   [Performance](performance), [Measuring](measuring).
+//! * **Building on the library:** [Your own service](service), [The I/O contract](io_contract).
+//! * **Changing it:** [Architecture](architecture), [Raft](raft), [Invariants](invariants),
+//!   [Testing](testing).
 
-#[doc = include_str!("architecture.md")]
-pub mod architecture {}
+// Some links lead into the simulator.
+#![cfg_attr(not(feature = "sim"), allow(rustdoc::broken_intra_doc_links))]
 
+/// Makes a module of the page `NAME.md`.
+///
+/// A page writes a link as `[text][label]`, and defines the label at its end as a relative path, for git
+/// hosts. `links.md` defines every label for rustdoc. It comes first, and the first definition wins.
+///
+/// Rustdoc copies no image files. So `links.md` makes each chart an empty image, and the charts follow their
+/// page as inline SVG.
+macro_rules! page {
+    ($name:ident $(, $chart:literal)*) => {
+        #[doc = include_str!("links.md")]
+        #[doc = include_str!(concat!(stringify!($name), ".md"))]
+        $(#[doc = include_str!($chart)])*
+        pub mod $name {}
+    };
+}
+
+page!(architecture);
+page!(backup);
+page!(exactly_once);
+page!(invariants);
+page!(io_contract);
+page!(messages);
+page!(operations);
+page!(
+    performance,
+    "performance/growth-values.svg",
+    "performance/growth-nodes.svg",
+    "performance/growth-connections.svg",
+    "performance/growth-keys.svg"
+);
+page!(raft);
+page!(redis_compatibility);
+page!(scripts);
+page!(security);
 #[cfg(feature = "sim")]
-#[doc = include_str!("service.md")]
-pub mod service {}
-
-#[doc = include_str!("io_contract.md")]
-pub mod io_contract {}
-
-#[doc = include_str!("invariants.md")]
-pub mod invariants {}
-
-#[doc = include_str!("raft.md")]
-pub mod raft {}
-
-#[doc = include_str!("exactly_once.md")]
-pub mod exactly_once {}
-
-#[doc = include_str!("scripts.md")]
-pub mod scripts {}
-
-#[doc = include_str!("messages.md")]
-pub mod messages {}
-
-#[doc = include_str!("time.md")]
-pub mod time {}
-
-#[doc = include_str!("redis_compatibility.md")]
-pub mod redis_compatibility {}
-
+page!(service);
+page!(settings);
+page!(storage_rows);
 #[cfg(feature = "sim")]
-#[doc = include_str!("testing.md")]
-pub mod testing {}
+page!(testing);
+page!(time);
+page!(upgrading);
+page!(users);
 
-#[doc = include_str!("storage_rows.md")]
-pub mod storage_rows {}
-
-#[doc = include_str!("security.md")]
-pub mod security {}
-
-#[doc = include_str!("users.md")]
-pub mod users {}
-
-#[doc = include_str!("operations.md")]
-pub mod operations {}
-
-#[doc = include_str!("settings.md")]
-pub mod settings {}
-
-#[doc = include_str!("backup.md")]
-pub mod backup {}
-
-#[doc = include_str!("upgrading.md")]
-pub mod upgrading {}
-
-#[doc = include_str!("performance.md")]
-pub mod performance {}
+#[doc = include_str!("../../benches/README.md")]
+pub mod measuring {}
 
 #[cfg(test)]
-mod tests {
-    use std::path::Path;
-    use std::string::String;
-    use std::{format, fs};
-
-    fn sources(directory: &Path, all: &mut String) {
-        for entry in fs::read_dir(directory).expect("the sources are there") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() {
-                sources(&path, all);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
-                all.push_str(&fs::read_to_string(path).expect("a source file"));
-            }
-        }
-    }
-
-    #[test]
-    fn the_page_on_exactly_once_shows_the_example_that_ci_runs() {
-        let example = include_str!("../../examples/exactly_once.py");
-        assert!(include_str!("exactly_once.md").contains(example.trim_end()));
-    }
-
-    #[test]
-    fn every_test_and_scenario_that_the_page_on_raft_names_is_there() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-        let mut all = String::new();
-        sources(&root, &mut all);
-        let mut named = 0;
-        for tests in include_str!("raft.md").split("* Tests: ").skip(1) {
-            let tests = tests.split(".\n").next().unwrap_or_default();
-            for name in tests.split('`').skip(1).step_by(2) {
-                let scenario = root.join(format!("raft/testdata/{name}.txt"));
-                assert!(all.contains(&format!("fn {name}()")) || scenario.exists(), "{name} is nowhere");
-                named += 1;
-            }
-        }
-        assert!(named > 80, "{named}");
-    }
-}
+mod tests;

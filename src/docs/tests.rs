@@ -1,0 +1,139 @@
+//! Tests of the manual: its links, and what it says of the code.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::string::String;
+use std::vec::Vec;
+use std::{format, fs};
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+/// The files that rustdoc shows.
+fn pages() -> Vec<PathBuf> {
+    let files = fs::read_dir(root().join("src/docs")).expect("the manual is there");
+    let mut pages: Vec<_> = files.map(|entry| entry.expect("an entry").path()).collect();
+    pages.retain(|path| path.extension().is_some_and(|it| it == "md") && !path.ends_with("links.md"));
+    pages.push(root().join("benches/README.md"));
+    pages
+}
+
+/// A text without its blocks of code.
+fn prose(text: &str) -> String {
+    text.split("```").step_by(2).collect()
+}
+
+/// The targets of `[text](target)` if `brackets` is `()`, and the labels of `[text][label]` if it is `[]`.
+fn links(text: &str, [open, close]: [char; 2]) -> BTreeSet<String> {
+    let words: String = prose(text).split('`').step_by(2).collect();
+    let ends = words.split(']').skip(1).filter_map(|rest| rest.strip_prefix(open));
+    ends.filter_map(|rest| rest.split(close).next()).map(String::from).collect()
+}
+
+/// The lines `[label]: target`.
+fn definitions(text: &str) -> BTreeMap<&str, &str> {
+    text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: ")).collect()
+}
+
+/// The anchors that git hosts and rustdoc give to the headings.
+fn anchors(text: &str) -> Vec<String> {
+    let anchor = |line: &str| {
+        let heading = line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        heading.chars().filter(|&c| c.is_alphanumeric() || c == '-' || c == '_').collect()
+    };
+    prose(text).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
+}
+
+#[test]
+fn every_link_works_on_a_git_host() {
+    // The packaged crate lacks the driver and the tools of the repository.
+    let packaged = !root().join("driver").exists();
+    for page in pages().into_iter().chain([root().join("README.md")]) {
+        let (name, text) = (page.display(), read(&page));
+        let defined = definitions(&text);
+        let labels: BTreeSet<String> = defined.keys().map(|&label| label.into()).collect();
+        assert_eq!(links(&text, ['[', ']']), labels, "{name}: the labels that it uses, and those it defines");
+        for target in links(&text, ['(', ')']).iter().map(String::as_str).chain(defined.into_values()) {
+            let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
+            let path = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
+            let left_out = packaged && ["driver/", "dist/"].iter().any(|folder| file.starts_with(folder));
+            assert!(path.exists() || left_out, "{name}: {target} is no file");
+            assert!(
+                anchor.is_empty() || anchors(&read(&path)).iter().any(|it| it == anchor),
+                "{name}: {target} is no heading"
+            );
+        }
+    }
+}
+
+/// Rustdoc itself warns of a path in `links.md` that names no item.
+#[test]
+fn every_link_has_a_target_in_rustdoc() {
+    let table = definitions(include_str!("links.md"));
+    let mut unused = table.clone();
+    for page in pages() {
+        let (name, text) = (page.display(), read(&page));
+        for target in links(&text, ['(', ')']) {
+            assert!(target.starts_with('#'), "{name}: write the link to {target} as [text][label]");
+        }
+        for (label, target) in definitions(&text) {
+            let path = table.get(label).unwrap_or_else(|| panic!("{name}: links.md lacks [{label}]"));
+            unused.remove(label);
+            if !target.contains('/') {
+                assert_eq!(*path, format!("crate::docs::{}", target.replace(".md", "")), "{name}");
+            } else if target.ends_with(".svg") {
+                assert!(include_str!("mod.rs").contains(target), "{name}: mod.rs lacks {target}");
+            }
+        }
+    }
+    assert!(unused.is_empty(), "no page uses {unused:?}");
+}
+
+#[test]
+fn no_example_has_a_line_that_only_rustdoc_hides() {
+    for page in pages() {
+        for block in read(&page).split("```").skip(1).step_by(2).filter(|block| block.starts_with("rust")) {
+            let hidden = block.lines().find(|line| line.split_whitespace().next() == Some("#"));
+            assert_eq!(hidden, None, "{}", page.display());
+        }
+    }
+}
+
+fn sources(directory: &Path, all: &mut String) {
+    for entry in fs::read_dir(directory).expect("the sources are there") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            sources(&path, all);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            all.push_str(&fs::read_to_string(path).expect("a source file"));
+        }
+    }
+}
+
+#[test]
+fn the_page_on_exactly_once_shows_the_example_that_ci_runs() {
+    let example = include_str!("../../examples/exactly_once.py");
+    assert!(include_str!("exactly_once.md").contains(example.trim_end()));
+}
+
+#[test]
+fn every_test_and_scenario_that_the_page_on_raft_names_is_there() {
+    let root = root().join("src");
+    let mut all = String::new();
+    sources(&root, &mut all);
+    let mut named = 0;
+    for tests in include_str!("raft.md").split("* Tests: ").skip(1) {
+        let tests = tests.split(".\n").next().unwrap_or_default();
+        for name in tests.split('`').skip(1).step_by(2) {
+            let scenario = root.join(format!("raft/testdata/{name}.txt"));
+            assert!(all.contains(&format!("fn {name}()")) || scenario.exists(), "{name} is nowhere");
+            named += 1;
+        }
+    }
+    assert!(named > 80, "{named}");
+}
