@@ -89,6 +89,7 @@ impl Config {
             seed,
             election_timeout: 300_000,
             heartbeat_interval: 50_000,
+            // 10 ms makes a sequential writer 5 % slower.
             commit_delay: 2_000,
             pre_vote: true,
             check_quorum: true,

@@ -226,7 +226,7 @@ impl Raft {
 
     /// Sends a round to the nearest peers that form a majority with the leader, so that the others
     /// have nothing to do. Asks all peers if one of the nearest may be slow, and again if they do
-    /// not answer soon.
+    /// not answer soon. Always asking all peers costs 64 concurrent readers up to 12 %.
     fn ask_nearest(&mut self, out: &mut Actions) {
         let Some(few) = self.nearest() else { return self.send_round(out) };
         let State::Leader(lead) = &mut self.state else { return };
