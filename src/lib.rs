@@ -17,6 +17,7 @@ pub mod app;
 mod checksum;
 pub mod client;
 pub mod codec;
+pub mod command;
 mod cow_map;
 #[cfg(any(doc, test))]
 pub mod docs;

@@ -64,8 +64,8 @@ pub use words::{Words, pack_read, pack_write, packed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::command::{CommandInfo, KeyPositions};
 use crate::gateway::{Commands, Service, is_reserved, is_same};
-use crate::kv::{CommandInfo, KeyPositions};
 use crate::time::Millis;
 
 /// A state with commands. See [the module](self).

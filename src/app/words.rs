@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use serde::Serialize;
 use smallvec::SmallVec;
 
-use crate::kv::{Call, CommandError};
+use crate::command::{Call, CommandError};
 
 /// Most words that need no allocation.
 const FEW: usize = 6;

@@ -11,7 +11,7 @@ use super::help::other_subcommand;
 use super::reply::{Reply, c_string, number, of_error};
 use super::{Connection, Order, Step, Victims};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::CommandError;
+use crate::command::CommandError;
 use crate::time::{Micros, Now};
 
 /// Redis's error for a name that would make CLIENT LIST ambiguous.

@@ -20,7 +20,7 @@ use super::Context;
 use super::help::other_subcommand;
 use super::reply::{Reply, fields, number, of_error};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::CommandError;
+use crate::command::CommandError;
 use crate::node::{Addresses, Phase, Status};
 use crate::raft::{NodeId, Role};
 use crate::slot;

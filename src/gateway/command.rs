@@ -14,7 +14,8 @@ use super::then::Then;
 use super::transaction::OnceNumbers;
 use super::{Kind, Look, Process, Settings, membership, scripts, session};
 use crate::codec::resp::write;
-use crate::kv::{self, CommandInfo, KeyPositions, Needs};
+use crate::command::{CommandInfo, KeyPositions, Needs};
+use crate::kv::{self};
 use crate::replica::Request;
 use crate::slot;
 

@@ -12,7 +12,7 @@ use super::glob;
 use super::help::{self, other_subcommand};
 use super::reply::{Reply, fields, number, of_error};
 use crate::codec::resp::write;
-use crate::kv::{CommandError, CommandInfo, KeyPositions};
+use crate::command::{CommandError, CommandInfo, KeyPositions};
 
 /// The most names that COMMAND INFO and COMMAND DOCS accept. There are fewer commands, and the
 /// reply stays short.

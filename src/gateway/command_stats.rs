@@ -12,7 +12,7 @@ use core::fmt::{self, Write};
 
 use super::commands::Commands;
 use super::control::{CONTROLS, Control};
-use crate::kv::{CommandInfo, position_by_name};
+use crate::command::{CommandInfo, position_by_name};
 use crate::time::Micros;
 
 /// An index into both tables of commands, those of the state machine first.

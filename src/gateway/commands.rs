@@ -4,7 +4,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::control::{CONTROLS, Control};
-use crate::kv::{self, Call, CommandError, CommandInfo, KvStore, Needs, position_by_name};
+use crate::command::{Call, CommandError, CommandInfo, Needs, position_by_name};
+use crate::kv::{self, KvStore};
 use crate::replica::StateMachine;
 
 /// A state machine that a server can offer to clients.

@@ -13,7 +13,7 @@ use super::help::other_subcommand;
 use super::reply::{Reply, fields, of_error};
 use super::{Connection, Context, Order, Process, Settings, SlowLog, Step, glob};
 use crate::codec::resp::write;
-use crate::kv::CommandError;
+use crate::command::CommandError;
 use crate::replica::Catalog;
 
 pub(super) const REQUIREPASS: &str = "requirepass";

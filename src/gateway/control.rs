@@ -9,7 +9,7 @@ use super::reply::{self, Reply, c_string, fields, number, of_error};
 use super::{Action, Actions, Connection, Context, Protocol, Step};
 use super::{client, cluster, command_docs, info, slow_log, transaction};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::{self, CommandError, KeyPositions};
+use crate::command::{CommandError, KeyPositions};
 use crate::pubsub::Scope;
 use crate::time::Now;
 
@@ -182,7 +182,7 @@ pub(super) const CONTROLS: &[Control] = &[
 impl Control {
     /// Finds a control command by its name, in any case.
     pub(super) fn find(name: &[u8]) -> Option<&'static Self> {
-        CONTROLS.get(kv::position_by_name(CONTROLS, name, |control| control.name)?)
+        CONTROLS.get(crate::command::position_by_name(CONTROLS, name, |control| control.name)?)
     }
 
     const fn docs(self, group: &'static str, since: &'static str, summary: &'static str) -> Self {
@@ -243,7 +243,7 @@ impl Control {
 
     /// Whether it accepts this number of arguments, which includes its name.
     pub(super) fn takes(&self, arguments: usize) -> bool {
-        kv::is_arity(self.arity, arguments)
+        crate::command::is_arity(self.arity, arguments)
     }
 }
 
@@ -466,6 +466,7 @@ fn wait_error(arguments: &[Bytes]) -> Option<Reply> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv;
 
     #[test]
     fn the_table_is_sorted_and_shares_no_name_with_the_state_machine() {

@@ -9,7 +9,7 @@ use super::client::{ClientType, client_type};
 use super::reply::{Reply, number, of_error};
 use super::{Access, Connection};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::CommandError;
+use crate::command::CommandError;
 
 /// The connections that CLIENT KILL names: those that match all of its filters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

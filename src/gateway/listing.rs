@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::codec::resp::{reply_length, write};
-use crate::kv::{self, Call, MAX_REPLY, MAX_SCAN_KEYS};
+use crate::command::Call;
+use crate::kv::{self, MAX_REPLY, MAX_SCAN_KEYS};
 use crate::replica::{Outcome, Request};
 
 /// A pending KEYS.

@@ -27,7 +27,7 @@ use super::help::other_subcommand;
 use super::reply::{Reply, fields, number, of_error};
 use super::then::Then;
 use crate::codec::resp::write;
-use crate::kv::CommandError;
+use crate::command::CommandError;
 use crate::node::Status;
 use crate::raft::{Change, DiskId, Member, MemberChange, NodeId, Version};
 use crate::replica::Request;

@@ -12,7 +12,7 @@ use super::reply::{Reply, of_error};
 use super::session::number;
 use super::then::Then;
 use super::{Action, Connection, Kind, Step, Victims};
-use crate::kv::CommandError;
+use crate::command::CommandError;
 use crate::node::RequestId;
 use crate::replica::Request;
 

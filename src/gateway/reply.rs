@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::{Look, Output, Protocol, cluster};
 use crate::codec::resp::{ProtocolError, downgrade, write};
-use crate::kv::CommandError;
+use crate::command::CommandError;
 use crate::raft::ChangeRefused;
 use crate::replica::{Outcome, Refused, SessionError};
 

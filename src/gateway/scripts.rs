@@ -13,7 +13,8 @@ use super::control::{Control, Verb};
 use super::reply::{Reply, of_error};
 use super::{Commands, Connection, Protocol, Settings};
 use crate::codec::resp::write;
-use crate::kv::{Call, CommandError, CommandInfo, scripted};
+use crate::command::{Call, CommandError, CommandInfo};
+use crate::kv::scripted;
 use crate::replica::Request;
 
 impl Control {

@@ -18,7 +18,8 @@ use super::control::Control;
 use super::reply::{Reply, of_error};
 use super::then::Then;
 use super::transaction::OnceNumbers;
-use crate::kv::{self, CommandError};
+use crate::command::CommandError;
+use crate::kv::{self};
 use crate::replica::{MAX_NONCE, Request};
 
 /// Parses SESSION into a request for the node. `unique` returns a number that no other command has.

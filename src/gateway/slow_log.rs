@@ -13,7 +13,8 @@ use bytes::Bytes;
 use super::help::other_subcommand;
 use super::reply::{Reply, number, of_error};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::{self, CommandError};
+use crate::command::CommandError;
+use crate::kv::{self};
 use crate::time::{Micros, Millis};
 
 /// The most arguments of a command that are kept, and the most bytes of each. These are Redis's
@@ -154,7 +155,7 @@ pub(super) fn reply(arguments: &[Bytes], log: &SlowLog) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::Call;
+    use crate::command::Call;
 
     fn packed(line: &str) -> Bytes {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();

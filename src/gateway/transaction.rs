@@ -26,7 +26,7 @@ use super::reply::{self, Reply};
 use super::then::Then;
 use super::{Connection, Kind, Look, Protocol, Step, cluster, help};
 use crate::codec::resp::{Value, parse_integer, reply_length, write};
-use crate::kv::Call;
+use crate::command::Call;
 use crate::replica::{Outcome, Request};
 
 /// The most commands of a transaction. It runs as one entry, and all others wait for it.

@@ -2,19 +2,12 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::error::CommandError;
 use super::limits::{MAX_KEY, MAX_KEYS, MAX_VALUE};
 use super::number::parse_i64;
 use super::packing::Packer;
+use crate::command::CommandError;
 
-/// A valid, encoded command.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Call {
-    /// A command that may change data, for the log.
-    Write(Bytes),
-    /// A command that changes no data, for a query.
-    Read(Bytes),
-}
+pub(super) use crate::command::Call;
 
 pub(super) type Parsed = Result<Call, CommandError>;
 

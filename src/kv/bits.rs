@@ -5,8 +5,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, integer, key};
-use super::command::{CommandInfo, GROW, Group, KeyPositions, READ, READ_FAST, command};
-use super::error::CommandError;
 use super::events::Classes;
 use super::limits::MAX_VALUE;
 use super::meter::{FIND, Meter, seen};
@@ -17,6 +15,8 @@ use super::record::Record;
 use super::reply;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::{CommandInfo, GROW, Group, KeyPositions, READ, READ_FAST, command};
 use crate::replica::Context;
 
 #[rustfmt::skip]

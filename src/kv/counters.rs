@@ -5,8 +5,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, integer, key};
-use super::command::{CommandInfo, GROW_FAST, Group, KeyPositions, command};
-use super::error::CommandError;
 use super::events::Classes;
 use super::float::Extended;
 use super::meter::{Meter, STORE, bytes};
@@ -17,6 +15,8 @@ use super::record::{Meta, Record};
 use super::reply;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::{CommandInfo, GROW_FAST, Group, KeyPositions, command};
 use crate::replica::Context;
 
 #[rustfmt::skip]

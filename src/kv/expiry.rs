@@ -5,8 +5,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, key, read_key, write_key};
-use super::command::{CommandInfo, Group, KeyPositions, READ_FAST, WRITE_FAST, command};
-use super::error::CommandError;
 use super::events::Classes;
 use super::lifetime::{Lifetime, LifetimeOption, Unit};
 use super::meter::{FIND, Meter, STORE, bytes};
@@ -14,10 +12,12 @@ use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Packer, Unpacker};
 use super::record::Meta;
 use super::reply;
-use super::rights::KeyUse;
 use super::store::KvStore;
 use super::values::Get;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::KeyUse;
+use crate::command::{CommandInfo, Group, KeyPositions, READ_FAST, WRITE_FAST, command};
 use crate::replica::Context;
 
 #[rustfmt::skip]

@@ -6,10 +6,6 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::arguments::{Call, Parsed, integer, key, read_key, value};
-use super::command::{
-    CommandInfo, GROW, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, WRITE_FAST, command,
-};
-use super::error::CommandError;
 use super::events::Classes;
 use super::limits::{MAX_LISTED_KEYS, MAX_REPLY, MAX_SCAN_KEYS};
 use super::meter::{FIND, Meter, NEXT, STORE, bytes, matched};
@@ -17,9 +13,13 @@ use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Fields, Packer, Unpacker};
 use super::record::{Meta, Record};
 use super::reply;
-use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::KeyUse;
+use crate::command::{
+    CommandInfo, GROW, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, WRITE_FAST, command,
+};
 use crate::glob;
 use crate::replica::Context;
 use crate::rng::Rng;

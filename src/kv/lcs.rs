@@ -8,8 +8,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, integer, key};
-use super::command::{CommandInfo, Group, KeyPositions, READ, command};
-use super::error::CommandError;
 use super::limits::MAX_VALUE;
 use super::meter::{FIND, Meter};
 use super::operation::{Operation, Read, Row};
@@ -18,6 +16,8 @@ use super::record::Record;
 use super::reply;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::{CommandInfo, Group, KeyPositions, READ, command};
 use crate::replica::Context;
 
 pub(super) const COMMANDS: &[CommandInfo] = &[command("lcs", -3, READ, KeyPositions::TWO, parse)

@@ -5,11 +5,11 @@
 use bytes::Bytes;
 
 use super::deadlines::date;
-use super::error::CommandError;
 use super::number::parse_i64;
 use super::packing::{Packer, Unpacker};
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
 use crate::time::Millis;
 
 /// No time may be longer, nor end later, than what leaves so many milliseconds of room below 2⁶³: Redis leaves as many as it

@@ -1,13 +1,6 @@
 //! The limits of commands.
 
-/// Longest key, in bytes.
-pub const MAX_KEY: usize = 64 << 10;
-
-/// Most keys of a command. All other commands wait while it runs.
-pub const MAX_KEYS: usize = 16 << 10;
-
-/// Longest value, in bytes. APPEND and SETRANGE cannot exceed it either.
-pub const MAX_VALUE: usize = 8 << 20;
+pub use crate::command::{MAX_KEY, MAX_KEYS, MAX_VALUE};
 
 /// Longest reply to a command with several keys, in bytes. A reply with one value can be slightly
 /// longer than [`MAX_VALUE`].

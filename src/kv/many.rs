@@ -3,17 +3,17 @@
 use alloc::vec::Vec;
 
 use super::arguments::{Call, pack_keys, write_pairs};
-use super::command::{CommandInfo, GROW, Group, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
 use super::limits::MAX_REPLY;
 use super::meter::{FIND, MOST, Meter, STORE, bytes};
 use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Fields, Unpacker};
 use super::record::Meta;
 use super::reply;
-use super::rights::KeyUse;
 use super::store::KvStore;
 use super::values::value_or_null;
 use super::words::Words;
+use crate::command::KeyUse;
+use crate::command::{CommandInfo, GROW, Group, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
 use crate::replica::Context;
 
 #[rustfmt::skip]

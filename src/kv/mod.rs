@@ -39,11 +39,9 @@
 
 mod arguments;
 mod bits;
-mod command;
 mod counters;
 mod deadlines;
 mod effects;
-mod error;
 mod events;
 mod expiry;
 mod float;
@@ -62,7 +60,6 @@ mod packing;
 mod pipeline;
 mod record;
 mod reply;
-mod rights;
 mod scan;
 mod scanner;
 pub(crate) mod scripted;
@@ -79,11 +76,8 @@ mod words;
 #[cfg(test)]
 mod tests;
 
-pub use arguments::Call;
-pub use command::{CommandInfo, Group, KeyPositions, Pack};
-pub(crate) use command::{Needs, is_arity, position_by_name};
+pub use crate::command::{Call, CommandError, CommandInfo, Group, KeyPositions, Pack};
 pub(crate) use effects::{Draft, Effects};
-pub use error::CommandError;
 pub(crate) use events::Classes;
 pub(crate) use keyspace::TOO_MANY_TO_LIST;
 pub use limits::{MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE};
@@ -92,7 +86,6 @@ pub(crate) use memory::OOM;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
-pub(crate) use rights::Rights;
 pub use scanner::{Item, Scanner};
 pub use snapshot::{KvRestorer, KvView};
 pub(crate) use sources::{Sha, sha_of};

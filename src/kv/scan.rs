@@ -13,8 +13,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, bounded_value};
-use super::command::{CommandInfo, Group, KeyPositions, READ, command};
-use super::error::CommandError;
 use super::limits::MAX_SCAN_KEYS;
 use super::meter::{Meter, matched};
 use super::number::{Decimal, parse_cursor, parse_i64};
@@ -23,6 +21,8 @@ use super::packing::{Packer, Unpacker};
 use super::reply;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::{CommandInfo, Group, KeyPositions, READ, command};
 use crate::glob;
 use crate::replica::Context;
 

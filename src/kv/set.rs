@@ -5,8 +5,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, bounded_value, key, room_of_pairs, value, write_pair};
-use super::command::{CommandInfo, GROW, GROW_COUNTED, GROW_FAST, Group, KeyPositions, WRITE_FAST, command};
-use super::error::CommandError;
 use super::lifetime::{Lifetime, LifetimeOption, Unit};
 use super::meter::{Meter, STORE, bytes, seen};
 use super::number::parse_i64;
@@ -14,9 +12,11 @@ use super::operation::{Operation, Row, Write, metered};
 use super::packing::{Fields, Packer, Unpacker};
 use super::record::Meta;
 use super::reply;
-use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::KeyUse;
+use crate::command::{CommandInfo, GROW, GROW_COUNTED, GROW_FAST, Group, KeyPositions, WRITE_FAST, command};
 use crate::replica::Context;
 
 #[rustfmt::skip]

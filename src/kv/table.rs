@@ -5,13 +5,13 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::Call;
-use super::command::{CommandInfo, position_by_name};
-use super::error::CommandError;
 use super::meter::Meter;
 use super::operation::{Done, Row, Run};
 use super::packing::{Malformed, Unpacker};
 use super::store::KvStore;
 use super::{bits, counters, expiry, keyspace, lcs, many, scan, set, values};
+use crate::command::CommandError;
+use crate::command::{CommandInfo, position_by_name};
 use crate::replica::Context;
 
 /// The commands of each family, with the operations that they are encoded as.

@@ -9,7 +9,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, pack_keys};
-use super::error::CommandError;
 use super::keyspace::Versions;
 use super::limits::MAX_REPLY;
 use super::meter::{MOST, Meter};
@@ -17,6 +16,7 @@ use super::operation::{Done, Operation};
 use super::packing::{Fields, Malformed, Packer, READ, Unpacker};
 use super::store::KvStore;
 use super::{Draft, OOM, reply, scripted, table};
+use crate::command::CommandError;
 use crate::replica::Context;
 
 /// The opcode of a transaction, and of one that only reads.

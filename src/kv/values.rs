@@ -5,10 +5,6 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::arguments::{Call, Parsed, integer, key, read_key, value, write_key, write_pair};
-use super::command::{
-    CommandInfo, GROW, GROW_FAST, Group, KeyPositions, READ, READ_FAST, WRITE_FAST, command,
-};
-use super::error::CommandError;
 use super::events::Classes;
 use super::limits::MAX_VALUE;
 use super::meter::{FIND, Meter, STORE, bytes};
@@ -16,9 +12,13 @@ use super::operation::{Operation, Read, Row, Write};
 use super::packing::{Packer, Unpacker};
 use super::record::{Meta, Record};
 use super::reply;
-use super::rights::KeyUse;
 use super::store::KvStore;
 use super::words::Words;
+use crate::command::CommandError;
+use crate::command::KeyUse;
+use crate::command::{
+    CommandInfo, GROW, GROW_FAST, Group, KeyPositions, READ, READ_FAST, WRITE_FAST, command,
+};
 use crate::replica::Context;
 
 #[rustfmt::skip]

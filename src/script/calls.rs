@@ -7,8 +7,9 @@ use bytes::Bytes;
 
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
+use crate::command::{Call, CommandError, CommandInfo};
 use crate::gateway::{Callee, Caller};
-use crate::kv::{Call, CommandError, CommandInfo, Draft, OOM};
+use crate::kv::{Draft, OOM};
 use crate::pubsub::Audience;
 use crate::replica::Context;
 use crate::rng::Rng;

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, flags, messages};
 use crate::codec::resp::{parse_integer, write};
-use crate::kv::{CommandError, Draft, OOM, Sha, sha_of};
+use crate::command::CommandError;
+use crate::kv::{Draft, OOM, Sha, sha_of};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 

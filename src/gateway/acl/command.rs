@@ -10,11 +10,11 @@ use super::rule::{is_password, is_word, words};
 use super::user::Denial;
 use super::{Access, Categories, DEFAULT, Rule, Subject};
 use crate::codec::resp::{parse_integer, write};
+use crate::command::CommandError;
 use crate::gateway::edit::{Edit, too_many_rules};
 use crate::gateway::help::other_subcommand;
 use crate::gateway::reply::{Reply, of_error};
 use crate::gateway::{Connection, Order, Step};
-use crate::kv::CommandError;
 
 /// The longest name of a user, in bytes.
 const MAX_NAME: usize = 256;

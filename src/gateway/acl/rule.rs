@@ -7,9 +7,9 @@ use core::fmt;
 use sha2::{Digest, Sha256};
 
 use super::{Categories, Subject};
+use crate::command::Rights;
 use crate::gateway::command_stats::Row;
 use crate::gateway::commands::Commands;
-use crate::kv::Rights;
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";

@@ -4,11 +4,11 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
+use crate::command::{CommandInfo, Group, Rights};
 use crate::gateway::command_stats::Row;
 use crate::gateway::commands::Commands;
 use crate::gateway::control::Verb;
 use crate::gateway::help::{self, Subcommand};
-use crate::kv::{self, CommandInfo, Group, Rights};
 use crate::pubsub::Scope;
 
 /// A set of Redis's ACL categories.
@@ -162,7 +162,7 @@ impl Subject {
 
     /// Redis's error if it does not take so many arguments.
     pub(in crate::gateway) fn arity_error(self, arguments: usize) -> Option<String> {
-        (!kv::is_arity(self.arity, arguments))
+        (!crate::command::is_arity(self.arity, arguments))
             .then(|| alloc::format!("ERR wrong number of arguments for '{}' command", self.full_name()))
     }
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
 use super::{DEFAULT, Subject};
 use crate::codec::resp::write;
+use crate::command::Rights;
 use crate::gateway::commands::Commands;
 use crate::glob;
-use crate::kv::Rights;
 use crate::pubsub::{Scope, Topic};
 
 /// The most steps for matching the keys of one command, some milliseconds. After them, keys are refused.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::command::CommandInfo;
+use super::info::CommandInfo;
 
 /// The rights that a command needs for a key, or that a pattern grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -21,7 +21,7 @@ impl Rights {
 
 /// How a command uses its keys, by the key specifications of Redis.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum KeyUse {
+pub(crate) enum KeyUse {
     /// It reveals their values, and changes them if it is a write.
     Value,
     /// It reveals no value, and changes them if it is a write.

@@ -2,10 +2,18 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::arguments::Call;
 use super::error::CommandError;
-use super::number::parse_i64;
-use super::rights::KeyUse;
+use super::keys::KeyUse;
+use crate::codec::resp::parse_integer;
+
+/// A valid, encoded command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Call {
+    /// A command that may change data, for the log.
+    Write(Bytes),
+    /// A command that changes no data, for a query.
+    Read(Bytes),
+}
 
 /// A command, as COMMAND and COMMAND DOCS describe it.
 #[derive(Debug, Clone, Copy)]
@@ -26,8 +34,8 @@ pub struct CommandInfo {
     pub since: &'static str,
     /// The time complexity.
     pub complexity: &'static str,
-    pub(super) pack: Pack,
-    pub(super) key_use: KeyUse,
+    pub(crate) pack: Pack,
+    pub(crate) key_use: KeyUse,
     pub(crate) needs: Needs,
     pub(crate) level: u64,
 }
@@ -66,10 +74,10 @@ impl KeyPositions {
     /// For a command whose arguments are all keys.
     pub const ALL: Self = Self { first: 1, last: -1, step: 1, are_counted: false };
 
-    pub(super) const ONE: Self = Self { last: 1, ..Self::ALL };
-    pub(super) const TWO: Self = Self { last: 2, ..Self::ALL };
-    pub(super) const PAIRS: Self = Self { step: 2, ..Self::ALL };
-    pub(super) const COUNTED_PAIRS: Self = Self { first: 2, are_counted: true, ..Self::PAIRS };
+    pub(crate) const ONE: Self = Self { last: 1, ..Self::ALL };
+    pub(crate) const TWO: Self = Self { last: 2, ..Self::ALL };
+    pub(crate) const PAIRS: Self = Self { step: 2, ..Self::ALL };
+    pub(crate) const COUNTED_PAIRS: Self = Self { first: 2, are_counted: true, ..Self::PAIRS };
 
     /// The keys in `args`, whose first element is the name of the command.
     pub fn among(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> + use<'_> {
@@ -80,7 +88,7 @@ impl KeyPositions {
         let (first, last) = (position(self.first), position(self.last));
         let told = args.get(first.saturating_sub(1)).filter(|_| self.are_counted);
         let most = told.map_or(usize::MAX, |count| {
-            parse_i64(count).and_then(|count| usize::try_from(count).ok()).unwrap_or_default()
+            parse_integer(count).and_then(|count| usize::try_from(count).ok()).unwrap_or_default()
         });
         let keys = if first == 0 { None } else { args.get(first..) };
         let keys = keys.unwrap_or_default().iter().take((last + 1).saturating_sub(first));
@@ -151,11 +159,11 @@ impl CommandInfo {
         self.level
     }
 
-    pub(super) const fn using(self, key_use: KeyUse) -> Self {
+    pub(crate) const fn using(self, key_use: KeyUse) -> Self {
         Self { key_use, ..self }
     }
 
-    pub(super) const fn needing(self, needs: Needs) -> Self {
+    pub(crate) const fn needing(self, needs: Needs) -> Self {
         Self { needs, ..self }
     }
 
@@ -170,11 +178,11 @@ impl CommandInfo {
         is_arity(self.arity, args)
     }
 
-    pub(super) const fn docs(self, group: Group, since: &'static str, summary: &'static str) -> Self {
+    pub(crate) const fn docs(self, group: Group, since: &'static str, summary: &'static str) -> Self {
         Self { group, since, summary, ..self }
     }
 
-    pub(super) const fn complexity(self, complexity: &'static str) -> Self {
+    pub(crate) const fn complexity(self, complexity: &'static str) -> Self {
         Self { complexity, ..self }
     }
 }
@@ -198,7 +206,7 @@ pub(crate) const fn is_arity(arity: i32, args: usize) -> bool {
 }
 
 /// A row. What COMMAND says of it is added by [`docs`](CommandInfo::docs).
-pub(super) const fn command(
+pub(crate) const fn command(
     name: &'static str,
     arity: i32,
     flags: &'static [&'static str],
@@ -221,10 +229,10 @@ pub(super) const fn command(
     }
 }
 
-pub(super) const READ: &[&str] = &["readonly"];
-pub(super) const READ_FAST: &[&str] = &["readonly", "fast"];
-pub(super) const WRITE: &[&str] = &["write"];
-pub(super) const WRITE_FAST: &[&str] = &["write", "fast"];
-pub(super) const GROW: &[&str] = &["write", "denyoom"];
-pub(super) const GROW_FAST: &[&str] = &["write", "denyoom", "fast"];
-pub(super) const GROW_COUNTED: &[&str] = &["write", "denyoom", "movablekeys"];
+pub(crate) const READ: &[&str] = &["readonly"];
+pub(crate) const READ_FAST: &[&str] = &["readonly", "fast"];
+pub(crate) const WRITE: &[&str] = &["write"];
+pub(crate) const WRITE_FAST: &[&str] = &["write", "fast"];
+pub(crate) const GROW: &[&str] = &["write", "denyoom"];
+pub(crate) const GROW_FAST: &[&str] = &["write", "denyoom", "fast"];
+pub(crate) const GROW_COUNTED: &[&str] = &["write", "denyoom", "movablekeys"];

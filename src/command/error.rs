@@ -5,8 +5,8 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::limits::{MAX_KEY, MAX_KEYS};
-use super::reply;
+use super::{MAX_KEY, MAX_KEYS};
+use crate::codec::resp::write;
 
 /// Why a command is refused. `Display` gives the text of Redis, including `ERR`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,17 +90,13 @@ impl CommandError {
     /// Appends the error as a RESP reply. The bytes are those of Redis, and may not be UTF-8.
     pub fn reply(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Unknown(text) => reply::error(out, text),
+            Self::Unknown(text) => write::error_bytes(out, &[text]),
             Self::UnsupportedOption(name) => {
                 // Redis shows it as C does, where a NUL is the end.
                 let shown = name.split(|&byte| byte == 0).next().unwrap_or_default();
-                let text = [b"ERR Unsupported option ", shown].concat();
-                reply::error(out, &one_line(text));
+                write::error_bytes(out, &[b"ERR Unsupported option ", shown]);
             }
-            other => {
-                let text = alloc::format!("{other}");
-                reply::error(out, text.as_bytes());
-            }
+            other => write::error(out, &alloc::format!("{other}")),
         }
     }
 }
