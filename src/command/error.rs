@@ -57,6 +57,8 @@ pub enum CommandError {
     Text(&'static str),
     /// The command has no name.
     Empty,
+    /// The cluster was not raised to the [level](super::CommandInfo::level) of the command with this name.
+    TooNew(&'static str),
 }
 
 /// Redis shows at most so many bytes of an unknown command's name, and about as many of its arguments.
@@ -142,6 +144,11 @@ impl fmt::Display for CommandError {
             Self::UnsupportedOption(name) => write!(f, "ERR Unsupported option {}", name.escape_ascii()),
             Self::Text(text) => f.write_str(text),
             Self::Empty => f.write_str("ERR empty command"),
+            Self::TooNew(name) => write!(
+                f,
+                "ERR {} is new, and other nodes may not know it: start this build on all nodes, then send UPGRADE",
+                name.to_ascii_uppercase()
+            ),
         }
     }
 }

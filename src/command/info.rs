@@ -167,9 +167,18 @@ impl CommandInfo {
         Self { needs, ..self }
     }
 
-    /// Checks the arguments, whose first is the name, and encodes the command. `space` is kept
-    /// between calls, so that many small commands share an allocation.
-    pub(crate) fn call(&self, args: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
+    /// Checks the arguments, whose first is the name, and encodes the command for a cluster at `level`. Every
+    /// command passes here, whoever sends it. `space` is kept between calls, so that many small commands
+    /// share an allocation.
+    pub(crate) fn encode(
+        &self,
+        args: &[Bytes],
+        level: u64,
+        space: &mut BytesMut,
+    ) -> Result<Call, CommandError> {
+        if self.level > level {
+            return Err(CommandError::TooNew(self.name));
+        }
         if self.takes(args.len()) { (self.pack)(args, space) } else { Err(CommandError::Arity(self.name)) }
     }
 

@@ -164,21 +164,10 @@ pub(super) fn pack(
 ) -> Result<(kv::Call, u16), Reply> {
     let slot = check_limits(arguments, info.map_or(KeyPositions::NONE, |info| info.keys), terms.settings)?;
     let info = info.ok_or_else(|| of_error(&kv::CommandError::unknown(arguments)))?;
-    if info.level > terms.process.version.machine {
-        return Err(too_new(info));
-    }
-    Ok((info.call(arguments, space).map_err(|error| of_error(&error))?, slot))
-}
-
-#[cold]
-fn too_new(info: &CommandInfo) -> Reply {
-    Reply::of(|out| {
-        let text = alloc::format!(
-            "ERR {} is new, and other nodes may not know it: start this build on all nodes, then send UPGRADE",
-            info.name.to_ascii_uppercase()
-        );
-        write::error(out, &text);
-    })
+    Ok((
+        info.encode(arguments, terms.process.version.machine, space).map_err(|error| of_error(&error))?,
+        slot,
+    ))
 }
 
 /// Checks keys and values against the limits of the connection. Returns the hash slot of the first

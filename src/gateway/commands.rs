@@ -176,7 +176,7 @@ impl Commands {
             return control.takes(arguments.len()).then(pack).ok_or(CommandError::Arity(control.name));
         }
         let info = self.find(name).ok_or_else(|| CommandError::unknown(arguments))?;
-        let call = info.call(arguments, &mut BytesMut::new())?;
+        let call = info.encode(arguments, u64::MAX, &mut BytesMut::new())?;
         Ok(if info.needs == Needs::RandomNumber { call.drawing(draw) } else { call })
     }
 }

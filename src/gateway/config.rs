@@ -77,7 +77,7 @@ impl Connection {
             // Frameworks set `save ""` and the like when they start, and end at an error.
             let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
             match cluster_edit(name, value, process).map_err(failed)? {
-                Some(edit) if !is_in_force || process.version.cluster >= Catalog::SINCE => edits.push(edit),
+                Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
                 _ if is_in_force => {}
                 _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
                     own.push((name, String::from_utf8_lossy(value).into_owned()));

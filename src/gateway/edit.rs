@@ -73,9 +73,7 @@ impl Editing {
     pub(super) fn next(&mut self, outcome: Outcome, process: &Process) -> Result<Request, Outcome> {
         let (verdict, catalog) = match outcome {
             Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
-            Outcome::Applied(_) if process.version.cluster >= Catalog::SINCE => {
-                (Amended::Done, process.access.catalog())
-            }
+            Outcome::Applied(_) if process.version.has_catalog() => (Amended::Done, process.access.catalog()),
             // A new cluster raises itself after its first commit. A write without effect waits behind that.
             Outcome::Applied(_) if self.tries == 0 => {
                 self.tries += 1;
@@ -128,7 +126,7 @@ impl Connection {
         }
         let mut editing = Box::new(Editing { command, edits, reply: None, tries: 0 });
         // Before it refuses, this node makes sure that what it knows is not outdated.
-        let request = match process.version.cluster >= Catalog::SINCE {
+        let request = match process.version.has_catalog() {
             true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
             false => Request::Barrier,
         };

@@ -77,6 +77,7 @@ impl Connection {
 /// Judges the commands that a script calls.
 #[derive(Debug)]
 pub(crate) struct Caller {
+    commands: &'static Commands,
     settings: Settings,
     /// `None` for a user who may do everything.
     user: Option<(Vec<u8>, User)>,
@@ -91,8 +92,8 @@ pub(crate) enum Callee {
 }
 
 impl Caller {
-    pub(crate) fn new(settings: Settings) -> Self {
-        Self { settings, user: None }
+    pub(crate) fn new(commands: &'static Commands, settings: Settings) -> Self {
+        Self { commands, settings, user: None }
     }
 
     /// Becomes the user with these rules.
@@ -104,13 +105,13 @@ impl Caller {
 
     /// Whether the user has the rights for a command. `None` if there is no such command.
     pub(crate) fn may(&self, words: &[Bytes]) -> Option<bool> {
-        let subject = Subject::find(&Commands::KEY_VALUE, words)?;
+        let subject = Subject::find(self.commands, words)?;
         Some(self.user.as_ref().is_none_or(|(_, user)| user.judge(subject, words).is_ok()))
     }
 
     /// Checks a command in Redis's order: name, arity, kind, rights. Appends the error if it fails.
     pub(crate) fn admit(&self, words: &[Bytes], out: &mut Vec<u8>) -> Option<Callee> {
-        let row = words.first().map_or(Row::None, |name| Row::find(name, &Commands::KEY_VALUE));
+        let row = words.first().map_or(Row::None, |name| Row::find(name, self.commands));
         let error = match row {
             Row::Data(info) if info.takes(words.len()) => {
                 return self.judge(row, info.keys, words, out).then_some(Callee::Data(info));

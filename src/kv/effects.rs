@@ -160,6 +160,11 @@ impl<'a> Draft<'a> {
         self.had_room == Some(true)
     }
 
+    /// The level of the fork, which has applied every entry before the script's.
+    pub(crate) fn level(&self) -> u64 {
+        self.store.level
+    }
+
     pub(crate) fn sources(&self) -> &Sources {
         &self.store.sources
     }

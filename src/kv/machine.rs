@@ -16,7 +16,7 @@ use super::values::Get;
 use super::words::Words;
 use super::{Classes, effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
-use crate::raft::SCRIPTED;
+use crate::raft::Version;
 use crate::replica::{Context, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
@@ -26,6 +26,16 @@ impl StateMachine for KvStore {
 
     fn empty(seed: u128) -> Self {
         Self::new(seed)
+    }
+
+    /// Level 1 has all commands that release 0.1.4 lacks. It is not frozen, and has no golden files yet.
+    ///
+    /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
+    /// agree on any bytes in the log, and none has to halt at a client's malformed command.
+    const LEVEL: u64 = 1;
+
+    fn raised(&mut self, level: u64) {
+        self.level = level.min(Self::LEVEL);
     }
 
     const LOG_TIME: bool = true;
@@ -146,7 +156,10 @@ impl StateMachine for KvStore {
 
     /// Only an empty store changes its order: cursors of SCAN would skip keys.
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
-        if cluster >= SCRIPTED && !mem::replace(&mut self.has_scripts, true) && self.is_empty() {
+        if Version::new(cluster, 0).has_scripts()
+            && !mem::replace(&mut self.has_scripts, true)
+            && self.is_empty()
+        {
             self.keyed = Keyed::new(self.keyed.seed ^ secret);
             self.keyed.by_slot = true;
         }
@@ -181,7 +194,7 @@ impl StateMachine for KvStore {
 pub fn words(packed: &[u8]) -> Vec<Bytes> {
     let words = match packed.split_first() {
         Some((&(transaction::WRITES | transaction::READS), all)) => {
-            transaction::unpack(all).map(|_| Words::of("EXEC"))
+            transaction::unpack(all, KvStore::LEVEL).map(|_| Words::of("EXEC"))
         }
         Some((&(pipeline::WRITES | pipeline::READS), all)) => {
             pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
@@ -279,7 +292,7 @@ mod tests {
             let (Call::Write(again) | Call::Read(again)) = parse(&words(&packed)).expect(line);
             assert_eq!(packed, again, "{line}");
             let flags = crate::kv::CommandInfo::find(&split(line)[0]).unwrap().flags;
-            assert_eq!(table::grows(&packed), flags.contains(&"denyoom"), "{line}");
+            assert_eq!(table::grows(&packed, KvStore::LEVEL), flags.contains(&"denyoom"), "{line}");
         }
         for info in COMMANDS {
             let is_there = lines.iter().any(|line| line.split(' ').next() == Some(info.name));

@@ -32,7 +32,8 @@ impl KvStore {
 
     #[cold]
     fn make_room_for(&mut self, command: &[u8], out: &mut Vec<u8>) -> bool {
-        let may_run = !(table::grows(command) || transaction::grows(command)) || self.make_room();
+        let grows = table::grows(command, self.level) || transaction::grows(command, self.level);
+        let may_run = !grows || self.make_room();
         if !may_run {
             reply::error(out, OOM.as_bytes());
         }

@@ -20,6 +20,10 @@ pub(super) trait Operation: 'static {
     /// need another opcode.
     const OPCODE: u8;
 
+    /// The [level](crate::replica::StateMachine::LEVEL) of the store from which it exists. Its commands' rows
+    /// name the same.
+    const LEVEL: u64 = 0;
+
     /// How many bytes precede the first key, if that is always the same: to look for keys ahead.
     const KEY_AT: Option<usize> = None;
 
@@ -101,6 +105,7 @@ pub(super) enum Run {
 /// An operation in the table.
 pub(super) struct Row {
     pub(super) opcode: u8,
+    pub(super) level: u64,
     pub(super) key_at: Option<usize>,
     pub(super) run: Run,
     /// Whether `maxmemory` refuses it.
@@ -133,6 +138,7 @@ impl Row {
     const fn of<T: Operation>(run: Run) -> Self {
         Self {
             opcode: T::OPCODE,
+            level: T::LEVEL,
             key_at: T::KEY_AT,
             run,
             grows: false,

@@ -3,7 +3,9 @@
 //! ```text
 //! snapshot = version u32 · seed u128 · records u64 · extras · (length u32 · record)* · digest u128
 //! extras   = nothing in version 1
-//!          | length u32 · ordered by slot u8 · sources        in version 2, from cluster version 5 on
+//!          | length u32 · scripts                    in version 2, from cluster version 5 on
+//!          | length u32 · level u8 · scripts?        in version 3, from level 1 on
+//! scripts  = ordered by slot u8 · sources
 //! ```
 //!
 //! Numbers are little-endian. The highest byte of a record's key length is 0, and reserved for its type.
@@ -24,9 +26,10 @@ use super::tree::{Builder, Remaining};
 use crate::replica::{RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
 
-/// The versions without and with extras.
+/// The versions of the format. A store writes the lowest one that holds its state.
 const PLAIN: u32 = 1;
-const WITH_EXTRAS: u32 = 2;
+const WITH_SCRIPTS: u32 = 2;
+const WITH_LEVEL: u32 = 3;
 
 /// Bytes of the version, the seed and the number of records.
 const HEAD: usize = 4 + 16 + 8;
@@ -46,7 +49,8 @@ pub struct KvView {
     /// How many bytes of the next record were written, once its length was.
     written: Option<usize>,
     /// Whether keys are ordered by slot, and the scripts.
-    extras: Option<(bool, Sources)>,
+    scripts: Option<(bool, Sources)>,
+    level: u64,
     /// What is left of the bytes before the records, once they are encoded.
     head: Option<bytes::Bytes>,
     ended: bool,
@@ -60,22 +64,28 @@ impl KvView {
             seed: store.keyed.seed,
             digest: store.digest(),
             written: None,
-            extras: store.has_scripts.then(|| (store.keyed.by_slot, store.sources.clone())),
+            scripts: store.has_scripts.then(|| (store.keyed.by_slot, store.sources.clone())),
+            level: store.level,
             head: None,
             ended: false,
         }
     }
 
     fn encode_head(&self) -> bytes::Bytes {
-        let version = if self.extras.is_some() { WITH_EXTRAS } else { PLAIN };
+        let (mut version, mut extras) = (PLAIN, Vec::new());
+        if let Some((by_slot, sources)) = &self.scripts {
+            (version, extras) = (WITH_SCRIPTS, [&[u8::from(*by_slot)][..], &sources.encode()].concat());
+        }
+        if self.level > 0 {
+            version = WITH_LEVEL;
+            extras.insert(0, self.level as u8);
+        }
         let mut head =
             [&version.to_le_bytes()[..], &self.seed.to_le_bytes(), &(self.records as u64).to_le_bytes()]
                 .concat();
-        if let Some((by_slot, sources)) = &self.extras {
-            let sources = sources.encode();
-            head.extend((1 + sources.len() as u32).to_le_bytes());
-            head.push((*by_slot).into());
-            head.extend(sources);
+        if version != PLAIN {
+            head.extend((extras.len() as u32).to_le_bytes());
+            head.extend(extras);
         }
         head.into()
     }
@@ -129,6 +139,8 @@ pub struct KvRestorer {
     /// The beginning of the awaited part, when a piece ended inside of it.
     partial: Vec<u8>,
     pub(super) keyed: Keyed,
+    version: u32,
+    level: u64,
     sources: Option<Sources>,
     records_left: u64,
     builder: Builder,
@@ -160,6 +172,8 @@ impl KvRestorer {
             awaits: Awaits::Head,
             partial: Vec::new(),
             keyed: Keyed::new(0),
+            version: PLAIN,
+            level: 0,
             sources: None,
             records_left: 0,
             builder: Builder::new(),
@@ -198,14 +212,7 @@ impl KvRestorer {
                 len if (1..=2 * sources::MAX_BYTES).contains(&len) => Awaits::Extras(len),
                 _ => return Err(RestoreError::Malformed("the length of the scripts")),
             },
-            Awaits::Extras(_) => {
-                let [by_slot @ (0 | 1), sources @ ..] = part else {
-                    return Err(RestoreError::Malformed("the order of keys"));
-                };
-                self.keyed.by_slot = *by_slot == 1;
-                self.sources = Some(Sources::decode(sources).ok_or(RestoreError::Malformed("the scripts"))?);
-                self.next_record()
-            }
+            Awaits::Extras(_) => self.take_extras(part)?,
             Awaits::Length => {
                 let len = u32::from_le_bytes(array(part)?) as usize;
                 if !(HEADER..=MAX_RECORD).contains(&len) {
@@ -230,9 +237,9 @@ impl KvRestorer {
 
     fn take_head(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
         let (version, rest) = part.split_first_chunk().ok_or(RestoreError::Length)?;
-        let version = u32::from_le_bytes(*version);
-        if !matches!(version, PLAIN | WITH_EXTRAS) {
-            return Err(RestoreError::Version(version));
+        self.version = u32::from_le_bytes(*version);
+        if !(PLAIN..=WITH_LEVEL).contains(&self.version) {
+            return Err(RestoreError::Version(self.version));
         }
         let (seed, records) = rest.split_first_chunk().ok_or(RestoreError::Length)?;
         // Tests that take bits of the hash away do so before they push.
@@ -244,7 +251,24 @@ impl KvRestorer {
             self.keyed.mask = mask;
         }
         self.records_left = u64::from_le_bytes(array(records)?);
-        Ok(if version == PLAIN { self.next_record() } else { Awaits::ExtrasLength })
+        Ok(if self.version == PLAIN { self.next_record() } else { Awaits::ExtrasLength })
+    }
+
+    fn take_extras(&mut self, mut part: &[u8]) -> Result<Awaits, RestoreError> {
+        if self.version == WITH_LEVEL {
+            self.level = part.split_off_first().map_or(0, |level| u64::from(*level));
+            if !(1..=KvStore::LEVEL).contains(&self.level) {
+                return Err(RestoreError::Malformed("the level of the store"));
+            }
+        }
+        if let Some((&by_slot, sources)) = part.split_first() {
+            if by_slot > 1 {
+                return Err(RestoreError::Malformed("the order of keys"));
+            }
+            self.keyed.by_slot = by_slot == 1;
+            self.sources = Some(Sources::decode(sources).ok_or(RestoreError::Malformed("the scripts"))?);
+        }
+        Ok(self.next_record())
     }
 
     fn take_record(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
@@ -313,7 +337,7 @@ impl Restorer for KvRestorer {
             _ => return Err(RestoreError::Length),
         }
         let mut store = KvStore::new(self.keyed.seed);
-        store.keyed = self.keyed;
+        (store.keyed, store.level) = (self.keyed, self.level);
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
         store.tree = self.builder.finish();
         if !planted!("snapshot-without-deadlines") {

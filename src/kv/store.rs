@@ -27,6 +27,8 @@ pub struct KvStore {
     pub(super) has_dates: bool,
     /// Whether the cluster has version 5: scripts, and RANDOMKEY by rank.
     pub(super) has_scripts: bool,
+    /// The level to which the cluster was raised. Operations of a higher one are unknown opcodes.
+    pub(super) level: u64,
     pub(super) sources: Sources,
     pub(super) events: Events,
     /// Of the records.
@@ -125,6 +127,7 @@ impl KvStore {
             time: Time::default(),
             has_dates: false,
             has_scripts: false,
+            level: 0,
             sources: Sources::default(),
             events: Events::default(),
             digest: 0,

@@ -100,9 +100,9 @@ pub(super) fn split(packed: &[u8]) -> Option<(&'static Row, &[u8])> {
     Some((operation(opcode)?, arguments))
 }
 
-/// Whether an encoded command may add data.
-pub(super) fn grows(packed: &[u8]) -> bool {
-    split(packed).is_some_and(|(operation, _)| operation.grows)
+/// Whether an encoded command exists at `level`, and may add data.
+pub(super) fn grows(packed: &[u8], level: u64) -> bool {
+    split(packed).is_some_and(|(operation, _)| operation.grows && operation.level <= level)
 }
 
 /// The first key of an encoded command, if that is quickly found.
@@ -122,7 +122,9 @@ pub(super) fn write(
 ) -> Done {
     let (&opcode, arguments) = packed.split_first().ok_or(Malformed::Empty)?;
     match operation(opcode) {
-        Some(Row { run: Run::Write(run), .. }) => run(store, at, arguments, is_joined, out),
+        Some(Row { run: Run::Write(run), level, .. }) if *level <= store.level => {
+            run(store, at, arguments, is_joined, out)
+        }
         _ => Err(Malformed::Opcode(opcode)),
     }
 }
@@ -131,7 +133,9 @@ pub(super) fn write(
 pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     let (&opcode, arguments) = packed.split_first().ok_or(Malformed::Empty)?;
     match operation(opcode) {
-        Some(Row { run: Run::Read(run), .. }) => run(store, at, arguments, is_joined, out),
+        Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
+            run(store, at, arguments, is_joined, out)
+        }
         _ => Err(Malformed::Opcode(opcode)),
     }
 }
@@ -160,7 +164,11 @@ impl CommandInfo {
 /// ```
 pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
     let name = args.first().ok_or(CommandError::Empty)?;
-    CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.call(args, &mut BytesMut::new())
+    CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode(
+        args,
+        u64::MAX,
+        &mut BytesMut::new(),
+    )
 }
 
 #[cfg(test)]

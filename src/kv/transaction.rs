@@ -88,19 +88,19 @@ pub fn versions(keys: &[Bytes]) -> Result<Call, CommandError> {
 /// What a transaction that writes watches, and the same transaction watching nothing; `None` for any other command.
 #[cfg(feature = "sim")]
 pub(crate) fn unwatched(packed: &[u8]) -> Option<(Vec<(Bytes, u64)>, Bytes)> {
-    let Transaction { watched, commands } = unpack(packed.strip_prefix(&[WRITES])?)?;
+    let Transaction { watched, commands } = unpack(packed.strip_prefix(&[WRITES])?, u64::MAX)?;
     let watched = watched.map(|(key, version)| (Bytes::copy_from_slice(key), version)).collect();
     let calls: Vec<Call> = commands.map(|packed| Call::Write(Bytes::copy_from_slice(packed))).collect();
     let (Call::Write(packed) | Call::Read(packed)) = transaction(&[], &calls);
     Some((watched, packed))
 }
 
-/// Reads a transaction without its opcode. All of it is looked at: whatever is in it can run.
-pub(super) fn unpack(packed: &[u8]) -> Option<Transaction<'_>> {
-    unpack_with(packed, |_| false)
+/// Reads a transaction without its opcode. All of it is looked at: whatever is in it can run at `level`.
+pub(super) fn unpack(packed: &[u8], level: u64) -> Option<Transaction<'_>> {
+    unpack_with(packed, level, |_| false)
 }
 
-fn unpack_with(packed: &[u8], is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
+fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
     let mut from = Unpacker::new(packed);
     let len = usize::try_from(from.varint()?).ok()?;
     let watched = Watched { rest: from.rest(), len };
@@ -111,20 +111,22 @@ fn unpack_with(packed: &[u8], is_script: impl Fn(&[u8]) -> bool) -> Option<Trans
     let commands = from.all_bytes()?;
     // The table has no transaction, which would be a stack as deep as the bytes are many.
     let is_command = |packed| {
-        table::split(packed).is_some_and(|(operation, arguments)| (operation.admits)(arguments, false))
-            || is_script(packed)
+        table::split(packed).is_some_and(|(operation, arguments)| {
+            operation.level <= level && (operation.admits)(arguments, false)
+        }) || is_script(packed)
     };
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
 
 /// Whether an encoded command is a transaction that may add data.
-pub(super) fn grows(packed: &[u8]) -> bool {
-    packed.strip_prefix(&[WRITES]).and_then(unpack).is_some_and(|mut it| it.commands.any(table::grows))
+pub(super) fn grows(packed: &[u8], level: u64) -> bool {
+    let transaction = packed.strip_prefix(&[WRITES]).and_then(|packed| unpack(packed, level));
+    transaction.is_some_and(|mut it| it.commands.any(|command| table::grows(command, level)))
 }
 
 /// Runs a transaction.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
-    let transaction = unpack(packed).ok_or(Malformed::Arguments(WRITES))?;
+    let transaction = unpack(packed, store.level).ok_or(Malformed::Arguments(WRITES))?;
     if transaction.may_run(store, out) {
         transaction.each(out, |packed, out| match packed.first() {
             Some(opcode) if opcode & READ != 0 => table::read(store, at, packed, false, out),
@@ -136,7 +138,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 
 /// Answers a transaction that only reads.
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
-    let transaction = unpack(packed).ok_or(Malformed::Arguments(READS))?;
+    let transaction = unpack(packed, store.level).ok_or(Malformed::Arguments(READS))?;
     if transaction.may_run(store, out) {
         transaction.each(out, |packed, out| table::read(store, at, packed, false, out));
     }
@@ -188,12 +190,12 @@ impl Draft<'_> {
     /// The commands of a transaction with scripts, if it runs. If not, the reply says why.
     pub(crate) fn open_transaction(&mut self, packed: &Bytes, out: &mut Vec<u8>) -> Option<Vec<Bytes>> {
         let Some(all) = scripted::behind(scripted::TRANSACTION, packed)
-            .and_then(|it| unpack_with(it, scripted::is_script))
+            .and_then(|it| unpack_with(it, self.store.level, scripted::is_script))
         else {
             Malformed::Arguments(scripted::TRANSACTION).reply(out);
             return None;
         };
-        if all.commands.clone().any(table::grows) && !self.has_room() {
+        if all.commands.clone().any(|command| table::grows(command, self.store.level)) && !self.has_room() {
             reply::error(out, OOM.as_bytes());
             return None;
         }
@@ -215,6 +217,6 @@ fn cost<'a>(mut meter: Meter<'a>, commands: Fields<'a>) -> u64 {
 
 /// About how many nanoseconds a transaction takes.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
-    let Some(Transaction { commands, .. }) = unpack(packed) else { return 0 };
+    let Some(Transaction { commands, .. }) = unpack(packed, store.level) else { return 0 };
     cost(Meter::of_transaction(store), commands)
 }

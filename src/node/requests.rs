@@ -290,7 +290,7 @@ impl<S: StateMachine> Node<S> {
             _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
             Request::ReadLocal(_) => self.member.is_none().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
-            Request::Amend(_) if self.version().cluster < replica::Catalog::SINCE => Some(Refused::NotRaised),
+            Request::Amend(_) if !self.version().has_catalog() => Some(Refused::NotRaised),
             _ => long.then_some(Refused::TooLarge),
         }
     }

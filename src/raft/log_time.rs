@@ -34,7 +34,6 @@ use alloc::vec::Vec;
 
 use super::log::Log;
 use super::role::{State, Votes};
-use super::version::STEADY;
 use super::{Action, Actions, Entry, EntryKind, LogIndex, Message, Raft, Term, Version};
 use crate::time::{Micros, Millis};
 
@@ -172,7 +171,7 @@ pub(crate) fn offset_set_by(entry: &Entry, is_kept: bool) -> Option<i64> {
     match entry.kind {
         // Log time begins as the Unix time that the log had.
         EntryKind::Version if !is_kept => {
-            Version::from_cbor(&entry.data).filter(|version| version.cluster >= STEADY).map(|_| 0)
+            Version::from_cbor(&entry.data).filter(|version| version.has_steady_time()).map(|_| 0)
         }
         EntryKind::Clock => offset_of(&entry.data),
         EntryKind::Version | EntryKind::NoOp | EntryKind::Command | EntryKind::Configuration => None,

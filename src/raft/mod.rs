@@ -120,7 +120,6 @@ pub(crate) use promise::Forgotten;
 pub use promise::Promise;
 pub use transfer::{TransferFailed, TransferId};
 pub use version::{CLUSTER_VERSION, Version};
-pub(crate) use version::{SCRIPTED, STEADY, VERSION_6};
 
 use alloc::boxed::Box;
 use core::borrow::BorrowMut;

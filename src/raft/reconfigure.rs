@@ -45,7 +45,7 @@ impl Raft {
         match checked {
             Ok(()) => {
                 let mut data = version.to_cbor();
-                if version.cluster >= super::SCRIPTED {
+                if version.has_secret() {
                     let drawn =
                         siphasher::sip128::SipHasher24::new_with_keys(self.config.seed, self.now.mono)
                             .hash(b"secret");

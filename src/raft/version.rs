@@ -10,16 +10,6 @@ use core::fmt;
 /// The highest cluster version that this build supports.
 pub const CLUSTER_VERSION: u16 = 6;
 
-/// From this cluster version on, log time is elapsed time: see `log_time.rs`.
-pub(crate) const STEADY: u16 = 3;
-
-/// From this cluster version on there are scripts and messages, and a raise ends with a secret.
-pub(crate) const SCRIPTED: u16 = 5;
-
-/// The one gate of everything that release 0.1.4 lacks: see the table in `docs/upgrading.md`. This version
-/// is not frozen, and has no golden files yet.
-pub(crate) const VERSION_6: u16 = 6;
-
 /// What a log may contain, or what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -71,9 +61,45 @@ impl Version {
     /// The same, with the 16 random bytes that may follow, or 0.
     pub(crate) fn with_secret(mut data: &[u8]) -> Option<(Self, u128)> {
         let (cluster, machine) = ciborium::from_reader(&mut data).ok()?;
+        let version = Self { cluster, machine };
         let secret =
-            if data.is_empty() { [0; 16] } else { data.try_into().ok().filter(|_| cluster >= SCRIPTED)? };
-        (cluster > 0).then_some((Self { cluster, machine }, u128::from_le_bytes(secret)))
+            if data.is_empty() { [0; 16] } else { data.try_into().ok().filter(|_| version.has_secret())? };
+        (cluster > 0).then_some((version, u128::from_le_bytes(secret)))
+    }
+}
+
+/// What each cluster version adds. Only these functions compare versions. Commands of a state machine depend
+/// on its level instead, and the manual's page on upgrades has the table for operators.
+impl Version {
+    /// Version 2: an entry that a node does not know halts it. Release 0.1.0 skips such entries.
+    pub(crate) const fn halts_at_unknown_entries(self) -> bool {
+        self.cluster >= 2
+    }
+
+    /// Version 3: log time is elapsed time. See `log_time.rs`.
+    pub(crate) const fn has_steady_time(self) -> bool {
+        self.cluster >= 3
+    }
+
+    /// Version 4: the catalog of users and settings, and owners of sessions.
+    pub(crate) const fn has_catalog(self) -> bool {
+        self.cluster >= 4
+    }
+
+    /// Version 5: the entry that raises the version ends with a secret.
+    pub(crate) const fn has_secret(self) -> bool {
+        self.cluster >= 5
+    }
+
+    /// Version 5: scripts and messages.
+    pub(crate) const fn has_scripts(self) -> bool {
+        self.cluster >= 5
+    }
+
+    /// Version 6: identities of users, and owners of 128 bits. This version is not frozen, and has no golden
+    /// files yet.
+    pub(crate) const fn has_identities(self) -> bool {
+        self.cluster >= 6
     }
 }
 

@@ -11,8 +11,8 @@ use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
 use super::{Catalog, Context, Outcome, SessionId, StateMachine};
 use crate::raft::{
-    CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, STEADY,
-    SnapshotMeta, Stamp, VERSION_6, Version, offset_of,
+    CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta,
+    Stamp, Version, offset_of,
 };
 use crate::time::Millis;
 
@@ -104,7 +104,7 @@ impl<S: StateMachine> Machine<S> {
         machine.state.limit_memory(machine.catalog.memory_limit());
         // It learns what time it is; what is due is done at the next entry, as on the other nodes.
         machine.state.expire(machine.context(), 0);
-        if S::LOG_TIME && version.cluster >= STEADY {
+        if S::LOG_TIME && version.has_steady_time() {
             machine.state.correct_unix_time(unix.offset);
         }
         machine
@@ -173,7 +173,9 @@ impl<S: StateMachine> Machine<S> {
                 }
                 // Release 0.1.0 skips what it does not know, and so it stays in its logs. From version 2 on nothing unknown can stand
                 // here unless a later build knows more: it is to decide.
-                Some(_) | None if self.version.cluster > 1 => Err(Fault::Outdated { version: None }),
+                Some(_) | None if self.version.halts_at_unknown_entries() => {
+                    Err(Fault::Outdated { version: None })
+                }
                 Some(_) | None => Ok(Effect::Nothing),
             },
         }
@@ -252,11 +254,11 @@ impl<S: StateMachine> Machine<S> {
     }
 
     pub(super) fn has_catalog(&self) -> bool {
-        self.version.cluster >= Catalog::SINCE
+        self.version.has_catalog()
     }
 
     fn has_identities(&self) -> bool {
-        self.version.cluster >= VERSION_6
+        self.version.has_identities()
     }
 
     pub(super) fn digest(&self) -> u128 {
@@ -287,9 +289,9 @@ impl<S: StateMachine> Machine<S> {
         if version.cluster > self.version.cluster {
             self.state.cluster_raised(version.cluster, secret.unwrap_or(0));
         }
-        let was_steady = self.version.cluster >= STEADY;
+        let was_steady = self.version.has_steady_time();
         self.version = version;
-        if S::LOG_TIME && !was_steady && version.cluster >= STEADY {
+        if S::LOG_TIME && !was_steady && version.has_steady_time() {
             self.state.correct_unix_time(0);
         }
         Ok(Effect::Outcome(Outcome::Raised(version)))
@@ -306,7 +308,7 @@ impl<S: StateMachine> Machine<S> {
 
     /// By how much Unix time is ahead of log time, once the log was raised to version 3.
     pub(super) fn offset(&self) -> Option<i64> {
-        (self.version.cluster >= STEADY).then_some(self.unix.offset)
+        (self.version.has_steady_time()).then_some(self.unix.offset)
     }
 
     /// Queries are judged by this log time from now on.
@@ -324,7 +326,7 @@ impl<S: StateMachine> Machine<S> {
     #[inline]
     pub(super) fn context_of_query(&mut self, wall: Millis) -> Context {
         let mut context = self.context();
-        if S::LOG_TIME && self.version.cluster >= STEADY {
+        if S::LOG_TIME && self.version.has_steady_time() {
             let time = self.read_time.max(self.stamp.unix_ms);
             context = Context::at(self.applied.index, time);
             if time != self.told {
@@ -582,7 +584,7 @@ mod tests {
         let before = Owner::named(b"app172");
         assert_eq!(before, Owner::named(b"app310"));
         let id = open(&mut log, before);
-        log.machine.version = Version::new(VERSION_6, 0);
+        log.machine.version = Version::new(6, 0);
         let (one, other) = (Owner::identified(b"app172", 0), Owner::identified(b"app310", 0));
         assert!(uses(&mut log, one, id));
         assert_eq!(open(&mut log, one), id);

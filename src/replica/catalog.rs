@@ -21,7 +21,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::envelope::take_u64;
 use super::{MemoryLimit, Request};
-use crate::raft::{LogId, LogIndex, VERSION_6, Version};
+use crate::raft::{LogId, LogIndex, Version};
 
 /// The bytes before the first record.
 const HEADER: usize = 16;
@@ -151,7 +151,7 @@ impl Catalog {
             }
             changes |= new != expected;
             if let Some(user) = name.strip_prefix(Self::USER)
-                && version.cluster >= VERSION_6
+                && version.has_identities()
                 && new.is_empty() != expected.is_empty()
             {
                 identities.push(([IDENTITY, user].concat(), if new.is_empty() { new } else { &index[..] }));
@@ -212,12 +212,7 @@ mod tests {
     fn amend(catalog: &mut Catalog, seen: &Catalog, changes: &[(&str, &str)]) -> Amended {
         let (mut amendment, mut reply) = (Amendment::default(), Vec::new());
         changes.iter().for_each(|(name, value)| amendment.set(seen, name.as_bytes(), value.as_bytes()));
-        catalog.amend(
-            LogId::new(1, catalog.changed.index + 1),
-            Version::new(VERSION_6, 0),
-            &amendment.0,
-            &mut reply,
-        );
+        catalog.amend(LogId::new(1, catalog.changed.index + 1), Version::new(6, 0), &amendment.0, &mut reply);
         let (verdict, after) = Amended::decode(&reply).unwrap();
         assert_eq!(&after, catalog);
         verdict

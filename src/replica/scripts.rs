@@ -25,7 +25,7 @@ use super::{
     Action, Actions, Context, ENTRY_OVERHEAD, Garbage, Life, Outcome, Refused, Replica, Request, StateMachine,
 };
 use crate::pubsub::{Audience, Message};
-use crate::raft::{self, LogId, LogIndex, SCRIPTED, Stamp};
+use crate::raft::{self, LogId, LogIndex, Stamp};
 use crate::time::{Micros, Now};
 
 /// A fork is replaced when the state is so many entries past its origin. The two share less with each write.
@@ -302,7 +302,7 @@ impl<S: StateMachine> Replica<S> {
         if self.done.scripting >= self.config.step_work {
             return Ok(false);
         }
-        let runner = self.scripts.runner.as_mut().filter(|_| self.machine.version.cluster >= SCRIPTED);
+        let runner = self.scripts.runner.as_mut().filter(|_| self.machine.version.has_scripts());
         let ran = match runner.and_then(|runner| runner.run_stateless(&self.scripts.audience, script)) {
             Some(ran) => ran,
             None if self.follow_log(id, out)? => {
@@ -348,7 +348,7 @@ impl<S: StateMachine> Replica<S> {
     fn run_ahead(&mut self, id: LogId, stamp: Stamp, once: Option<Numbered>, script: &Bytes) -> Option<Ran> {
         let Scripts { runner, ahead, audience, unread, .. } = &mut self.scripts;
         let (runner, ahead) =
-            (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.cluster >= SCRIPTED)?);
+            (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.has_scripts())?);
         // If its session does not let it run here, it does not on any node, and the entry needs no command.
         let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
         ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {

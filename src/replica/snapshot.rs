@@ -23,7 +23,7 @@ use super::envelope::take_u64;
 use super::session::{Limits, Session, Sessions};
 use super::unix_time::UnixTime;
 use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine, View};
-use crate::raft::{CLUSTER_VERSION, LogId, STEADY, Stamp, Version};
+use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
 use crate::time::Millis;
 
 /// The form of a log that was never raised.
@@ -65,8 +65,8 @@ impl<S: StateMachine> ReplicaView<S> {
     ) -> Self {
         let form = match version {
             Version::FIRST => FIRST,
-            version if version.cluster < STEADY => RAISED,
-            version if version.cluster < Catalog::SINCE => TIMED,
+            version if !version.has_steady_time() => RAISED,
+            version if !version.has_catalog() => TIMED,
             _ => WITH_CATALOG,
         };
         let mut header = Vec::with_capacity(TIMED_HEADER);

@@ -39,7 +39,7 @@ impl<'a> Calls<'a> {
     }
 
     fn data(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) {
-        let call = info.call(words, self.draft.effects.space());
+        let call = info.encode(words, self.draft.level(), self.draft.effects.space());
         if info.flags.contains(&"write") || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 return write::error(out, READ_ONLY);

@@ -14,13 +14,15 @@ mod calls;
 mod eval;
 mod flags;
 mod messages;
+#[cfg(test)]
+mod tests;
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use crate::codec::resp::write;
-use crate::gateway::{Caller, Settings};
+use crate::gateway::{Caller, Commands, Settings};
 use crate::kv::{self, Draft, Effects, KvStore, scripted};
 use crate::pubsub::Audience;
 use crate::replica::{Context, Ran, Runner};
@@ -133,7 +135,7 @@ pub struct Engine<I> {
 impl<I: Interpreter> Engine<I> {
     /// An engine whose scripts keep the limits that `settings` has for keys and values.
     pub fn new(interpreter: I, settings: Settings) -> Self {
-        Self { interpreter, caller: Caller::new(settings), effects: Effects::default() }
+        Self { interpreter, caller: Caller::new(&Commands::KEY_VALUE, settings), effects: Effects::default() }
     }
 }
 

@@ -17,8 +17,7 @@ use crate::gateway::command_stats::Row;
 use crate::gateway::control::Verb;
 use crate::gateway::reply::{self, Reply, of_error};
 use crate::gateway::{Connection, Process, Step, help};
-use crate::raft::VERSION_6;
-use crate::replica::{Catalog, Owner};
+use crate::replica::Owner;
 use crate::time::Micros;
 
 /// How long a connection may take to log in, and how long one above the limit of clients may.
@@ -70,11 +69,11 @@ impl Login {
     /// The owner of this connection's sessions.
     pub(crate) fn owner(&self, process: &Process) -> Owner {
         let user = self.user.as_ref().filter(|user| user.name != DEFAULT);
-        match (user, process.version.cluster) {
-            (Some(user), VERSION_6..) if !planted!("owner-has-16-bits") => {
+        match user {
+            Some(user) if process.version.has_identities() && !planted!("owner-has-16-bits") => {
                 Owner::identified(&user.name, user.identity)
             }
-            (Some(user), Catalog::SINCE..) => Owner::named(&user.name),
+            Some(user) if process.version.has_catalog() => Owner::named(&user.name),
             _ => Owner::default(),
         }
     }

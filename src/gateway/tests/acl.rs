@@ -118,7 +118,7 @@ fn a_change_holds_for_the_next_command_and_builds_on_what_this_node_has_missed()
 fn a_login_ends_with_its_user_although_a_namesake_follows_in_the_same_step() {
     for deletes in [false, true] {
         let mut h = Harness::raised("");
-        h.process.version = Version::new(crate::raft::VERSION_6, 0);
+        h.process.version = Version::new(6, 0);
         assert_eq!(h.run("acl setuser app on >leaked +get;auth app leaked"), "+OK|+OK|");
         for rules in [&b""[..], b"on nopass ~* +@all"].into_iter().skip(usize::from(!deletes)) {
             let mut amendment = crate::replica::Amendment::default();

@@ -57,6 +57,18 @@ fn randomkey_in_exec_answers_alike_on_a_restored_node() {
 }
 
 #[test]
+fn a_snapshot_and_a_fork_keep_the_level_with_and_without_scripts() {
+    for (cluster, level) in [(4, 0), (4, 1), (5, 0), (5, 1)] {
+        let mut store = KvStore::empty(7);
+        store.raised(level);
+        store.cluster_raised(cluster, 1);
+        for other in [restored(&store), store.fork()] {
+            assert_eq!((other.level, other.has_scripts), (level, cluster == 5));
+        }
+    }
+}
+
+#[test]
 fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
     let (new, mut old) = (keys(&restored(&filled(5, 1))), filled(4, 0));
     assert!(new.is_sorted_by_key(|key| crate::slot::of_key(key)));

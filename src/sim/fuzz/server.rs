@@ -44,6 +44,7 @@ impl Server {
     pub(super) fn new(settings: &Settings) -> Self {
         let version = Version::new(CLUSTER_VERSION, KvStore::LEVEL);
         let mut store = KvStore::empty(1);
+        store.raised(KvStore::LEVEL);
         store.cluster_raised(CLUSTER_VERSION, 1);
         store.correct_unix_time(0);
         Self {
