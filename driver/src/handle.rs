@@ -16,10 +16,11 @@ use quorate::gateway::{Commands, Process};
 use quorate::kv;
 use quorate::node::{Event, RequestId, Status};
 use quorate::replica::{Outcome, Refused, Request, StateMachine};
-use quorate::time::Micros;
+use quorate::time::{Micros, Millis};
 
-use crate::bell::Bell;
-use crate::process;
+use crate::clients;
+use crate::os::process;
+use crate::os::wakeup::Bell;
 
 /// Connections of calls have numbers from here on. Those of clients are far lower.
 const FIRST: u64 = 1 << 63;
@@ -72,7 +73,18 @@ pub struct Facts {
     pub node: Status,
     /// The process.
     pub process: Process,
-    pub(crate) gauges: crate::http::Gauges,
+    pub(crate) gauges: Gauges,
+}
+
+/// What the event loop knows for the metrics alone.
+#[derive(Debug, Clone)]
+pub(crate) struct Gauges {
+    /// Unix times in milliseconds.
+    pub(crate) started: Millis,
+    pub(crate) last_backup: Millis,
+    pub(crate) refused: clients::Refused,
+    /// With clients, and with peers.
+    pub(crate) failed_handshakes: [u64; 2],
 }
 
 impl Handle {

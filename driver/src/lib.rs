@@ -43,35 +43,38 @@
 //!   it out beside one of your own.
 //! * `tls` (part of `cli`): [TLS](TlsSettings) for clients, peers and tools, by rustls and aws-lc.
 //!
+//! # The source
+//!
+//! A module imports only from the rows below its own.
+//!
+//! | modules | purpose |
+//! | --- | --- |
+//! | `cli` | the command line: a file or folder for each subcommand |
+//! | `server`, `tools` | a node as a value; and what runs outside a node: clients, local clusters, recovery |
+//! | `event_loop` | the thread that steps the node and performs its actions; start reading here |
+//! | `monitor`, `settings` | probes, metrics and reports to systemd; the table of settings and their sources |
+//! | `handle`, `timed`, `lua` | calls from other threads; the timing of slow commands; the interpreter of scripts |
+//! | `clients`, `peer` | connections of clients; links between nodes |
+//! | `disk`, `tls`, `net` | the data directory and its threads; certificates and handshakes; listeners and slabs |
+//! | `os`, `address` | clocks, signals and the log on standard error; `host:port` and lists of members |
+//! | `flags` | parsers for the values of flags |
+//!
 //! # Versions
 //!
 //! Semantic versioning covers what this page lists, and the flags, commands and exit codes of the programs.
-// One call in `ring/queue.rs` is exempt.
+// One call in `clients/ring/queue.rs` is exempt.
 #![deny(unsafe_code)]
 // They panic when the reader has gone away, as in `quorate help | head -1`.
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 mod address;
-mod alarm;
-mod appetite;
-mod backups;
-mod bell;
-pub mod blocking_client;
-mod busy_poll;
 pub mod cli;
 mod clients;
-mod clock;
-mod connector;
-mod direct;
-#[doc(hidden)]
-pub mod directory_lock;
 #[doc(hidden)]
 pub mod disk;
 #[doc(hidden)]
 pub mod event_loop;
-mod farewells;
 mod flags;
-pub mod fleet;
 /// The bodies of the fuzz targets for this crate's parsers. See `quorate::sim::fuzz`.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
@@ -80,53 +83,35 @@ pub mod fuzz {
     pub use crate::lua::fuzz::{lua_cmsgpack, lua_patterns, lua_struct};
 }
 mod handle;
-mod http;
-#[doc(hidden)]
-pub mod job_lane;
-mod json;
-mod listener;
-mod log_disk;
-#[doc(hidden)]
-pub mod log_lane;
 #[cfg(feature = "lua")]
 mod lua;
-mod mailbox;
-#[doc(hidden)]
-pub mod node_info;
-mod notify;
-mod page_cache;
+mod monitor;
+mod net;
+mod os;
 #[doc(hidden)]
 pub mod peer;
-mod process;
-mod resolver;
-mod ring;
-mod scripts;
 mod server;
 mod settings;
 #[doc(hidden)]
-pub mod signals;
-mod sleeper;
-mod slots;
-mod sources;
-#[doc(hidden)]
-pub mod stderr;
-mod survivor;
-#[cfg(test)]
-mod testing;
-mod text;
-#[doc(hidden)]
 pub mod timed;
 mod tls;
-mod work_list;
+mod tools;
 
+#[doc(hidden)]
+pub use self::{
+    disk::{directory_lock, job_lane, log_lane},
+    os::{signals, stderr},
+    tools::node_info,
+};
 pub use cli::main;
 pub use handle::{CallError, Facts, Handle, Pending};
+pub use os::stderr::{LogFormat, LogLevel};
 pub use quorate;
 pub use quorate::app::{Answer, App, Call, Command, Refusal, Timer, packed};
 pub use server::{Running, Server, ServerError};
 pub use settings::Settings;
-pub use stderr::{LogFormat, LogLevel};
 pub use tls::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
+pub use tools::{blocking_client, fleet};
 
 /// The README's examples, as tests.
 #[cfg(doctest)]

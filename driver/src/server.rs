@@ -17,21 +17,18 @@ use quorate::raft::{DiskId, NodeId};
 
 use crate::address::{self, Site};
 use crate::disk::Disk;
+use crate::event_loop::mailbox::Letter;
 use crate::event_loop::{self, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
-use crate::mailbox::Letter;
-use crate::notify::Notifier;
+use crate::monitor::Notifier;
+use crate::os::process;
+use crate::os::signals::{StopSignal, Stopper};
+use crate::os::stderr::{Log, Stderr};
 use crate::peer::PeerLimits;
-use crate::process;
 use crate::settings::Settings;
-use crate::signals::{StopSignal, Stopper};
-use crate::stderr::Stderr;
 use crate::timed::Timed;
 use crate::tls::{Keeper, Loaded, Side, TlsSettings};
-
-/// Takes the lines of the log.
-pub(crate) type Log = Box<dyn FnMut(&Note) + Send>;
 
 /// How other threads reach a running node.
 type Doors = (Handle, Weak<Keeper>);
@@ -217,7 +214,7 @@ pub(crate) fn locate(
             (None, None) => return Err(Usage::missing("serve", flag)),
         };
         let address = address::listen(flag, text)?;
-        settings.check_exposure(flag, address, side).map(|()| address)
+        settings.tls.check_exposure(settings.insecure, flag, address, side).map(|()| address)
     };
     let own = own.as_ref();
     let site = Site {
@@ -262,7 +259,7 @@ impl Checked {
     pub(crate) fn new(site: &Site, settings: &Settings, commands: &Commands) -> Result<Self, Usage> {
         settings.check()?;
         Ok(Self {
-            tls: Loaded::new(site.clone(), settings.clone())?,
+            tls: Loaded::new(site.clone(), settings.tls.clone(), settings.insecure)?,
             users: Letter::users(settings.aclfile.as_deref(), commands)?,
             http: settings
                 .listen_http

@@ -12,7 +12,7 @@ use quorate::gateway::{SlowCommand, SlowLog};
 use quorate::replica::{Context, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage};
 use quorate::time::Millis;
 
-use crate::clock::micros;
+use crate::os::clock::micros;
 
 /// A state machine that measures the time of each command.
 #[derive(Debug)]

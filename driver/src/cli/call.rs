@@ -9,10 +9,10 @@ use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
 use quorate::gateway::Service;
 
-use super::reach::{Reach, print_help};
+use super::connect_flags::{Reach, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
-use crate::blocking_client::Client;
 use crate::flags::{LOCAL_NODES, Usage};
+use crate::tools::blocking_client::Client;
 
 const COMMAND: &str = "call";
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use lexopt::Parser;
 use quorate::codec::resp::Value;
 
-use super::line::Line;
-use super::reach::{Reach, print_help};
+use super::arguments::Line;
+use super::connect_flags::{Reach, print_help};
 use super::{Failure, call, say};
 use crate::flags::{LOCAL_NODES, Usage};
 

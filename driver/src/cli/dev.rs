@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
 
-use super::interrupt::Interrupt;
-use super::reach::Credentials;
-use super::temporary::TemporaryDirectory;
+use super::connect_flags::Credentials;
 use super::{Failure, NOT_DONE, say};
-use crate::blocking_client::{BlockingConnection, Connector};
 use crate::flags::{self, Usage};
-use crate::fleet::{Fleet, FleetError, Logs, free_base, local_places};
-use crate::node_info::NodeInfo;
+use crate::os::interrupt::Interrupt;
+use crate::os::temporary::TemporaryDirectory;
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::fleet::{Fleet, FleetError, Logs, free_base, local_places};
+use crate::tools::node_info::NodeInfo;
 
 const COMMAND: &str = "dev";
 
@@ -225,7 +225,7 @@ fn explain<S: Service>(fleet: &Fleet, leader: u64, temporary: bool) {
 }
 
 /// The command that starts a node by hand.
-fn shell_line(fleet: &Fleet, place: &crate::fleet::Place) -> String {
+fn shell_line(fleet: &Fleet, place: &crate::tools::fleet::Place) -> String {
     let command = fleet.command(place);
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     words.map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ")

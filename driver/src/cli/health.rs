@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lexopt::{Arg, Parser};
 
-use super::reach::{Reach, print_help};
+use super::connect_flags::{Reach, print_help};
 use super::{Failure, NOT_DONE, say};
 use crate::flags::{LOCAL_NODES, Usage};
 

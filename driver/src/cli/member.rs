@@ -11,12 +11,12 @@ use quorate::codec::resp::Value;
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
 
-use super::reach::{Reach, print_help};
+use super::connect_flags::{Reach, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::address;
-use crate::blocking_client::{BlockingConnection, Connector};
 use crate::flags::{self, LOCAL_NODES, Usage};
-use crate::node_info::Crawl;
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::node_info::Crawl;
 
 const MEMBER_HELP: &str = "\
 usage: quorate member list                       [FLAGS]

@@ -4,24 +4,20 @@
 //! invalid; 3 a disk failed, or a request was not done; 4 the cluster refuses this node, or it is
 //! unknown whether a request was done; 5 an internal error; 6 this build is too old for the cluster.
 
+mod arguments;
 mod call;
 mod config;
+mod connect_flags;
 mod dev;
 mod health;
-mod interrupt;
-mod line;
 mod member;
 mod nodes;
-mod reach;
 mod recover;
-mod reload;
-mod relocation;
 mod serve;
 mod snapshot;
 mod status;
 #[cfg(feature = "cli")]
 pub(crate) mod store;
-mod temporary;
 
 use std::borrow::Cow;
 use std::fmt::Display;

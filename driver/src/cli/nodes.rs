@@ -8,9 +8,9 @@ use std::{io, thread};
 use quorate::codec::resp::Value;
 
 use super::Failure;
-use super::reach::Reach;
-use crate::blocking_client::{BlockingConnection, Connector};
-use crate::node_info::{Crawl, NodeInfo};
+use super::connect_flags::Reach;
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::node_info::{Crawl, NodeInfo};
 
 /// How long a node has to say who it is.
 const GREETING: Duration = Duration::from_secs(1);

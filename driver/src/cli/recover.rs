@@ -15,7 +15,7 @@ use quorate::replica::StateMachine;
 use super::{Failure, NOT_DONE, printable, say};
 use crate::address;
 use crate::flags::{self, Usage};
-use crate::survivor::{Site, Survivor, SurvivorError};
+use crate::tools::recovery::{Site, Survivor, SurvivorError};
 
 const COMMAND: &str = "recover";
 

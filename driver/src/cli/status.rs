@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
 
-use super::reach::{Reach, print_help};
+use super::connect_flags::{Reach, print_help};
 use super::{Failure, NOT_DONE, say};
-use crate::connector::Connector;
 use crate::flags::{LOCAL_NODES, Usage};
-use crate::json::quoted;
-use crate::node_info::{Crawl, NodeInfo};
+use crate::os::json::quoted;
+use crate::tools::connector::Connector;
+use crate::tools::node_info::{Crawl, NodeInfo};
 
 const COMMAND: &str = "status";
 

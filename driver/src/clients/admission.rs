@@ -12,10 +12,10 @@ use quorate::replica::StateMachine;
 use quorate::time::{Micros, Now};
 
 use super::{Client, Clients};
-use crate::appetite::Appetite;
-use crate::clock::micros;
-use crate::listener::Accepted;
-use crate::stderr::LogLevel;
+use crate::net::listener::Accepted;
+use crate::net::read_size::Appetite;
+use crate::os::clock::micros;
+use crate::os::stderr::LogLevel;
 use crate::tls::{Passage, Port, Stream};
 
 /// So many connections above the limit are kept for administrators, if there are users to tell them by.

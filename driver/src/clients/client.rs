@@ -6,10 +6,10 @@ use std::io::{self, Read, Write};
 use quorate::gateway::Connection;
 use quorate::time::Micros;
 
-use crate::appetite::Appetite;
-use crate::ring;
+use super::ring;
+use crate::net::read_size::Appetite;
+use crate::net::work_list::WorkList;
 use crate::tls::Stream;
-use crate::work_list::WorkList;
 
 /// Bytes read from one connection in one turn.
 const READ_PER_TURN: usize = 128 << 10;

@@ -9,9 +9,9 @@ use quorate::node::RequestId;
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
+use super::mailbox::{Answer, Letter};
 use crate::flags::Usage;
-use crate::mailbox::{Answer, Letter};
-use crate::process;
+use crate::os::process;
 use crate::settings::Settings;
 use crate::timed::Timed;
 

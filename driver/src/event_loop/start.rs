@@ -11,23 +11,22 @@ use quorate::node::{self, Actions, Fault, Garbage, Job, Node};
 use quorate::raft::ConfigError;
 use quorate::replica::StateMachine;
 
+use super::alarm::Alarm;
+use super::backups::Backups;
+use super::mailbox::{Letter, Mailbox};
+use super::sleep_timer::Sleeper;
 use super::{BELL, CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER};
-use crate::alarm::Alarm;
-use crate::backups::Backups;
-use crate::bell::Bell;
 use crate::clients::Clients;
-use crate::clock::Clock;
 use crate::disk::Disk;
+use crate::disk::job_lane::JobLanes;
+use crate::disk::log_lane::LogLane;
 use crate::handle::Calls;
-use crate::http::{Http, Probe};
-use crate::job_lane::JobLanes;
-use crate::log_lane::LogLane;
-use crate::mailbox::{Letter, Mailbox};
-use crate::notify::Notifier;
+use crate::monitor::{Http, Notifier, Probe};
+use crate::os::clock::Clock;
+use crate::os::signals::StopSignal;
+use crate::os::stderr::Stderr;
+use crate::os::wakeup::Bell;
 use crate::peer::{PeerLimits, Peers};
-use crate::signals::StopSignal;
-use crate::sleeper::Sleeper;
-use crate::stderr::Stderr;
 use crate::timed::Timed;
 use crate::tls::{Doorway, Keeper, Loaded, Side};
 
@@ -116,7 +115,7 @@ where
         let mut actions = Actions::with_warnings();
         let (id, patience) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
-        let runner = crate::scripts::runner(setup.node.raft.election_timeout, &setup.gateway);
+        let runner = super::scripts::runner(setup.node.raft.election_timeout, &setup.gateway);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
         if let Some(runner) = runner {
             node.run_scripts(runner);

@@ -36,7 +36,7 @@ impl Vm {
         native.set("line", lua.create_function(|lua, ()| Ok(line(lua)))?)?;
         native.set("note_string", lua.create_function(budget::note_string)?)?;
         native.set("text_of", lua.create_function(text_of)?)?;
-        native.set("seed", lua.create_function(|_, ()| Ok(crate::process::random_u128()? as i32))?)?;
+        native.set("seed", lua.create_function(|_, ()| Ok(crate::os::process::random_u128()? as i32))?)?;
         let (compile, run) = lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(native)?;
         budget::set_hook(&lua, false)?;
         Ok(Box::new(Self { scripts: BTreeMap::new(), compile, run, lua }))

@@ -10,7 +10,7 @@ use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
-use crate::appetite::Appetite;
+use crate::net::read_size::Appetite;
 use crate::tls::{self, Stream};
 
 /// Bytes read from one connection in one turn.

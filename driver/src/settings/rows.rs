@@ -4,8 +4,8 @@ use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 
 use super::{Chosen, Settings};
-use crate::clock::micros;
 use crate::flags::{self, Choice, Usage};
+use crate::os::clock::micros;
 
 /// What changes a setting while the node runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

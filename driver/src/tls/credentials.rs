@@ -18,8 +18,8 @@ use rustls::{
     RootCertStore, ServerConfig, SignatureScheme, SupportedProtocolVersion, version,
 };
 
+use super::ca_chain::{self, Key};
 use super::files::File;
-use super::lineage::{self, Key};
 use super::session::{Config, flaw};
 use super::{AuthClients, Files, PeerTlsMode, Port, Side, Standing, Tls, TlsSettings};
 use crate::flags::Usage;
@@ -43,11 +43,11 @@ pub(super) fn ports(
     if let (Some(theirs), Some(ours), []) = (&clients.ca, &peers.ca, &settings.peer_names[..]) {
         let chains = [clients, peers].into_iter().filter_map(|files| Some(&files.identity.as_ref()?.0));
         let known = chains.chain([theirs, ours]).map(certificates).collect::<Result<Vec<_>, _>>()?.concat();
-        let keys = |file| Ok::<Vec<_>, Usage>(certificates(file)?.iter().filter_map(lineage::key).collect());
+        let keys = |file| Ok::<Vec<_>, Usage>(certificates(file)?.iter().filter_map(ca_chain::key).collect());
         let of_peers = keys(ours)?;
         of_clients = keys(theirs)?;
         let cure = "use another CA, or give --peer-tls-names";
-        if lineage::reaches(&of_peers, &of_clients, &known) {
+        if ca_chain::reaches(&of_peers, &of_clients, &known) {
             let what = format!(
                 "shares a CA with --tls-ca-cert-file or has signed one of those, so every client could join as \
                  a member: {cure}"
@@ -55,7 +55,7 @@ pub(super) fn ports(
             return Err(Usage::flag(ours.flag, what));
         }
         // This is safe if the peer CA signs only members, which no file shows.
-        warning = lineage::reaches(&of_clients, &of_peers, &known).then(|| {
+        warning = ca_chain::reaches(&of_clients, &of_peers, &known).then(|| {
             format!(
                 "--{}: is signed by a CA of --tls-ca-cert-file, so a client whose certificate it issued could \
                  join as a member: {cure}",
@@ -271,7 +271,7 @@ impl ClientCertVerifier for Members {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let mut intermediates = intermediates.to_vec();
-        intermediates.retain(|ca| lineage::key(ca).is_none_or(|key| !self.client_cas.contains(&key)));
+        intermediates.retain(|ca| ca_chain::key(ca).is_none_or(|key| !self.client_cas.contains(&key)));
         let verified = self.ca.verify_client_cert(certificate, &intermediates, now)?;
         let is_member = self.names.is_empty() || self.names.iter().any(|name| name.is_in(certificate));
         if is_member { Ok(verified) } else { Err(CertificateError::ApplicationVerificationFailure.into()) }

@@ -6,17 +6,17 @@
 //!     └ keeper ─┘ (reloads)
 //! ```
 //!
-//! Only `credentials`, `lineage` and `session` know rustls, and only they need the feature `tls`.
+//! Only `credentials`, `ca_chain` and `session` know rustls, and only they need the feature `tls`.
 #![cfg_attr(not(feature = "tls"), allow(dead_code))]
 
 #[cfg(feature = "tls")]
-mod credentials;
-mod doorway;
-mod files;
-mod keeper;
+mod ca_chain;
 #[cfg(feature = "tls")]
-mod lineage;
+mod credentials;
+mod files;
+mod handshakes;
 mod refusals;
+mod reload;
 #[cfg(feature = "tls")]
 mod session;
 mod settings;
@@ -27,11 +27,18 @@ use std::io::{self, IoSlice, Write};
 use std::sync::Arc;
 
 pub(crate) use credentials::dialler;
-pub(crate) use doorway::{Doorway, Passage, Side};
 pub(crate) use files::Files;
-pub(crate) use keeper::{Keeper, Loaded};
+pub(crate) use handshakes::{Doorway, Passage};
+pub(crate) use reload::{Keeper, Loaded};
 pub use settings::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 pub(crate) use stream::Stream;
+
+/// One of the two ports of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Side {
+    Clients,
+    Peers,
+}
 
 /// Begins one side of TLS connections.
 pub(crate) trait Tls: Debug + Send + Sync + std::panic::RefUnwindSafe {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate::time::Micros;
 
-use crate::stderr::Stderr;
+use crate::os::stderr::Stderr;
 
 /// A line is logged once in this time.
 const PERIOD: Micros = 60_000_000;

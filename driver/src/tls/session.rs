@@ -11,7 +11,7 @@ use rustls::{
 };
 
 use super::{Tls, Wire, refusal};
-use crate::stderr::timestamp;
+use crate::os::stderr::timestamp;
 
 #[derive(Debug)]
 pub(super) enum Config {

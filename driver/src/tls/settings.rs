@@ -1,5 +1,6 @@
 //! The settings of TLS, and which of them fit together.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::Side;
@@ -84,6 +85,30 @@ impl Choice for PeerTlsMode {
 }
 
 impl TlsSettings {
+    /// Checks that other machines reach `address`, which `flag` names, only with TLS or by consent.
+    pub(crate) fn check_exposure(
+        &self,
+        insecure: bool,
+        flag: &str,
+        address: SocketAddr,
+        side: Side,
+    ) -> Result<(), Usage> {
+        if insecure || address.ip().is_loopback() || self.requires(side) {
+            return Ok(());
+        }
+        let (who, cure) = match side {
+            Side::Clients if self.mode().is_some() => ("clients", "--tls-mode require"),
+            Side::Clients => ("clients", "--tls-cert-file and --tls-key-file"),
+            Side::Peers if self.peer_mode().is_some() => ("nodes", "--peer-tls-mode require"),
+            Side::Peers => ("nodes", "--peer-tls-cert-file, --peer-tls-key-file and --peer-tls-ca-file"),
+        };
+        let what = format!(
+            "{address} can be reached from other machines, and {who} may speak plain text there: give {cure}, \
+             or --insecure if you trust the network"
+        );
+        Err(Usage::flag(flag, what))
+    }
+
     /// The mode of the client port that is in force; `None` without TLS.
     pub(crate) fn mode(&self) -> Option<TlsMode> {
         self.clients.certificate.as_ref().map(|_| self.mode.unwrap_or(TlsMode::Require))

@@ -18,15 +18,15 @@ use quorate::storage::{BackupError, BackupMeta, BackupReader};
 
 pub(super) use output::Output;
 
-use super::line::Line;
+use super::arguments::Line;
+use super::connect_flags::{Reach, print_help};
 use super::nodes::Nodes;
-use super::reach::{Reach, print_help};
 use super::{Failure, complain, named, recover, say};
-use crate::backups::PIECE;
+use crate::event_loop::backups::PIECE;
 use crate::flags::{self, LOCAL_NODES, Usage};
-use crate::json::quoted;
-use crate::stderr::timestamp;
-use crate::survivor::{Founder, Site};
+use crate::os::json::quoted;
+use crate::os::stderr::timestamp;
+use crate::tools::recovery::{Founder, Site};
 
 const HELP: &str = "\
 usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]

@@ -6,10 +6,10 @@ use bytes::{Buf, Bytes};
 use quorate::codec::resp::Value;
 
 use super::{Contents, Inspect, Output};
-use crate::backups::PIECE;
-use crate::blocking_client::BlockingConnection;
 use crate::cli::Failure;
 use crate::cli::nodes::{Nodes, accepted};
+use crate::event_loop::backups::PIECE;
+use crate::tools::blocking_client::BlockingConnection;
 
 /// Asks followers first, because a backup costs its node some speed. Returns the address that served it.
 pub(super) fn save(

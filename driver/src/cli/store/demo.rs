@@ -12,13 +12,13 @@ use lexopt::{Arg, Parser};
 use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
 
-use crate::blocking_client::Client;
-use crate::cli::interrupt::Interrupt;
-use crate::cli::temporary::TemporaryDirectory;
 use crate::cli::{Failure, NOT_DONE, say};
 use crate::flags::Usage;
-use crate::fleet::{Fleet, Logs, Place, free_base, local_places};
-use crate::node_info::NodeInfo;
+use crate::os::interrupt::Interrupt;
+use crate::os::temporary::TemporaryDirectory;
+use crate::tools::blocking_client::Client;
+use crate::tools::fleet::{Fleet, Logs, Place, free_base, local_places};
+use crate::tools::node_info::NodeInfo;
 
 const COMMAND: &str = "demo";
 

@@ -5,7 +5,7 @@ use std::fs;
 use lexopt::Parser;
 
 use super::dump::{self, json, rdb};
-use crate::cli::line::Line;
+use crate::cli::arguments::Line;
 use crate::cli::snapshot::{Output, with_file};
 use crate::cli::{Failure, complain, print, say};
 use crate::flags::{Choice, Usage};

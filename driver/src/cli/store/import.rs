@@ -9,13 +9,13 @@ use quorate::codec::resp::{Value, write};
 use quorate::kv::{Item, MAX_KEY, MAX_VALUE};
 
 use super::dump::{Dump, Entry};
-use crate::blocking_client::BlockingConnection;
-use crate::cli::line::Line;
+use crate::cli::arguments::Line;
+use crate::cli::connect_flags::{Reach, print_help};
 use crate::cli::nodes::{Nodes, accepted};
-use crate::cli::reach::{Reach, print_help};
 use crate::cli::{Failure, say};
-use crate::clock::unix_ms;
 use crate::flags::{self, Choice, LOCAL_NODES, Usage};
+use crate::os::clock::unix_ms;
+use crate::tools::blocking_client::BlockingConnection;
 
 const HELP: &str = "\
 usage: quorate import FILE [FLAGS]

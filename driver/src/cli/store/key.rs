@@ -9,7 +9,7 @@ use lexopt::{Arg, Parser};
 use quorate::codec::resp::Value;
 
 use crate::cli::call::failure;
-use crate::cli::reach::{Reach, print_help};
+use crate::cli::connect_flags::{Reach, print_help};
 use crate::cli::{Failure, NO_SUCH_KEY};
 use crate::flags::{LOCAL_NODES, Usage};
 

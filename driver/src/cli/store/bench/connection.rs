@@ -12,8 +12,8 @@ use quorate::codec::resp::{ReplyError, reply_length};
 use super::Nanos;
 use super::clock::Clock;
 use super::load::{Kind, Load};
-use crate::connector::Connector;
 use crate::tls::Stream;
+use crate::tools::connector::Connector;
 
 /// How long a connection may take to be made.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -22,9 +22,9 @@ use super::connection::{Connection, Lost};
 use super::load::{Load, SECOND, Schedule};
 use super::measurement::Measurement;
 use super::{Nanos, Options, Until};
-use crate::cli::interrupt::Interrupt;
 use crate::cli::{Failure, NOT_DONE, NOT_KNOWN};
 use crate::flags::Usage;
+use crate::os::interrupt::Interrupt;
 
 /// How long replies are waited for that do not come, once nothing more is sent.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);

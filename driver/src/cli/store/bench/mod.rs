@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use lexopt::{Arg, Parser};
 
 use crate::address;
-use crate::cli::reach::{Credentials, print_help};
+use crate::cli::connect_flags::{Credentials, print_help};
 use crate::cli::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::flags::{self, LOCAL_NODES, Usage};
-use crate::process;
+use crate::os::process;
 use generator::Outcome;
 use load::{Distribution, Load, MAX_KEYS};
 use report::Report;

@@ -6,7 +6,7 @@ use super::generator::Outcome;
 use super::load::SECOND;
 use super::measurement::Answers;
 use super::{Options, Until};
-use crate::json::quoted;
+use crate::os::json::quoted;
 
 /// Percentiles, with their names in the table and in the object.
 const PERCENTILES: [(&str, &str, f64); 5] = [

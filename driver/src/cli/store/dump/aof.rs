@@ -80,7 +80,8 @@ impl Replay {
 
     /// A manifest has a line `file NAME seq N type T` for each part: the base, increments, and history.
     pub(super) fn of_manifest(manifest: &Path, now: Millis) -> io::Result<Self> {
-        let (text, mut replay) = (crate::text::read(manifest).map_err(io::Error::other)?, Self::default());
+        let (text, mut replay) =
+            (crate::os::text::read(manifest).map_err(io::Error::other)?, Self::default());
         if text.trim().is_empty() {
             return Err(io::Error::other("its manifest is empty"));
         }
@@ -222,7 +223,7 @@ impl Replay {
 
     fn apply(&mut self, words: &[Bytes]) -> Result<Vec<u8>, String> {
         let store = self.databases.entry(self.selected).or_insert_with(|| {
-            let mut store = KvStore::empty(crate::process::random_u128().unwrap_or_default());
+            let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
             store.correct_unix_time(0);
             store
         });

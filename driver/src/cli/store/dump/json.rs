@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use json_event_parser::{JsonEvent, SliceJsonParser};
 use quorate::kv::Item;
 
-use crate::json::quoted;
+use crate::os::json::quoted;
 
 const FORM: &str =
     r#"it is no RDB or AOF, and JSON needs one object per line, such as {"key":"a","value":"b"}"#;

@@ -13,7 +13,7 @@ use quorate::kv::{Item, Scanner};
 use quorate::time::Millis;
 
 use crate::cli::snapshot::{Contents, refused_state, verify};
-use crate::text;
+use crate::os::text;
 
 /// A key of a dump.
 #[derive(Debug, Clone, Copy)]

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate::sim::lab::{LabReport, LabTest, catalogue, summary, summary_head};
 
-use super::crew::{bar, work};
+use super::workers::{bar, work};
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
 use crate::flags::Usage;

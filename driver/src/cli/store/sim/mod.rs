@@ -1,7 +1,6 @@
 //! `quorate sim`: tests whole clusters with faults, in simulated time. One command with the seed
 //! repeats a failure.
 
-mod crew;
 mod exhaustive;
 mod lab;
 #[cfg(feature = "planted-bugs")]
@@ -9,6 +8,7 @@ mod planted;
 mod runs;
 mod series;
 mod story;
+mod workers;
 
 use std::ffi::OsString;
 use std::path::PathBuf;

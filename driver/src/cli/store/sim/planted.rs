@@ -2,7 +2,7 @@
 
 use quorate::sim::planted::{Bug, Hunt, all, grounds, hunt};
 
-use super::crew::{bar, work};
+use super::workers::{bar, work};
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
 use crate::flags::Usage;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use quorate::sim::{self, KvWorkload, Report, Tally, census};
 
-use super::crew::{bar, work};
+use super::workers::{bar, work};
 use super::{Failure, Options, story};
 use crate::cli::say;
 

@@ -2,7 +2,7 @@
 
 use quorate::sim::Tally;
 
-use super::crew::{bar, work};
+use super::workers::{bar, work};
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
 

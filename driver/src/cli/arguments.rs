@@ -1,0 +1,61 @@
+//! A command line of operands and long flags, read as a whole.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use lexopt::{Arg, Parser};
+
+use super::connect_flags::Reach;
+use crate::flags::Usage;
+
+pub(super) struct Line {
+    command: &'static str,
+    pub(super) operands: Vec<OsString>,
+    flags: BTreeMap<String, OsString>,
+}
+
+impl Line {
+    /// `known` are the flags of `command`, with `=` after those that take a value. `None` if help is asked for.
+    pub(super) fn parse(
+        command: &'static str,
+        mut parser: Parser,
+        known: &[&str],
+        mut reach: Option<&mut Reach>,
+    ) -> Result<Option<Self>, Usage> {
+        let refused = |error: lexopt::Error| Usage::refused(command, &error);
+        let mut line = Self { command, operands: Vec::new(), flags: BTreeMap::new() };
+        while let Some(argument) = parser.next().map_err(refused)? {
+            match (argument, &mut reach) {
+                (Arg::Long("help") | Arg::Short('h'), _) => return Ok(None),
+                (Arg::Value(operand), _) => line.operands.push(operand),
+                (Arg::Long(flag), _) if known.contains(&flag) => {
+                    drop(line.flags.insert(flag.into(), OsString::new()))
+                }
+                (Arg::Long(flag), _) if known.contains(&&*format!("{flag}=")) => {
+                    line.flags.insert(flag.into(), parser.value().map_err(refused)?);
+                }
+                (Arg::Long(flag), Some(reach)) if Reach::takes(flag) => {
+                    reach.take(command, &String::from(flag), &mut parser)?
+                }
+                (other, _) => return Err(refused(other.unexpected())),
+            }
+        }
+        Ok(Some(line))
+    }
+
+    /// The operands, if there is one for each of `names`.
+    pub(super) fn exactly<const N: usize>(&self, names: [&str; N]) -> Result<&[OsString; N], Usage> {
+        let command = self.command;
+        self.operands[..].try_into().map_err(|_| {
+            Usage(format!("{command} takes {}; see 'quorate {command} --help'", names.join(" and ")))
+        })
+    }
+
+    pub(super) fn flag(&self, name: &str) -> Option<&OsString> {
+        self.flags.get(name)
+    }
+
+    pub(super) fn required(&self, name: &str) -> Result<OsString, Usage> {
+        self.flag(name).cloned().ok_or_else(|| Usage::missing(self.command, name))
+    }
+}

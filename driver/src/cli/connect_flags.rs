@@ -1,0 +1,139 @@
+//! The flags with which a command reaches a cluster.
+
+use std::env;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use lexopt::Parser;
+
+use crate::address;
+use crate::flags::{self, Usage};
+use crate::os::text;
+use crate::tls::TlsFiles;
+use crate::tools::blocking_client::Client;
+use crate::tools::connector::Connector;
+
+use super::{Failure, NOT_DONE};
+
+const HELP: &str = "\
+Login
+  --user NAME              the user (QUORATE_USER, or default)
+  --password-file FILE     a file with its password (the value of QUORATE_PASSWORD)
+
+TLS
+  --tls                    connect with TLS; each of the following flags implies it
+  --tls-ca-cert-file FILE  the CAs of the servers' certificates, in PEM form
+  --tls-cert-file FILE     a client certificate, for servers that ask for one
+  --tls-key-file FILE      its private key
+  --tls-server-name NAME   the name that the servers' certificates must have (the host that is dialled)
+
+Exit codes:";
+
+/// Prints the help of a command that takes [`Credentials`].
+pub(super) fn print_help(text: impl AsRef<str>) {
+    super::print(text.as_ref().replacen("Exit codes:", HELP, 1));
+}
+
+/// `--tls`, `--user` and their relatives. No flag takes a password: the list of processes would show it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Credentials {
+    uses_tls: bool,
+    files: TlsFiles,
+    server_name: Option<String>,
+    user: Option<String>,
+    password_file: Option<PathBuf>,
+}
+
+impl Credentials {
+    pub(super) fn takes(flag: &str) -> bool {
+        matches!(flag, "tls" | "tls-ca-cert-file" | "tls-cert-file" | "tls-key-file" | "tls-server-name")
+            || matches!(flag, "user" | "password-file")
+    }
+
+    /// Takes a flag of `command`, and its value.
+    pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
+        let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
+        self.uses_tls |= flag.starts_with("tls");
+        match flag {
+            "tls-ca-cert-file" => self.files.ca = Some(flags::file(flag, value()?)?),
+            "tls-cert-file" => self.files.certificate = Some(flags::file(flag, value()?)?),
+            "tls-key-file" => self.files.key = Some(flags::file(flag, value()?)?),
+            "tls-server-name" => self.server_name = Some(flags::text(flag, value()?)?),
+            "user" => self.user = Some(flags::text(flag, value()?)?),
+            "password-file" => self.password_file = Some(flags::file(flag, value()?)?),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Reads the files.
+    pub(super) fn connector(&self) -> Result<Connector, Usage> {
+        let connector = match self.uses_tls {
+            true => Connector::tls(&self.files, self.server_name.as_deref())
+                .map_err(|error| Usage(error.to_string()))?,
+            false => Connector::default(),
+        };
+        let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
+        let password = match &self.password_file {
+            Some(file) => Some(
+                text::read(file)
+                    .map_err(|why| Usage::flag("password-file", why))?
+                    .trim_end_matches('\n')
+                    .into(),
+            ),
+            None => variable("QUORATE_PASSWORD"),
+        };
+        match (self.user.clone().or_else(|| variable("QUORATE_USER")?.into_string().ok()), password) {
+            (user, Some(password)) => {
+                Ok(connector.with_login(user.as_deref().unwrap_or("default"), password.as_encoded_bytes()))
+            }
+            (Some(_), None) => {
+                Err(Usage::flag("user", "needs a password: set QUORATE_PASSWORD, or give --password-file"))
+            }
+            (None, None) => Ok(connector),
+        }
+    }
+}
+
+/// Which nodes are asked, how, and for how long.
+#[derive(Debug)]
+pub(super) struct Reach {
+    /// Client addresses.
+    pub(super) connect: Vec<String>,
+    pub(super) timeout: Duration,
+    pub(super) credentials: Credentials,
+    /// The longest timeout that is taken, in milliseconds.
+    max_ms: u64,
+}
+
+impl Reach {
+    /// What holds where no flag is given.
+    pub(super) fn new(connect: &[&str], timeout: Duration, max_ms: u64) -> Self {
+        let connect = connect.iter().map(|&address| address.to_owned()).collect();
+        Self { connect, timeout, credentials: Credentials::default(), max_ms }
+    }
+
+    pub(super) fn takes(flag: &str) -> bool {
+        matches!(flag, "connect" | "timeout-ms") || Credentials::takes(flag)
+    }
+
+    /// Takes a flag of `command`, and its value.
+    pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
+        let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
+        match flag {
+            "connect" => self.connect = address::connect(flag, &flags::text(flag, value()?)?)?,
+            "timeout-ms" => {
+                self.timeout = Duration::from_millis(flags::number(flag, &value()?, 1..=self.max_ms)?)
+            }
+            _ => self.credentials.take(command, flag, parser)?,
+        }
+        Ok(())
+    }
+
+    /// A client of the whole cluster.
+    pub(super) fn client(&self) -> Result<Client, Failure> {
+        let client = Client::new(self.connect.clone(), self.timeout);
+        let client = client.map_err(|error| Failure::Failed { code: NOT_DONE, text: error.to_string() })?;
+        Ok(client.with_connector(self.credentials.connector()?))
+    }
+}

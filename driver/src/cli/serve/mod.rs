@@ -1,0 +1,326 @@
+//! `quorate serve`: one node of a cluster.
+
+mod address_change;
+mod reload;
+
+use std::ffi::OsString;
+use std::io::{self, Write};
+
+use lexopt::{Arg, Parser};
+use quorate::gateway::Service;
+use quorate::node::Fault;
+use quorate::raft::NodeId;
+
+use self::address_change::Relocation;
+use self::reload::Reloader;
+use super::{Failure, NOT_DONE};
+use crate::address::{self, Site};
+use crate::event_loop::End;
+use crate::flags::Usage;
+use crate::monitor::Notifier;
+use crate::os::signals::{self, StopSignal};
+use crate::os::stderr::Stderr;
+use crate::server::{Checked, Prepared, ServerError, locate};
+use crate::settings::sources::{Given, Sources, ignored_variables};
+use crate::settings::{self, Chosen};
+
+const COMMAND: &str = "serve";
+
+const HELP: &str = "\
+usage: quorate serve --id N --data-dir DIR --cluster 1=PEER/CLIENT,2=PEER/CLIENT,… [FLAGS]
+       quorate serve --id N --data-dir DIR --join 1=PEER/CLIENT,… --listen-client … --listen-peer … [FLAGS]
+
+Runs one node of a cluster. The first start of a cluster needs all nodes of --cluster. Later, a
+majority is enough. Prints 'ready id=… client=… peer=…' when the node accepts connections. The log
+goes to standard error.
+
+";
+
+const MORE_HELP: &str = "  \
+  --config FILE             read settings from lines such as 'max-clients = 100' (TOML)
+  --check                   print each setting and where it came from, and do not start
+
+Each setting can also be given as a variable, such as QUORATE_MAX_CLIENTS. Flags count more than
+variables, and variables more than the file. SIGHUP reloads the settings from --max-clients on.
+Certificates and keys are also reloaded when their files change.
+
+Exit codes: 0 stopped by SIGTERM or SIGINT; 2 a flag or the data directory is invalid; 3 the disk
+failed; 4 the cluster refuses this node; 5 an internal error; 6 this build is too old for the cluster.
+";
+
+/// What the command line says.
+#[derive(Debug)]
+pub(crate) struct Options {
+    site: Site,
+    chosen: Chosen,
+    sources: Sources,
+    /// Whether the node is a founder, and so in the list itself.
+    founds: bool,
+    exit_with_parent: bool,
+    only_checks: bool,
+}
+
+pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
+    match parse(parser)? {
+        Some(options) if options.only_checks => check::<S>(&options),
+        Some(options) => serve::<S>(options),
+        None => {
+            super::print(format!("{HELP}{}{MORE_HELP}", settings::help()));
+            Ok(())
+        }
+    }
+}
+
+/// Reads the command line; `None` if it asks for help. Touches nothing but names of hosts.
+fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
+    let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
+    let (mut given, mut config, mut exit_with_parent) = (Vec::<Given>::new(), None, false);
+    let mut only_checks = false;
+    while let Some(argument) = parser.next().map_err(refused)? {
+        let row = match argument {
+            Arg::Long("help") | Arg::Short('h') => return Ok(None),
+            Arg::Long("exit-with-parent") => {
+                exit_with_parent = true;
+                continue;
+            }
+            Arg::Long("check") => {
+                only_checks = true;
+                continue;
+            }
+            Arg::Long("config") => {
+                config = Some(parser.value().map_err(refused)?);
+                continue;
+            }
+            Arg::Long(name) => match settings::find(name) {
+                Some(row) => row,
+                None => return Err(refused(argument.unexpected())),
+            },
+            other => return Err(refused(other.unexpected())),
+        };
+        let value = if row.value.is_empty() { OsString::new() } else { parser.value().map_err(refused)? };
+        given.push((row, value, format!("--{}", row.name)));
+    }
+    finish(Sources { config, given }, exit_with_parent, only_checks).map(Some)
+}
+
+/// Checks that the settings fit together.
+fn finish(sources: Sources, exit_with_parent: bool, only_checks: bool) -> Result<Options, Usage> {
+    let chosen = sources.gather()?;
+    let Chosen { id, data_dir, cluster, join, settings, id_is_of_host, .. } = chosen.clone();
+    let missing = |flag| move || Usage::missing(COMMAND, flag);
+    let id = NodeId(id.ok_or_else(missing("id"))?);
+    let data_dir = data_dir.ok_or_else(missing("data-dir"))?;
+    let (members, own) = match (&cluster, &join) {
+        (Some(_), Some(_)) => {
+            return Err(Usage::flag("join", "cannot be combined with --cluster"));
+        }
+        (None, Some(join)) => {
+            let members = address::cluster("join", join)?;
+            if members.contains_key(&id) {
+                return Err(Usage::flag(
+                    "join",
+                    format_args!("contains node {id} itself; list other members"),
+                ));
+            }
+            (members, None)
+        }
+        (cluster, None) => {
+            let members = address::cluster("cluster", cluster.as_ref().ok_or_else(missing("cluster"))?)?;
+            let own = members.get(&id).cloned();
+            if own.is_none() && !id_is_of_host {
+                let ids = members.keys().map(|id| id.0.to_string()).collect::<Vec<_>>().join(", ");
+                return Err(Usage::flag(
+                    "id",
+                    format_args!("{id} is not in --cluster, which has {ids}; add it there"),
+                ));
+            }
+            (members, own)
+        }
+    };
+    let founds = own.is_some();
+    let site = locate(id, data_dir, members, own, &settings)?;
+    settings.check()?;
+    Ok(Options { site, chosen, sources, founds, exit_with_parent, only_checks })
+}
+
+/// Runs the node until it ends.
+fn serve<S: Service>(options: Options) -> Result<(), Failure> {
+    let system = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
+    let stop = StopSignal::install().map_err(system)?;
+    if options.exit_with_parent {
+        stop.watch_stdin().map_err(system)?;
+    }
+    let (stderr, writer) = Stderr::of_node(options.site.id.0).map_err(system)?;
+    stderr.configure(options.chosen.settings.log_level, options.chosen.settings.log_format);
+    let ended = drive::<S>(options, stop, &stderr).map_err(|failure| {
+        let (code, mut text) = failure.into_parts();
+        if stderr.is_json() {
+            stderr.error(std::mem::take(&mut text));
+        }
+        Failure::Failed { code, text }
+    });
+    stderr.finish(writer);
+    ended
+}
+
+/// Prints each setting with its origin, after reading all files that they name.
+fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failure> {
+    Checked::new(site, &chosen.settings, S::commands())?;
+    ignored_variables().for_each(|text| super::complain(super::printable(&format!("warning: {text}"))));
+    for row in settings::ROWS {
+        let value = match row.name {
+            "listen-client" => site.listen_client.to_string(),
+            "listen-peer" => site.listen_peer.to_string(),
+            _ => chosen.value(row).unwrap_or("none".into()),
+        };
+        let origin = chosen.given.get(row.name).map_or("default", |(_, origin)| origin);
+        super::say(super::printable(&format!("{:24} {value:16} ({origin})", row.name)));
+    }
+    Ok(())
+}
+
+fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Result<(), Failure> {
+    let Options { ref site, chosen, sources, founds, .. } = options;
+    let prepared = Prepared::new(site.clone(), &chosen.settings, S::commands())?;
+    stderr.note(format_args!("quorate {}", super::build()));
+    ignored_variables().for_each(|text| stderr.warn(text));
+    let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
+    let here = site.members.get(&site.id).filter(|_| founds);
+    let moved = here.and_then(|here| Relocation::find(&site.directory, here));
+    let mut server = prepared.open::<S>(&chosen.settings, stop, stderr.clone(), notifier.clone())?;
+    let keeper = server.keeper();
+    if let Some(moved) = moved {
+        let others = site.members.values().map(|at| at.client.clone());
+        let nodes = [site.listen_client.to_string()].into_iter().chain(others).collect();
+        moved.tell(site.id, server.handle(), nodes, keeper.clone(), stderr.clone());
+    }
+    let mut reloader = Reloader {
+        sources,
+        first: chosen.clone(),
+        last: chosen,
+        commands: S::commands(),
+        keeper,
+        mailbox: server.mailbox(),
+        notifier: notifier.clone(),
+        stderr: stderr.clone(),
+    };
+    signals::on_hangup(move || reloader.run()).map_err(ServerError::System)?;
+    // Not when a leader is known: the first of three nodes would never be up.
+    let ready = || {
+        announce(site);
+        notifier.send("READY=1");
+    };
+    match server.run(ready).map_err(ServerError::from)? {
+        End::Stopped => {
+            stderr.note("stopped");
+            Ok(())
+        }
+        End::Halted(fault) => Err(Failure::Failed { code: fault.exit_code(), text: halted(&fault, site) }),
+    }
+}
+
+/// Why the node stopped. It knows its files by their names; a person with several nodes also needs to know where they are.
+fn halted(fault: &Fault, site: &Site) -> String {
+    match fault {
+        Fault::Directory(_) | Fault::Disk(_) => {
+            format!("data directory {}: {fault}", site.directory.display())
+        }
+        _ => fault.to_string(),
+    }
+}
+
+fn announce(site: &Site) {
+    let Site { id, listen_client: client, listen_peer: peer, .. } = site;
+    let mut stdout = io::stdout().lock();
+    // A parent that has closed our standard output does not wait for this line.
+    let _ = writeln!(stdout, "ready id={id} client={client} peer={peer}").and_then(|()| stdout.flush());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::server::bind;
+    use quorate::{node, raft::DiskId};
+
+    fn node(options: &Options) -> node::Config {
+        options.chosen.settings.node(&options.site, 1, DiskId(2))
+    }
+
+    const CLUSTER: &str = "1=127.0.0.1:7201/127.0.0.1:7101,2=127.0.0.1:7202/127.0.0.1:7102";
+
+    fn parsed(line: &str) -> Result<Option<Options>, Usage> {
+        parse(Parser::from_args(line.split(' ').map(|word| word.replace("CLUSTER", CLUSTER))))
+    }
+
+    #[test]
+    fn the_addresses_of_the_cluster_are_listened_on_unless_others_are_given() {
+        let options = parsed("--id 2 --data-dir d --cluster CLUSTER").unwrap().unwrap();
+        assert_eq!(options.site.listen_client.to_string(), "127.0.0.1:7102");
+        assert_eq!(options.site.listen_peer.to_string(), "127.0.0.1:7202");
+        let line =
+            "--id 2 --data-dir d --cluster CLUSTER --listen-client 127.0.0.1:9 --snapshot-log-bytes none";
+        let options = parsed(line).unwrap().unwrap();
+        assert_eq!(options.site.listen_client.to_string(), "127.0.0.1:9");
+        assert_eq!(options.chosen.settings.snapshot_log_bytes, None);
+    }
+
+    #[test]
+    fn a_node_that_joins_says_where_it_listens_and_is_none_of_those_it_joins() {
+        let line = "--id 4 --data-dir d --join CLUSTER --listen-client 127.0.0.1:9 --listen-peer 127.0.0.1:8";
+        let options = parsed(line).unwrap().unwrap();
+        assert_eq!(options.site.members.len(), 2);
+        for (line, expected) in [
+            ("--id 4 --data-dir d --join CLUSTER", "--listen-client is missing"),
+            ("--id 4 --data-dir d --join CLUSTER --listen-client 127.0.0.1:9", "--listen-peer is missing"),
+            ("--id 4 --data-dir d --join CLUSTER --cluster CLUSTER", "--join: cannot be combined"),
+            (
+                "--id 2 --data-dir d --join CLUSTER --listen-client a:9 --listen-peer a:8",
+                "list other members",
+            ),
+        ] {
+            let refused = parsed(line).unwrap_err();
+            assert!(refused.0.contains(expected), "{}", refused.0);
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn more_clients_can_wait_than_the_standard_library_lets() {
+        let allowed = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let clients = allowed.trim().parse().map_or(0, |allowed: usize| allowed.min(300));
+        let listener = bind("listen-client", "127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap();
+        // Nobody takes them. One that the queue has no room for is answered only when it has.
+        let patience = std::time::Duration::from_secs(5);
+        let connect = |_| std::net::TcpStream::connect_timeout(&address, patience);
+        let waiting: Result<Vec<_>, _> = (0..clients).map(connect).collect();
+        assert_eq!(waiting.map(|streams| streams.len()).ok(), Some(clients));
+    }
+
+    #[test]
+    fn the_settings_make_a_valid_core() {
+        let options =
+            parsed("--id 1 --data-dir d --cluster CLUSTER --heartbeat-ms 10 --election-timeout-ms 100");
+        let config = node(&options.unwrap().unwrap());
+        assert_eq!(config.raft.validate(), Ok(()));
+        assert_eq!(config.raft.election_timeout, 100_000);
+        let soon = parsed("--id 1 --data-dir d --cluster CLUSTER --heartbeat-ms 1").unwrap().unwrap();
+        assert_eq!(node(&soon).raft.validate(), Ok(()), "whatever the flag takes");
+        let leased = parsed("--id 1 --data-dir d --cluster CLUSTER --lease-ms 149").unwrap().unwrap();
+        let config = node(&leased);
+        assert_eq!((config.raft.validate(), config.raft.lease), (Ok(()), Some(149_000)));
+        let refused = parsed("--id 1 --data-dir d --cluster CLUSTER --lease-ms 150").unwrap_err();
+        assert!(refused.0.starts_with("--lease-ms: 150 must be less than"), "{}", refused.0);
+        let line =
+            "--id 1 --data-dir d --cluster CLUSTER --snapshot-growth-percent 0 --trailing-log-bytes 1k";
+        let config = node(&parsed(line).unwrap().unwrap());
+        assert_eq!((config.snapshot_growth_percent, config.raft.trailing_bytes), (0, 1024));
+        let refused = parsed("--id 1 --data-dir d --cluster CLUSTER --trailing-log-bytes 2g").unwrap_err();
+        assert!(
+            refused.0.starts_with("--trailing-log-bytes: '2g' is not a number of bytes"),
+            "{}",
+            refused.0
+        );
+    }
+}

@@ -1,0 +1,55 @@
+//! SIGHUP: reads all settings and their files again. If one is wrong, nothing changes.
+
+use std::sync::Weak;
+
+use quorate::gateway::Commands;
+
+use crate::event_loop::mailbox::{Letter, Mailbox};
+use crate::flags::Usage;
+use crate::monitor::Notifier;
+use crate::os::stderr::Stderr;
+use crate::settings::sources::Sources;
+use crate::settings::{Changes, Chosen};
+use crate::tls::Keeper;
+
+pub(super) struct Reloader {
+    pub(super) sources: Sources,
+    /// What they said at the start, and at the last reload.
+    pub(super) first: Chosen,
+    pub(super) last: Chosen,
+    pub(super) commands: &'static Commands,
+    pub(super) keeper: Weak<Keeper>,
+    pub(super) mailbox: Mailbox,
+    pub(super) notifier: Notifier,
+    pub(super) stderr: Stderr,
+}
+
+impl Reloader {
+    pub(super) fn run(&mut self) {
+        self.notifier.reloading();
+        if let Err(Usage(why)) = self.reload() {
+            self.stderr.error(format_args!("not reloaded, the old settings stay: {why}"));
+        }
+        self.notifier.send("READY=1");
+    }
+
+    fn reload(&mut self) -> Result<(), Usage> {
+        let Some(keeper) = self.keeper.upgrade() else { return Ok(()) };
+        let new = self.sources.gather()?;
+        let users = Letter::users(new.settings.aclfile.as_deref(), self.commands)?;
+        let fixed: Vec<_> =
+            new.differences(&self.first, Changes::Start).into_iter().map(|(name, _)| name).collect();
+        if !fixed.is_empty() {
+            self.stderr.warn(format_args!("only a restart changes {}", fixed.join(", ")));
+        }
+        keeper.change(|tls| tls.clone_from(&new.settings.tls))?;
+        if new.settings.aclfile.is_some() || self.last.settings.aclfile.is_some() {
+            self.stderr.audit("audit: SIGHUP reloaded the users of the aclfile");
+            self.mailbox.post(users);
+        }
+        // What CONFIG SET has changed stays, unless the file says something new.
+        self.mailbox.post(Letter::Settings(new.differences(&self.last, Changes::Set)));
+        self.last = new;
+        Ok(())
+    }
+}

@@ -1,0 +1,454 @@
+//! Threads that run the node's disk jobs other than log writes: recovery, snapshots and spare
+//! segments. They also free data that would take the event loop too long. Short jobs do not wait
+//! for long ones, and jobs that nothing waits for run last.
+
+mod pacer;
+mod reclaim;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use quorate::node::{Garbage, Job, Pace};
+use quorate::replica::StateMachine;
+use quorate::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
+
+use self::pacer::Pacer;
+use crate::disk::Disk;
+use crate::disk::page_cache::Trail;
+use crate::os::wakeup::Bell;
+
+/// What is no longer needed is dropped for so long at a time.
+const DROP: Duration = Duration::from_micros(500);
+
+/// Zeros that nobody waits for are written and made durable by so many.
+const ZEROS: u64 = 256 << 10;
+
+/// What a lane is given.
+enum Work<S: StateMachine> {
+    Job(Box<Job<S>>),
+    Drop(Garbage<S>),
+}
+
+impl<S: StateMachine> Work<S> {
+    /// Whether what is done before it should make way: what is itself done at leisure can wait.
+    fn presses(&self) -> bool {
+        match self {
+            Self::Job(job) => !matches!(job.pace(), Pace::Ahead | Pace::Leisure),
+            Self::Drop(_) => true,
+        }
+    }
+}
+
+/// The event loop's side of both threads.
+#[derive(Debug)]
+pub struct JobLanes<S: StateMachine> {
+    short: JobLane<S>,
+    long: JobLane<S>,
+    /// How often somebody was seen being served: where nobody is, nobody is disturbed.
+    served: Arc<AtomicU64>,
+}
+
+impl<S: StateMachine> JobLanes<S> {
+    /// Starts the threads. Each finished job rings `bell`.
+    pub fn start(disk: &Disk, bell: &Arc<Bell>) -> io::Result<Self>
+    where
+        Job<S>: Send,
+        Garbage<S>: Send,
+    {
+        let served = Arc::default();
+        let disk = disk.reclaimed_by(reclaim::start(&served)?);
+        let start = |name| JobLane::start(name, disk.clone(), &served, Arc::clone(bell));
+        Ok(Self { short: start("jobs")?, long: start("snapshots")?, served })
+    }
+
+    /// Submits a job. [`try_next`](Self::try_next) returns it when it is done.
+    pub fn submit(&self, job: Job<S>) {
+        match job.pace() {
+            Pace::Short | Pace::Ahead => self.short.submit(job),
+            _ => self.long.submit(job),
+        }
+    }
+
+    /// Frees data after the long jobs before it.
+    pub fn discard(&self, garbage: Garbage<S>) {
+        self.long.send(Work::Drop(garbage));
+    }
+
+    /// Whether jobs that run [ahead](quorate::node::Pace::Ahead) of time or at
+    /// [leisure](quorate::node::Pace::Leisure) have become urgent.
+    pub fn press(&self, ahead: bool, leisure: bool) {
+        self.short.news.pressed.store(ahead, Relaxed);
+        self.long.news.pressed.store(leisure, Relaxed);
+    }
+
+    /// Records bytes for the log, with which an urgent snapshot [keeps pace](Job::keep_pace).
+    pub(crate) fn logged(&self, bytes: usize) {
+        if self.long.news.pressed.load(Relaxed) {
+            self.long.news.logged.fetch_add(bytes as u64, Relaxed);
+        }
+    }
+
+    /// Records that a client or a leader is being served, so jobs at leisure pause.
+    pub fn served(&self) {
+        self.served.fetch_add(1, Relaxed);
+    }
+
+    /// The next finished job, if there is one. Jobs of one thread are returned in the order in
+    /// which they were submitted.
+    pub fn try_next(&self) -> Option<Job<S>> {
+        self.try_next_report().map(|report| *report.job)
+    }
+
+    /// The same, with the state of the disk at the job's end.
+    pub(crate) fn try_next_report(&self) -> Option<Report<S>> {
+        self.short.finished.try_recv().or_else(|_| self.long.finished.try_recv()).ok()
+    }
+
+    /// Whether the node cannot start because the disk has no free space.
+    pub fn wait_for_room(&self) -> bool {
+        self.short.news.waits_for_room.load(Relaxed) || self.long.news.waits_for_room.load(Relaxed)
+    }
+
+    /// Whether the threads run.
+    pub fn are_alive(&self) -> bool {
+        self.short.is_alive() && self.long.is_alive()
+    }
+}
+
+/// A finished job.
+#[derive(Debug)]
+pub(crate) struct Report<S: StateMachine> {
+    pub(crate) job: Box<Job<S>>,
+    /// Of the disk. The lane asks for them, because a file system may take long to answer.
+    pub(crate) free_bytes: Option<u64>,
+}
+
+/// What the event loop lets a lane know besides its work.
+#[derive(Debug, Default)]
+struct News {
+    /// How much was handed over that should not wait, and is not begun.
+    waiting: AtomicUsize,
+    /// Whether a job that nobody waited for has become urgent.
+    pressed: AtomicBool,
+    /// Bytes that were added to the log while a job was urgent, since the last sync of a job at leisure.
+    logged: AtomicU64,
+    /// Whether the node cannot begin before there is room on the disk.
+    waits_for_room: AtomicBool,
+}
+
+/// The event loop's end of one lane.
+#[derive(Debug)]
+struct JobLane<S: StateMachine> {
+    submit: Option<Sender<Work<S>>>,
+    news: Arc<News>,
+    finished: Receiver<Report<S>>,
+    thread: JoinHandle<()>,
+}
+
+impl<S: StateMachine> JobLane<S> {
+    fn start(name: &str, disk: Disk, served: &Arc<AtomicU64>, bell: Arc<Bell>) -> io::Result<Self>
+    where
+        Job<S>: Send,
+        Garbage<S>: Send,
+    {
+        let (submit, work) = channel();
+        let (report, finished) = channel();
+        let news = Arc::new(News::default());
+        let lane = Lane { disk, work, news: Arc::clone(&news), served: Arc::clone(served), report, bell };
+        let thread = thread::Builder::new().name(name.into()).spawn(move || lane.run())?;
+        Ok(Self { submit: Some(submit), news, finished, thread })
+    }
+
+    fn submit(&self, job: Job<S>) {
+        self.send(Work::Job(Box::new(job)));
+    }
+
+    fn is_alive(&self) -> bool {
+        !self.thread.is_finished()
+    }
+
+    fn send(&self, work: Work<S>) {
+        if let Some(submit) = &self.submit {
+            self.news.waiting.fetch_add(usize::from(work.presses()), Relaxed);
+            // The thread ends only when this sender is dropped, or by a panic; `is_alive` tells.
+            let _ = submit.send(work);
+        }
+    }
+}
+
+impl<S: StateMachine> Drop for JobLane<S> {
+    fn drop(&mut self) {
+        // Not waited for: saving a snapshot may take long, and an unfinished one is worth nothing and does no harm.
+        self.submit = None;
+    }
+}
+
+/// How long to wait for room on a full disk before the next try.
+const ROOM: Duration = Duration::from_millis(100);
+
+/// A lane's thread.
+struct Lane<S: StateMachine> {
+    disk: Disk,
+    work: Receiver<Work<S>>,
+    news: Arc<News>,
+    served: Arc<AtomicU64>,
+    report: Sender<Report<S>>,
+    bell: Arc<Bell>,
+}
+
+impl<S: StateMachine> Lane<S> {
+    fn run(self) {
+        for work in &self.work {
+            self.news.waiting.fetch_sub(usize::from(work.presses()), Relaxed);
+            match work {
+                Work::Job(mut job) => {
+                    match job.pace() {
+                        Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
+                        // Without these no node begins, and all that they write is there already: only file systems that copy on
+                        // write need more room for it.
+                        _ if matches!(job.name(), "recovery" | "mending") => {
+                            let perform = |op: &DiskOp| self.disk.perform(op);
+                            run_patiently(perform, &mut *job, &self.news.waits_for_room);
+                        }
+                        _ => run_job(&self.disk, &mut *job),
+                    }
+                    // A loop that is gone needs no report.
+                    let _ = self.report.send(Report { job, free_bytes: self.disk.free_bytes() });
+                    self.bell.ring();
+                }
+                Work::Drop(garbage) => self.drop_at_leisure(garbage),
+            }
+        }
+    }
+
+    /// Runs a job that nobody waits for, with rests while others are served.
+    fn run_at_leisure(&self, job: &mut Job<S>) {
+        let mut last = None;
+        let mut pacer = Pacer::new(&self.served);
+        let mut trail = Trail::default();
+        while let Some(op) = job.next(last) {
+            if matches!(op, DiskOp::Sync { .. }) {
+                job.keep_pace(self.news.logged.swap(0, Relaxed));
+            }
+            let mut rest = || pacer.rest(|| self.is_in_a_hurry());
+            let mut perform = |op: &DiskOp| {
+                let result = self.disk.perform(op);
+                trail.follow(op);
+                if matches!(op, DiskOp::Sync { .. }) {
+                    trail.synced(&self.disk);
+                    rest();
+                }
+                result
+            };
+            last = Some(match op {
+                DiskOp::Zero { file, offset, len } => {
+                    let reserve = |offset, len| self.disk.reserve(file, offset, len);
+                    zero(file, offset, len, || self.is_in_a_hurry(), perform, reserve)
+                }
+                DiskOp::Truncate { file, len } => self.disk.truncate_at_leisure(file, len, &mut rest),
+                op => perform(&op),
+            });
+        }
+    }
+
+    /// Drops what is no job, with rests while others are served.
+    fn drop_at_leisure(&self, mut garbage: Garbage<S>) {
+        let mut pacer = Pacer::new(&self.served);
+        while garbage.drop_some() {
+            if pacer.worked() >= DROP {
+                pacer.rest(|| self.is_in_a_hurry());
+            }
+        }
+    }
+
+    /// Whether somebody waits for what is being done, or for what comes after it.
+    fn is_in_a_hurry(&self) -> bool {
+        self.news.waiting.load(Relaxed) > 0 || self.news.pressed.load(Relaxed)
+    }
+}
+
+/// Writes zeros, with a sync after each piece. What is left when there is a hurry is only reserved: where a log of long entries
+/// waits for its next segment, the disk has no time to write it twice.
+fn zero(
+    file: FileName,
+    mut offset: u64,
+    len: u64,
+    is_in_a_hurry: impl Fn() -> bool,
+    mut perform: impl FnMut(&DiskOp) -> DiskResult,
+    reserve: impl FnOnce(u64, u64) -> DiskResult,
+) -> DiskResult {
+    let end = offset.saturating_add(len);
+    while offset < end {
+        if is_in_a_hurry() {
+            return reserve(offset, end - offset);
+        }
+        let len = ZEROS.min(end - offset);
+        perform(&DiskOp::Zero { file, offset, len })?;
+        perform(&DiskOp::Sync { file })?;
+        offset += len;
+    }
+    Ok(DiskReply::Done)
+}
+
+/// Performs a job's operations, and those again that overwrite a file of the node for which a full disk had no room. `waits` tells of
+/// that meanwhile.
+fn run_patiently(perform: impl Fn(&DiskOp) -> DiskResult, job: &mut impl DiskJob, waits: &AtomicBool) {
+    let overwritten = |op: &DiskOp| match op {
+        DiskOp::WriteAt { file, .. } | DiskOp::Sync { file } => {
+            matches!(file, FileName::Identity | FileName::Vote | FileName::Segment(_))
+        }
+        _ => false,
+    };
+    // What a sync that finds no room may lose (fsync(2)).
+    let mut unsynced: Vec<DiskOp> = Vec::new();
+    let mut last = None;
+    while let Some(op) = job.next(last) {
+        let mut result = perform(&op);
+        while overwritten(&op) && result.as_ref().is_err_and(DiskError::is_full) {
+            waits.store(true, Relaxed);
+            thread::sleep(ROOM);
+            result =
+                unsynced.iter().try_fold(DiskReply::Done, |_, op| perform(op)).and_then(|_| perform(&op));
+        }
+        waits.store(false, Relaxed);
+        match op {
+            DiskOp::Sync { .. } => unsynced.clear(),
+            op if overwritten(&op) => unsynced.push(op),
+            _ => {}
+        }
+        last = Some(result);
+    }
+}
+
+/// Performs all operations of a job.
+pub fn run_job(disk: &Disk, job: &mut impl DiskJob) {
+    let mut last = None;
+    while let Some(op) = job.next(last) {
+        last = Some(disk.perform(&op));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate::storage::DiskError;
+
+    /// Makes a file, then reads one that is missing.
+    #[derive(Default)]
+    struct Script(Vec<DiskResult>);
+
+    impl DiskJob for Script {
+        fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
+            self.0.extend(last);
+            match self.0.len() {
+                0 => Some(DiskOp::Create { file: FileName::Vote }),
+                1 => Some(DiskOp::Sync { file: FileName::Identity }),
+                _ => None,
+            }
+        }
+    }
+
+    #[test]
+    fn a_lane_hurries_when_it_is_pressed_or_other_work_waits() {
+        let dir = tempfile::tempdir().unwrap();
+        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
+        let (disk, work, report) = (Disk::open(dir.path()).unwrap(), channel().1, channel().0);
+        let lane: Lane<quorate::kv::KvStore> =
+            Lane { disk, work, news: Arc::default(), served: Arc::default(), report, bell };
+        let hurries = [(false, 0), (true, 0), (false, 1)].map(|(pressed, waiting)| {
+            lane.news.pressed.store(pressed, Relaxed);
+            lane.news.waiting.store(waiting, Relaxed);
+            lane.is_in_a_hurry()
+        });
+        assert_eq!(hurries, [false, true, true]);
+    }
+
+    #[test]
+    fn only_an_urgent_snapshot_is_told_how_much_the_log_has_grown() {
+        let dir = tempfile::tempdir().unwrap();
+        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
+        let lanes: JobLanes<quorate::kv::KvStore> =
+            JobLanes::start(&Disk::open(dir.path()).unwrap(), &bell).unwrap();
+        for (ahead, leisure, bytes) in
+            [(false, false, 1), (true, false, 20), (false, true, 300), (true, true, 4_000)]
+        {
+            lanes.press(ahead, leisure);
+            lanes.logged(bytes);
+        }
+        assert_eq!(lanes.long.news.logged.load(Relaxed), 4_300);
+    }
+
+    #[test]
+    fn zeros_that_nobody_waits_for_are_synced_piece_by_piece() {
+        let file = FileName::Temporary(1);
+        let pieces = |hurry_from: usize| {
+            let ops = std::cell::RefCell::new(Vec::new());
+            let hurry = || ops.borrow().len() >= 2 * hurry_from;
+            let mut reserved = None;
+            let perform = |op: &DiskOp| {
+                ops.borrow_mut().push(op.clone());
+                Ok(DiskReply::Done)
+            };
+            let reserve = |offset, len| {
+                reserved = Some((offset, len));
+                Ok(DiskReply::Done)
+            };
+            assert_eq!(zero(file, 5, 2 * ZEROS + 1, hurry, perform, reserve), Ok(DiskReply::Done));
+            (ops.into_inner(), reserved)
+        };
+        let expected = |pieces: &[(u64, u64)]| -> Vec<DiskOp> {
+            let ops = |&(offset, len)| [DiskOp::Zero { file, offset, len }, DiskOp::Sync { file }];
+            pieces.iter().flat_map(ops).collect()
+        };
+        assert_eq!(pieces(9), (expected(&[(5, ZEROS), (5 + ZEROS, ZEROS), (5 + 2 * ZEROS, 1)]), None));
+        let reserved = Some((5 + ZEROS, ZEROS + 1));
+        assert_eq!(pieces(1), (expected(&[(5, ZEROS)]), reserved), "when it is waited for");
+        let full = Err(DiskError::NoSpace(file));
+        assert_eq!(zero(file, 0, 2 * ZEROS, || false, |_| full.clone(), |_, _| panic!()), full);
+    }
+
+    /// Writes twice, then syncs.
+    struct Overwrite(usize);
+
+    impl DiskJob for Overwrite {
+        fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
+            assert!(last.is_none_or(|result| result.is_ok()), "a full disk is waited for");
+            self.0 += 1;
+            let write = |offset| DiskOp::WriteAt { file: FileName::Vote, offset, data: Default::default() };
+            [write(0), write(7), DiskOp::Sync { file: FileName::Vote }].get(self.0 - 1).cloned()
+        }
+    }
+
+    /// Counterexample: on btrfs a node that was started on a full disk ended, and could not be started again.
+    #[test]
+    fn row_07_a_start_waits_for_room_to_overwrite_what_is_there() {
+        let done = std::cell::RefCell::new(Vec::new());
+        let (full, waits) = (std::cell::Cell::new(2), AtomicBool::new(false));
+        let perform = |op: &DiskOp| {
+            if let DiskOp::Sync { file } = op
+                && full.get() > 0
+            {
+                full.set(full.get() - 1);
+                done.borrow_mut().clear();
+                return Err(DiskError::NotSynced(*file));
+            }
+            done.borrow_mut().push(op.clone());
+            Ok(DiskReply::Done)
+        };
+        run_patiently(perform, &mut Overwrite(0), &waits);
+        assert_eq!(done.borrow().len(), 3, "what the syncs may have lost is written again");
+        assert!(!waits.load(Relaxed));
+    }
+
+    #[test]
+    fn a_job_gets_the_result_of_each_operation_and_decides_what_follows() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut job = Script::default();
+        run_job(&Disk::open(dir.path()).unwrap(), &mut job);
+        assert_eq!(job.0, [Ok(DiskReply::Done), Err(DiskError::NotFound(FileName::Identity))]);
+    }
+}

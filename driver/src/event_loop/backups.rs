@@ -1,0 +1,163 @@
+//! Serves one backup at a time, for SNAPSHOT. A thread reads it from a view of the state as the client asks
+//! for pieces, so it needs no disk, and nothing piles up.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Sender, channel};
+use std::thread;
+
+use quorate::codec::resp::write;
+use quorate::node::RequestId;
+use quorate::replica::View;
+use quorate::time::{Micros, Millis};
+
+use super::mailbox::{Answer, Letter, Mailbox};
+use crate::os::clock::unix_ms;
+use crate::os::process::random_u128;
+
+/// The most bytes of one piece.
+pub(crate) const PIECE: usize = 256 << 10;
+
+/// A backup that nobody reads for so long is released: it keeps old values in memory.
+const SILENCE: Micros = 60_000_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Backups {
+    open: Option<Open>,
+    /// When one was last read to its end, in milliseconds of Unix time.
+    finished: Arc<AtomicU64>,
+}
+
+/// Its thread ends when this is dropped.
+#[derive(Debug)]
+struct Open {
+    id: u64,
+    /// The connection that used it last, and when.
+    reader: u64,
+    used: Micros,
+    /// Requests, with offset and count.
+    reads: Sender<(RequestId, u64, u64)>,
+}
+
+impl Backups {
+    /// The connection that reads the open backup.
+    pub(crate) fn reader(&self) -> Option<u64> {
+        self.open.as_ref().map(|open| open.reader)
+    }
+
+    pub(crate) fn last_finished(&self) -> Millis {
+        self.finished.load(Ordering::Relaxed)
+    }
+
+    /// Replaces the open backup, and returns the id of the new one.
+    pub(crate) fn open(
+        &mut self,
+        now: Micros,
+        reader: u64,
+        view: impl View,
+        mailbox: Mailbox,
+    ) -> io::Result<u64> {
+        // Random, so that a client never continues in the backup of a restarted node.
+        let id = random_u128()? as u64 >> 12;
+        let ((reads, asked), finished) = (channel(), Arc::clone(&self.finished));
+        let mut stream = Stream { view, start: 0, window: Vec::new() };
+        thread::Builder::new().name("backup".into()).spawn(move || {
+            for (request, offset, count) in asked {
+                let answer = stream.read(offset, count);
+                if answer.is_ok() && stream.window.is_empty() {
+                    finished.store(unix_ms(), Ordering::Relaxed);
+                }
+                mailbox.post(Letter::Reply(request, answer));
+                // While the client verifies this piece.
+                stream.fill(2 * PIECE);
+            }
+        })?;
+        self.open = Some(Open { id, reader, used: now, reads });
+        Ok(id)
+    }
+
+    /// Asks the thread, which posts the reply.
+    pub(crate) fn read(
+        &mut self,
+        now: Micros,
+        request: RequestId,
+        id: u64,
+        offset: u64,
+        count: u64,
+    ) -> Result<(), String> {
+        let gone = || {
+            "ERR there is no such backup: it was closed, replaced or not read for 60 s; open another"
+                .to_owned()
+        };
+        let open = self.open.as_mut().filter(|open| open.id == id).ok_or_else(gone)?;
+        (open.reader, open.used) = (request.connection, now);
+        open.reads.send((request, offset, count)).map_err(|_| gone())
+    }
+
+    pub(crate) fn close(&mut self, id: u64) {
+        self.open.take_if(|open| open.id == id);
+    }
+
+    pub(crate) fn expire(&mut self, now: Micros) {
+        self.open.take_if(|open| now.saturating_sub(open.used) >= SILENCE);
+    }
+}
+
+/// A view, and its bytes from the last piece on: the client asks again if its connection broke.
+struct Stream<V> {
+    view: V,
+    start: u64,
+    window: Vec<u8>,
+}
+
+impl<V: View> Stream<V> {
+    fn fill(&mut self, len: usize) {
+        while self.window.len() < len && self.view.read(len - self.window.len(), &mut self.window) {}
+    }
+
+    fn read(&mut self, offset: u64, count: u64) -> Answer {
+        let passed = offset.checked_sub(self.start).filter(|passed| *passed <= self.window.len() as u64);
+        let passed = passed.ok_or_else(|| {
+            format!("ERR a backup is read in order, and the last piece began at {}", self.start)
+        })?;
+        self.window.drain(..passed as usize);
+        self.start = offset;
+        let (count, mut reply) = (count.min(PIECE as u64) as usize, Vec::new());
+        self.fill(count);
+        write::bulk(&mut reply, self.window.get(..count).unwrap_or(&self.window));
+        Ok(reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_piece_can_be_read_again_and_no_earlier_one() {
+        let mut stream = Stream { view: b"abcde".to_vec(), start: 0, window: Vec::new() };
+        for (offset, expected) in [
+            (0, Some("ab")),
+            (2, Some("cd")),
+            (2, Some("cd")),
+            (0, None),
+            (9, None),
+            (4, Some("e")),
+            (5, Some("")),
+        ] {
+            let expected = expected.map(|text| format!("${}\r\n{text}\r\n", text.len()).into_bytes());
+            assert_eq!(stream.read(offset, 2).ok(), expected, "{offset}");
+        }
+    }
+
+    #[test]
+    fn silence_releases_a_backup() {
+        let open = Open { id: 1, reader: 7, used: 5, reads: channel().0 };
+        let mut backups = Backups { open: Some(open), ..Backups::default() };
+        for (now, reader) in [(SILENCE, Some(7)), (SILENCE + 5, None)] {
+            backups.expire(now);
+            assert_eq!(backups.reader(), reader);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! What other threads hand to the event loop, which opens no file itself.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use quorate::gateway::{Commands, UserFile};
+use quorate::node::RequestId;
+
+use crate::flags::Usage;
+use crate::os::wakeup::Bell;
+use crate::tls::Policy;
+
+/// A client's reply in RESP3, or the text of its error.
+pub(crate) type Answer = Result<Vec<u8>, String>;
+
+#[derive(Debug)]
+pub(crate) enum Letter {
+    Tls(Box<Policy>),
+    /// The setting `aclfile`, and the users in it.
+    Users(Option<PathBuf>, UserFile),
+    /// New values, as CONFIG SET takes them.
+    Settings(Vec<(&'static str, String)>),
+    Reply(RequestId, Answer),
+}
+
+impl Letter {
+    /// Reads a file of users. Without one, there are none.
+    pub(crate) fn users(path: Option<&Path>, commands: &Commands) -> Result<Self, Usage> {
+        let read = |path: &Path| {
+            let text = crate::os::text::read(path)?;
+            // An editor may be rewriting it, and without its line the default user needs no password.
+            if text.trim().is_empty() {
+                return Err(format!(
+                    "{} is empty; for no users, write a comment (#) into it",
+                    path.display()
+                ));
+            }
+            UserFile::parse(&text, commands).map_err(|error| format!("{}, {error}", path.display()))
+        };
+        let users = path.map(read).transpose().map_err(|why| Usage::flag("aclfile", why))?;
+        Ok(Self::Users(path.map(Into::into), users.unwrap_or_default()))
+    }
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Mailbox {
+    letters: Sender<Letter>,
+    bell: Arc<Bell>,
+}
+
+impl Mailbox {
+    pub(crate) fn new(bell: Arc<Bell>) -> (Self, Receiver<Letter>) {
+        let (letters, received) = channel();
+        (Self { letters, bell }, received)
+    }
+
+    pub(crate) fn post(&self, letter: Letter) {
+        // A loop that has ended needs no letters.
+        let _ = self.letters.send(letter);
+        self.bell.ring();
+    }
+}

@@ -1,0 +1,557 @@
+//! The event loop: one thread, one poll, and one step of the node per turn.
+//!
+//! A node is one process with one event loop and a few helper threads. Only the loop
+//! uses sockets and the [`Node`](quorate::node::Node). The threads do everything that may take
+//! long.
+//!
+//! # One turn of the loop, in order
+//!
+//! 1. **Sleep** until a socket is ready, a thread rings the bell, or the next deadline of the node,
+//!    a client or a link has come. If work is left from the last turn, the poll does not wait.
+//!    During a quick exchange, a leader polls for a moment first ([`Settings::busy_poll`]).
+//! 2. **Read.** Accept new connections, and read a limited number of bytes from each ready socket,
+//!    so that no node and no client can starve the others. A socket with more data stays in a list
+//!    for the next turn. Frames of other nodes become events immediately. Bytes of clients go to
+//!    their [`Connection`](quorate::gateway::Connection)s. Then collect the results of the disk
+//!    threads.
+//! 3. **Read the clock** after everything that may have waited in a socket. So a loop that was
+//!    paused does not take the pause for silence of its leader.
+//! 4. **Step** the client connections, and add their requests to the batch. If the wake-up time had
+//!    come before the poll, add `Wake` at the end. Then step the node once with the whole batch.
+//!    Commands that take long are recorded ([`timed`](crate::timed)).
+//! 5. **Perform** the actions: batches go to the log thread, jobs to the job threads, frames to the
+//!    queues of their links, and replies through the client connections to their output buffers.
+//! 6. **Flush**: one vectored write for each link, and one write for each client with output. The
+//!    rest waits until the socket is writable. Many clients share one system call (`clients/ring`), for
+//!    their reads too.
+//! 7. **Sync**, on a follower with a fast disk: write and sync the log on this thread, and answer
+//!    the leader in the same turn. On a leader, or if syncs take more than two milliseconds on
+//!    average, the log thread does this, so that a stalled disk is noticed.
+//!
+//! So a single write takes three turns of its leader: one for the request, one for the follower's
+//! answer, and one for its own disk. Each turn has one poll, and one read and one write for each
+//! socket involved. Under load, all requests of a turn share this cost.
+//!
+//! # Threads
+//!
+//! | thread | does | why |
+//! | --- | --- | --- |
+//! | main | the loop | |
+//! | [`log`](crate::disk::log_lane) | writes and syncs the log; all waiting batches share one sync | a stalled disk does not stall a leader |
+//! | [`jobs`](crate::disk::job_lane) | loads the newest snapshot at the start; then creates spare segments, and reads and writes chunks of snapshots | recovery does not wait for the snapshot, nor the log for other files |
+//! | [`snapshots`](crate::disk::job_lane) | recovery; loads snapshots, saves them at leisure, and frees large data | nothing waits for a snapshot |
+//! | `reclaim` | frees the space of removed files in small pieces | the log's syncs do not wait behind it |
+//! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
+//! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
+//! | `certificates` | reads certificates that have changed | the loop opens no file |
+//! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
+//! | `http`, `notify` | probes, metrics, and reports to systemd | they answer while the loop waits for a disk |
+//! | `stderr` | writes the log for people | a pipe that nobody reads stalls nothing |
+//!
+//! The threads return results through channels and ring a bell, which takes a system call only if
+//! the loop sleeps.
+//!
+//! # Limits
+//!
+//! These are limited: bytes read from one socket per turn; connections accepted per turn; the
+//! number of clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each,
+//! and the time for connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the output that
+//! waits for one client ([`gateway::Settings`](quorate::gateway::Settings)). A client that does not
+//! read its replies is not read from.
+
+mod alarm;
+pub(crate) mod backups;
+mod busy_poll;
+pub(crate) mod mailbox;
+mod orders;
+mod scripts;
+mod sleep_timer;
+mod start;
+
+pub use start::{End, Setup, StartError};
+
+use std::cell::LazyCell;
+use std::io;
+use std::slice;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use mio::net::TcpListener;
+use mio::{Events, Poll, Token};
+use quorate::gateway::{self, Commands, Context, Process, Push};
+use quorate::node::{Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
+use quorate::raft::NodeId;
+use quorate::replica::StateMachine;
+use quorate::storage::{DiskBatch, DiskError, DiskOp};
+use quorate::time::{Micros, Millis, Now};
+
+use self::alarm::Alarm;
+use self::backups::Backups;
+use self::busy_poll::{Awaited, Polling};
+use self::mailbox::{Letter, Mailbox};
+use self::sleep_timer::Sleeper;
+use crate::clients::Clients;
+use crate::disk::job_lane::JobLanes;
+use crate::disk::log_lane::{LogLane, SyncTimes};
+use crate::handle::{Calls, Facts, Gauges, Handle};
+use crate::monitor::{Http, Notifier};
+use crate::os::clock::{Clock, micros};
+use crate::os::process;
+use crate::os::signals::StopSignal;
+use crate::os::stderr::Stderr;
+use crate::os::wakeup::Bell;
+use crate::peer::Peers;
+use crate::settings::Settings;
+use crate::timed::Timed;
+use crate::tls::Keeper;
+
+const BELL: Token = Token(0);
+const STOP: Token = Token(1);
+const CLIENT_LISTENER: Token = Token(2);
+const PEER_LISTENER: Token = Token(3);
+const TIMER: Token = Token(4);
+/// Even tokens from here on are links between peers, odd ones clients.
+const FIRST_LINK: usize = 6;
+const FIRST_CLIENT: usize = 7;
+
+/// Most readiness events of one poll.
+const MAX_EVENTS: usize = 1024;
+
+/// The longest sleep. Lanes are looked after at least this often, whatever happens.
+const MAX_SLEEP: Micros = 1_000_000;
+
+/// How long a clean end may take. Microseconds.
+const STOP_TIMEOUT: Micros = 3_000_000;
+
+/// A sync of the log that takes longer is told to people: elections and clients feel it. Microseconds.
+const SLOW_SYNC: Micros = 200_000;
+
+/// A follower writes more than this on the log's thread, however quick the disk. Bytes.
+const SYNC_HERE_BYTES: usize = 1 << 20;
+
+/// Sending so many bytes takes longer than waking the log's thread. Waking it afterwards costs single writes
+/// of 100 KiB a tenth of their rate.
+const LOG_FIRST_BYTES: usize = 32 << 10;
+
+/// Clients that send long commands are read from for so long in one turn: heartbeats wait meanwhile. Microseconds.
+const READ_TIME: Micros = 10_000;
+
+/// How old the figure of the process's memory may be. Microseconds.
+const MEMORY_AGE: Micros = 1_000_000;
+
+/// A node with its sockets, disk threads and clock.
+#[derive(Debug)]
+pub struct EventLoop<S: StateMachine> {
+    poll: Poll,
+    sleeper: Sleeper,
+    bell: Arc<Bell>,
+    clock: Clock,
+    node: Node<S>,
+    id: NodeId,
+    /// What the next step is given.
+    events: Vec<Event<S>>,
+    actions: Actions<S>,
+    log: LogLane,
+    /// What the log is to write, in this turn.
+    batches: Vec<DiskBatch>,
+    jobs: JobLanes<S>,
+    peers: Peers,
+    clients: Clients,
+    /// Reloads the settings of TLS.
+    keeper: Option<Arc<Keeper>>,
+    mailbox: Mailbox,
+    letters: Receiver<Letter>,
+    /// The settings in force.
+    settings: Settings,
+    backups: Backups,
+    commands: &'static Commands,
+    /// Of other threads of this process.
+    calls: Calls,
+    /// How long a request may take.
+    patience: Micros,
+    /// Waits for the node to have recovered.
+    peer_listener: Option<TcpListener>,
+    stderr: Stderr,
+    stop: StopSignal,
+    alarm: Alarm,
+    /// Whether the node knows that the log waits for room.
+    log_is_full: bool,
+    now: Now,
+    /// What clients see of the process.
+    process: Process,
+    /// When its memory and processor time were read.
+    measured: Option<Micros>,
+    /// Dropped after `calls`, so that no probe waits for a loop that has ended.
+    http: Option<Http>,
+    notifier: Notifier,
+    /// The Unix time of the start.
+    started: Millis,
+    /// The generation of the users that all connections have seen.
+    users_seen: u64,
+    warned_of_default: bool,
+    looked_for_limit: bool,
+    /// When to end, finished or not, once a stop was asked for.
+    stop_by: Option<Micros>,
+    stopped: bool,
+    fault: Option<Fault>,
+}
+
+impl<S> EventLoop<Timed<S>>
+where
+    S: StateMachine,
+    Job<Timed<S>>: Send,
+    Garbage<Timed<S>>: Send,
+{
+    /// Runs until the process is asked to stop or the node halts. Calls `ready` once, when clients
+    /// and other nodes can connect.
+    #[inline(never)]
+    pub fn run(&mut self, ready: impl FnOnce()) -> Result<End, StartError> {
+        let mut ready = Some(ready);
+        let mut readiness = Events::with_capacity(MAX_EVENTS);
+        loop {
+            self.wait(&mut readiness)?;
+            self.read(&readiness);
+            self.now = self.clock.now();
+            self.step();
+            // A write's way through its peers is longer than that through this node's disk. But while
+            // sockets copy long entries, the disk can work.
+            if written_bytes(&self.batches) >= LOG_FIRST_BYTES {
+                self.write_log();
+            }
+            self.peers.flush(&mut self.events);
+            self.write_log();
+            self.clients.flush(self.now, &mut self.events);
+            self.sync_here();
+            if let Some(fault) = self.fault.take() {
+                return Ok(End::Halted(fault));
+            }
+            if self.has_ended() {
+                return Ok(End::Stopped);
+            }
+            if self.peer_listener.is_some() && self.node.status().phase == Phase::Recovering {
+                self.look_for_room();
+            } else if self.peer_listener.is_some() {
+                self.listen()?;
+                if let Some(ready) = ready.take() {
+                    ready();
+                }
+            }
+        }
+    }
+
+    /// Sleeps until there is something to do.
+    fn wait(&mut self, readiness: &mut Events) -> io::Result<()> {
+        self.bell.lie_down();
+        self.take_from_threads();
+        let busy = !self.events.is_empty() || self.peers.has_work() || self.clients.has_work();
+        if !busy {
+            self.peers.prepare();
+        }
+        let now = self.clock.mono();
+        let time = if busy { 0 } else { self.sleep(now) };
+        self.alarm.ask(now);
+        // Followers on the leader's machine would take the processors from it and from the client.
+        let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
+        let awaited = if self.node.has_requests() { Awaited::Progress } else { Awaited::Request };
+        let polling = Polling { awaited, limit };
+        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time, polling);
+        self.bell.get_up();
+        match polled {
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// How long nothing is due from `now` on.
+    fn sleep(&self, now: Micros) -> Micros {
+        let calls = self.calls.wake_at();
+        let due = [self.alarm.at(), self.peers.wake_at(), self.clients.wake_at(), calls, self.stop_by];
+        let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
+        until.min(MAX_SLEEP)
+    }
+
+    /// Takes in all that sockets, lanes and signals have to say, up to each one's share of a turn.
+    fn read(&mut self, readiness: &Events) {
+        for event in readiness {
+            match event.token() {
+                BELL | TIMER => {}
+                STOP => self.on_stop_signal(),
+                CLIENT_LISTENER => self.clients.listener_ready(),
+                PEER_LISTENER => self.peers.listener_ready(),
+                Token(t) if t % 2 == FIRST_LINK % 2 => self.peers.on_ready((t - FIRST_LINK) / 2, event),
+                Token(t) => self.clients.on_ready((t - FIRST_CLIENT) / 2, event),
+            }
+        }
+        // For deadlines only: what is stepped gets the clock that is read when all of this is done.
+        let now = Now { mono: self.clock.mono(), ..self.now };
+        for result in [self.peers.accept(now.mono, &mut self.events), self.clients.accept(now, &self.process)]
+        {
+            if let Err(error) = result {
+                self.stderr.warn(format_args!("cannot accept a connection: {error}"));
+            }
+        }
+        self.peers.read(now.mono, &mut self.events);
+        self.clients.read(&mut self.events, || self.clock.mono() >= now.mono.saturating_add(READ_TIME));
+        self.take_from_threads();
+    }
+
+    /// Collects what other threads have finished.
+    fn take_from_threads(&mut self) {
+        if !self.bell.was_rung() {
+            return;
+        }
+        while let Ok(letter) = self.letters.try_recv() {
+            self.now = self.clock.now();
+            self.receive(letter);
+        }
+        let now = Now { mono: self.clock.mono(), ..self.now };
+        self.peers.take_from_threads(now.mono, &mut self.events);
+        if let Err(error) = self.clients.take_from_doorway(now, &self.process) {
+            self.stderr.warn(format_args!("cannot accept a connection: {error}"));
+        }
+        while let Some(done) = self.log.try_next() {
+            self.events.push(Event::DiskDone { batch: done.batch, result: done.result });
+        }
+        while let Some(report) = self.jobs.try_next_report() {
+            self.events.push(Event::JobDone(*report.job));
+            self.events.extend(report.free_bytes.map(Event::DiskFree));
+        }
+        let level = self.node.version().machine;
+        let facts = || {
+            count(now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
+            let gauges = Gauges {
+                started: self.started,
+                last_backup: self.backups.last_finished(),
+                refused: self.clients.refused,
+                failed_handshakes: [self.clients.failed_handshakes(), self.peers.failed_handshakes()],
+            };
+            Facts { node: self.node.status(), process: self.process.clone(), gauges }
+        };
+        self.calls.take(now.mono, level, self.patience, facts, &mut self.events);
+    }
+
+    /// Steps the connections, then the node with the whole batch, then performs what it asks for.
+    fn step(&mut self) {
+        let now = self.now;
+        if self.clients.is_due(now) {
+            self.count();
+            let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+            self.clients.step(now, &context, &mut self.events);
+            self.clients.wake(now, &context, &mut self.events);
+        }
+        self.peers.expire(now.mono, &mut self.events);
+        self.calls.retry(now.mono, &mut self.events);
+        if self.alarm.rings(now.mono) {
+            self.events.push(Event::Wake);
+            self.check_lanes();
+            self.backups.expire(now.mono);
+            self.look_for_limit();
+        }
+        self.step_node();
+        if self.clients.has_orders() {
+            self.perform_orders();
+        }
+        if self.process.access.generation() != self.users_seen {
+            self.review_users();
+        }
+    }
+
+    fn step_node(&mut self) {
+        if !self.events.is_empty() {
+            if let Some(replica) = self.node.replica() {
+                replica.state().set_threshold(self.settings.slowlog_threshold);
+            }
+            self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
+            self.process.follow(&self.node);
+            self.note_slow();
+            // Before messages are delivered to a user who has just lost their channel.
+            if self.process.access.generation() != self.users_seen && !self.node.audience().is_empty() {
+                self.review_users();
+            }
+            self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());
+            self.perform();
+        }
+    }
+
+    /// Adds what the state machine has just spent long on to the slow log.
+    fn note_slow(&mut self) {
+        let slow = self.node.replica().map(|replica| replica.state().take_slow());
+        for command in slow.unwrap_or_default() {
+            self.process.slow_log.add(self.clock.now().wall, command);
+        }
+    }
+
+    /// Performs the actions of a step. What follows from them at once goes into the next turn's batch.
+    fn perform(&mut self) {
+        let replies = self.actions.iter().any(|action| matches!(action, Action::Reply { .. }));
+        if replies {
+            // What the step took is part of what its replies took.
+            self.now = self.clock.now();
+            self.count();
+        }
+        let (now, events) = (self.now, &mut self.events);
+        let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+        for action in self.actions.drain() {
+            match action {
+                Action::Log(batch) => {
+                    self.jobs.logged(written_bytes(slice::from_ref(&batch)));
+                    self.batches.push(batch);
+                }
+                Action::Job(job) => self.jobs.submit(job),
+                Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
+                Action::Send { link, frame } => self.peers.send(link, frame, events),
+                Action::CloseLink { link } => self.peers.close(now.mono, link, events),
+                Action::Reply { request, outcome } if Calls::have(request) => {
+                    self.calls.answer(now.mono, request, outcome, events);
+                }
+                Action::Reply { request, outcome } => {
+                    self.clients.reply(now, request, outcome, &context, events);
+                }
+                Action::Deliver { to, delivery } => {
+                    self.clients.deliver(now, &to, &Push::new(*delivery), events)
+                }
+                Action::Dismiss { connection } => {
+                    self.clients.notify(now, connection, gateway::Event::Kill, &context, events)
+                }
+                Action::WakeAt(at) => self.alarm.set(at),
+                Action::Discard(garbage) => self.jobs.discard(garbage),
+                Action::Note(note) => self.stderr.note(note.0),
+                Action::Warn(note) => self.stderr.warn(note.0),
+                Action::Stopped => self.stopped = true,
+                Action::Halt(fault) => self.fault = Some(fault),
+                // A newer library's action that this driver does not know: going on would break what it promises.
+                _ => {
+                    self.fault = Some(Fault::Directory(
+                        "the library requests an action that this driver does not support".into(),
+                    ))
+                }
+            }
+        }
+        self.clients.after_replies(now, &context, events);
+        if replies || !self.batches.is_empty() || self.node.has_requests() {
+            self.jobs.served();
+        }
+    }
+
+    /// Hands the log's writes to its thread. A follower keeps them if its disk is quick: see [`sync_here`](Self::sync_here).
+    fn write_log(&mut self) {
+        if self.node.leads() || !self.log.is_quick() || written_bytes(&self.batches) > SYNC_HERE_BYTES {
+            self.batches.drain(..).for_each(|batch| self.log.submit(batch));
+        }
+    }
+
+    /// Syncs what a follower has to sync on this thread, and sends its answer in the same turn: that saves two wake-ups of
+    /// threads for each write. A leader never does so, as it has to notice that its disk stalls; a follower whose disk stalls
+    /// has nothing to say anyway, and leaves the next syncs to the thread.
+    fn sync_here(&mut self) {
+        if self.batches.is_empty() || self.fault.is_some() {
+            return;
+        }
+        let done = self.log.perform_here(&mut self.batches);
+        self.events.extend(done.into_iter().map(|d| Event::DiskDone { batch: d.batch, result: d.result }));
+        self.now = self.clock.now();
+        self.step_node();
+        self.batches.drain(..).for_each(|batch| self.log.submit(batch));
+        self.peers.flush(&mut self.events);
+        self.clients.flush(self.now, &mut self.events);
+    }
+
+    #[cold]
+    fn listen(&mut self) -> io::Result<()> {
+        if let Some(peer) = self.peer_listener.take() {
+            self.peers.listen(peer, PEER_LISTENER)?;
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn on_stop_signal(&mut self) {
+        for _ in 0..self.stop.take() {
+            if self.stop_by.is_some() {
+                // Asked twice: whoever asks does not want to wait.
+                self.stop_by = Some(0);
+                continue;
+            }
+            self.stop_by = Some(self.clock.now().mono.saturating_add(STOP_TIMEOUT));
+            self.stderr.note("stopping");
+            self.notifier.send("STOPPING=1");
+            self.clients.close_listener();
+            self.peers.close_listener();
+            self.peer_listener = None;
+            self.events.push(Event::Stop);
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        let late = self.stop_by.is_some_and(|by| by <= self.now.mono);
+        late || (self.stopped && !self.clients.has_output())
+    }
+
+    /// A lane whose thread has died can never answer: that is a failed disk as far as the node can tell. A slow one is told
+    /// of (`storage_rows` 6).
+    #[cold]
+    fn check_lanes(&mut self) {
+        if !self.log.is_alive() || !self.jobs.are_alive() {
+            self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
+        }
+        self.look_for_room();
+        let longest = self.log.times().take_recent_max_us();
+        if longest >= SLOW_SYNC {
+            self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
+        }
+    }
+
+    /// A disk that has no room for what the log overwrites is full, and not failed.
+    fn look_for_room(&mut self) {
+        let is_full = self.log.is_full() || self.jobs.wait_for_room();
+        if is_full != self.log_is_full {
+            self.log_is_full = is_full;
+            if is_full {
+                self.stderr.warn("the disk is full: free some space");
+            } else {
+                self.stderr.note("the disk has free space again");
+            }
+            self.events.push(Event::DiskRoom(!is_full));
+        }
+    }
+
+    /// Renews the figures that clients may see of the process.
+    fn count(&mut self) {
+        count(self.now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
+    }
+
+    /// Calls the node from other threads.
+    pub(crate) fn handle(&self) -> Handle {
+        Handle::new(self.calls.inbox(), self.commands)
+    }
+
+    /// The node's number.
+    pub fn id(&self) -> NodeId {
+        self.id
+    }
+}
+
+fn count(
+    now: Micros,
+    process: &mut Process,
+    measured: &mut Option<Micros>,
+    clients: &Clients,
+    syncs: &SyncTimes,
+) {
+    clients.count(process);
+    (process.log_syncs, process.log_sync_us, process.log_sync_max_us) =
+        (syncs.count(), syncs.total_us(), syncs.max_us());
+    if measured.is_none_or(|at| now.saturating_sub(at) >= MEMORY_AGE) {
+        *measured = Some(now);
+        process::measure(process);
+    }
+}
+
+/// Bytes that batches are to write.
+fn written_bytes(batches: &[DiskBatch]) -> usize {
+    let written = |op: &DiskOp| match op {
+        DiskOp::WriteAt { data, .. } => data.iter().map(bytes::Bytes::len).sum(),
+        _ => 0,
+    };
+    batches.iter().flat_map(|batch| &batch.ops).map(written).sum()
+}

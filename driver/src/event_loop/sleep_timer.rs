@@ -1,0 +1,178 @@
+//! One timer for many sleeps of the event loop.
+//!
+//! A poll with a timeout starts and cancels a timer of the kernel each time. If that is the processor's
+//! next one, both reprogram the hardware, which is slow in a virtual machine. So on Linux the poll has no
+//! timeout, and a `timerfd` is set only when it would come too late.
+
+use std::io;
+use std::time::Duration;
+
+use mio::{Events, Poll, Token};
+use quorate::time::Micros;
+
+use super::busy_poll::{BusyPoll, Polling};
+use crate::os::clock::Clock;
+
+/// The waits of one poll.
+#[derive(Debug)]
+pub(crate) struct Sleeper {
+    timer: Timer,
+    /// By what is awaited. `None` with one processor, which whoever sends the next event may need.
+    busy: Option<[BusyPoll; 2]>,
+}
+
+impl Sleeper {
+    /// Events of `token` only end a sleep.
+    pub(crate) fn new(poll: &Poll, token: Token) -> io::Result<Self> {
+        Self::with_processors(poll, token, std::thread::available_parallelism().map_or(1, usize::from))
+    }
+
+    fn with_processors(poll: &Poll, token: Token, processors: usize) -> io::Result<Self> {
+        Ok(Self { timer: Timer::new(poll, token)?, busy: (processors > 1).then(Default::default) })
+    }
+
+    /// Waits for events, from `now` on for `time` microseconds, rounded up to milliseconds. It may return
+    /// early. It may [poll](super::busy_poll) for the first `limit` microseconds.
+    pub(crate) fn wait(
+        &mut self,
+        poll: &mut Poll,
+        events: &mut Events,
+        clock: &Clock,
+        now: Micros,
+        time: Micros,
+        Polling { awaited, limit }: Polling,
+    ) -> io::Result<()> {
+        if time == 0 {
+            return poll.poll(events, Some(Duration::ZERO));
+        }
+        let timeout = self.timer.timeout(now, time.next_multiple_of(1_000))?;
+        let Some(busy) = self.busy.as_mut().filter(|_| limit > 0) else { return poll.poll(events, timeout) };
+        let busy = &mut busy[awaited as usize];
+        events.clear();
+        while busy.pays() && events.is_empty() && clock.mono().saturating_sub(now) < limit.min(time) {
+            poll.poll(events, Some(Duration::ZERO))?;
+        }
+        if events.is_empty() {
+            poll.poll(events, timeout)?;
+        }
+        busy.count(events.iter().count(), clock.mono().saturating_sub(now), limit);
+        Ok(())
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[derive(Debug)]
+struct Timer {
+    file: std::os::fd::OwnedFd,
+    /// It has not fired before this time.
+    fires_at: Micros,
+}
+
+#[cfg(target_os = "linux")]
+impl Timer {
+    fn new(poll: &Poll, token: Token) -> io::Result<Self> {
+        use rustix::time::{TimerfdClockId, TimerfdFlags, timerfd_create};
+        use std::os::fd::AsRawFd;
+
+        let file = timerfd_create(TimerfdClockId::Monotonic, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
+        poll.registry().register(
+            &mut mio::unix::SourceFd(&file.as_raw_fd()),
+            token,
+            mio::Interest::READABLE,
+        )?;
+        Ok(Self { file, fires_at: 0 })
+    }
+
+    /// Makes sure that the poll returns after `time`, and returns the timeout that it needs for that.
+    fn timeout(&mut self, now: Micros, time: Micros) -> io::Result<Option<Duration>> {
+        use rustix::time::{Itimerspec, TimerfdTimerFlags, Timespec, timerfd_settime};
+
+        if self.fires_at <= now || self.fires_at > now + time {
+            let it_value = Duration::from_micros(time).try_into().map_err(io::Error::other)?;
+            let once = Itimerspec { it_interval: Timespec::default(), it_value };
+            timerfd_settime(&self.file, TimerfdTimerFlags::empty(), &once)?;
+            self.fires_at = now + time;
+        }
+        Ok(None)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+#[derive(Debug)]
+struct Timer;
+
+#[cfg(not(target_os = "linux"))]
+impl Timer {
+    fn new(_: &Poll, _: Token) -> io::Result<Self> {
+        Ok(Self)
+    }
+
+    fn timeout(&mut self, _: Micros, time: Micros) -> io::Result<Option<Duration>> {
+        Ok(Some(Duration::from_micros(time)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event_loop::busy_poll::Awaited;
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn the_timer_is_set_only_if_it_has_fired_or_would_be_late() {
+        let mut timer = Timer::new(&Poll::new().unwrap(), Token(0)).unwrap();
+        let fires_at = [(0, 9_000), (10, 9_000), (20, 1_000), (1_020, 5_000)].map(|(now, time)| {
+            timer.timeout(now, time).unwrap();
+            timer.fires_at
+        });
+        assert_eq!(fires_at, [9_000, 9_000, 1_020, 6_020]);
+    }
+
+    /// For which kinds of waits it polls after 40 rounds of these, each ended by an event.
+    fn polls_after(processors: usize, waits: &[Polling]) -> [bool; 2] {
+        let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
+        let mut sleeper = Sleeper::with_processors(&poll, Token(0), processors).unwrap();
+        let waker = mio::Waker::new(poll.registry(), Token(1)).unwrap();
+        let mut events = Events::with_capacity(2);
+        // Every wait begins at 0, and so takes a millisecond at least.
+        std::thread::sleep(Duration::from_millis(1));
+        for &polling in waits.iter().cycle().take(40 * waits.len()) {
+            waker.wake().unwrap();
+            sleeper.wait(&mut poll, &mut events, &clock, 0, 1_000, polling).unwrap();
+        }
+        sleeper.busy.map_or([false; 2], |busy| busy.map(|kind| kind.pays()))
+    }
+
+    /// With this limit every wait is short, however busy the machine is.
+    const SHORT: Polling = Polling { awaited: Awaited::Request, limit: Micros::MAX };
+
+    #[test]
+    fn a_quick_exchange_is_polled_for_only_with_several_processors() {
+        assert_eq!([1, 2].map(|processors| polls_after(processors, &[SHORT])), [[false; 2], [true, false]]);
+    }
+
+    #[test]
+    fn long_waits_for_disks_do_not_end_the_polling_for_the_next_request() {
+        assert_eq!(polls_after(2, &[SHORT, Polling { awaited: Awaited::Progress, limit: 1 }]), [true, false]);
+    }
+
+    #[test]
+    fn every_wait_ends_without_an_event_of_a_socket() {
+        let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
+        let mut sleeper = Sleeper::new(&poll, Token(0)).unwrap();
+        for _ in 0..20 {
+            let now = clock.mono();
+            sleeper
+                .wait(
+                    &mut poll,
+                    &mut Events::with_capacity(1),
+                    &clock,
+                    now,
+                    700,
+                    Polling { limit: 1_000, ..SHORT },
+                )
+                .unwrap();
+            assert!(clock.mono() >= now + 700);
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! `/livez`, `/readyz` and `/metrics`, on threads of their own: they answer even while the event loop waits
+//! for a disk. Nobody logs in, and no key or value is shown.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token, Waker};
+
+use super::metrics;
+use super::probe::Probe;
+use crate::tls::Stream;
+
+/// The most connections. Beyond them the oldest is closed, so that silent ones fail no probe.
+const MAX_CONNECTIONS: usize = 16;
+
+/// The longest request, in bytes.
+const MAX_REQUEST: usize = 4096;
+
+/// How long a connection may last.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+const LISTENER: Token = Token(0);
+const END: Token = Token(1);
+
+/// The server. Its port is free once this is dropped.
+#[derive(Debug)]
+pub(crate) struct Http {
+    end: Waker,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Http {
+    pub(crate) fn start(listener: TcpListener, probe: Arc<Probe>) -> io::Result<Self> {
+        let poll = Poll::new()?;
+        listener.set_nonblocking(true)?;
+        poll.registry().register(&mut SourceFd(&listener.as_raw_fd()), LISTENER, Interest::READABLE)?;
+        let end = Waker::new(poll.registry(), END)?;
+        let thread =
+            thread::Builder::new().name("http".into()).spawn(move || accept(poll, &listener, &probe))?;
+        Ok(Self { end, thread: Some(thread) })
+    }
+}
+
+impl Drop for Http {
+    fn drop(&mut self) {
+        if let Some(thread) = self.thread.take().filter(|_| self.end.wake().is_ok()) {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// A connection. Dropping it ends the thread that serves it.
+struct Visit {
+    socket: TcpStream,
+    began: Instant,
+    thread: Option<JoinHandle<io::Result<()>>>,
+}
+
+impl Visit {
+    fn begin(socket: TcpStream, probe: Arc<Probe>) -> io::Result<Self> {
+        socket.set_nonblocking(false)?;
+        let own = socket.try_clone()?;
+        let thread = thread::Builder::new().name("http".into()).spawn(move || serve(own, &probe))?;
+        Ok(Self { socket, began: Instant::now(), thread: Some(thread) })
+    }
+
+    fn goes_on(&self) -> bool {
+        self.began.elapsed() < PATIENCE && !self.thread.as_ref().is_some_and(JoinHandle::is_finished)
+    }
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        let _ = self.socket.shutdown(Shutdown::Both);
+        // Waiting for it bounds the number of threads.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+fn accept(mut poll: Poll, listener: &TcpListener, probe: &Arc<Probe>) {
+    let (mut events, mut visits) = (Events::with_capacity(2), VecDeque::new());
+    while events.iter().all(|event| event.token() != END) {
+        visits.retain(Visit::goes_on);
+        let accepted = listener.accept();
+        let pause = if accepted.is_ok() { Duration::ZERO } else { Duration::from_millis(500) };
+        if let Ok((socket, _)) = accepted {
+            visits.truncate(MAX_CONNECTIONS - 1);
+            Visit::begin(socket, Arc::clone(probe)).into_iter().for_each(|visit| visits.push_front(visit));
+        }
+        // It fails only if a signal interrupts it.
+        let _ = poll.poll(&mut events, Some(pause));
+    }
+}
+
+fn serve(socket: TcpStream, probe: &Probe) -> io::Result<()> {
+    let (mut stream, mut first) = (Stream::plain(socket), [0]);
+    stream.socket.peek(&mut first)?;
+    if let ([0x16], Some(tls)) = (first, probe.keeper.upgrade().and_then(|keeper| keeper.for_probes())) {
+        stream.secure(tls.open("")?);
+        stream.handshake()?;
+    }
+    let (mut request, mut len) = ([0; MAX_REQUEST], 0);
+    let response = loop {
+        match stream.read(&mut request[len..])? {
+            0 => return Err(ErrorKind::UnexpectedEof.into()),
+            n => len += n,
+        }
+        if let Some(response) = respond(&request[..len], probe) {
+            break response;
+        }
+    };
+    stream.write_all(response.as_bytes())?;
+    // Closing a socket with unread bytes would destroy the response.
+    let socket = stream.finish();
+    socket.shutdown(Shutdown::Write)?;
+    io::copy(&mut socket.take(1 << 20), &mut io::sink()).map(drop)
+}
+
+/// `None` while the request is incomplete.
+fn respond(bytes: &[u8], probe: &Probe) -> Option<String> {
+    let mut headers = [httparse::EMPTY_HEADER; 64];
+    let mut request = httparse::Request::new(&mut headers);
+    let (status, body) = match request.parse(bytes) {
+        Ok(httparse::Status::Partial) if bytes.len() < MAX_REQUEST => return None,
+        Ok(httparse::Status::Partial) => {
+            ("431 Request Header Fields Too Large", "a request has at most 4 KiB\n".into())
+        }
+        Err(error) => ("400 Bad Request", format!("this port speaks HTTP/1: {error}\n")),
+        Ok(_) if !matches!(request.method, Some("GET" | "HEAD")) => {
+            ("405 Method Not Allowed", "use GET or HEAD\n".into())
+        }
+        Ok(_) => page(request.path.and_then(|path| path.split('?').next()).unwrap_or_default(), probe),
+    };
+    Some(format!(
+        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {}\r\n\
+         Allow: GET, HEAD\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n{}",
+        body.len(),
+        if request.method == Some("HEAD") { "" } else { &body }
+    ))
+}
+
+fn page(path: &str, probe: &Probe) -> (&'static str, String) {
+    let checks = match path {
+        "/livez" => vec![probe.liveness(probe.facts().as_ref())],
+        "/readyz" => probe.readiness(probe.facts().as_ref()),
+        "/metrics" => return ("200 OK", metrics::page(probe)),
+        _ => return ("404 Not Found", "there are /livez, /readyz and /metrics\n".into()),
+    };
+    let status = if checks.iter().all(|check| check.is_ok) { "200 OK" } else { "503 Service Unavailable" };
+    (status, checks.iter().map(|check| format!("{check}\n")).collect())
+}

@@ -1,0 +1,215 @@
+//! The metrics of a node in Prometheus's text format 0.0.4. No label's value comes from a client.
+
+use std::fmt::{Display, Write};
+
+use quorate::gateway::Totals;
+use quorate::raft::{self, Role};
+
+use super::probe::Probe;
+use crate::handle::Facts;
+use crate::os::json::quoted;
+use crate::os::process;
+
+/// A name, a description and a value. Names of counters end in `_total`.
+type Row<T> = (&'static str, &'static str, fn(&T) -> u64);
+
+#[rustfmt::skip]
+const RAFT: &[Row<raft::Status>] = &[
+    ("quorate_raft_term", "The current term.", |it| it.term),
+    ("quorate_raft_is_leader", "Whether this node leads.", |it| (it.role == Role::Leader).into()),
+    ("quorate_raft_has_leader", "Whether this node knows a leader.", |it| it.leader.is_some().into()),
+    ("quorate_raft_commit_index", "The last entry known to be committed.", |it| it.commit),
+    ("quorate_raft_applied_index", "The last applied entry.", |it| it.applied),
+    ("quorate_raft_last_index", "The last entry of the log.", |it| it.last.index),
+    ("quorate_raft_snapshot_index", "The last entry of the snapshot.", |it| it.snapshot.map_or(0, |id| id.last.index)),
+    ("quorate_log_held_bytes", "The size of the log in memory.", |it| it.log_bytes as u64),
+];
+
+#[rustfmt::skip]
+const NODE: &[Row<Facts>] = &[
+    ("quorate_raft_elections_won_total", "Elections that this node won.", |it| it.node.counters.elections_won),
+    ("quorate_members", "Members of the cluster.", |it| it.node.members.len() as u64),
+    ("quorate_members_connected", "Members that this node reaches, with itself.",
+        |it| it.node.members.keys().filter(|id| it.node.connected.contains(id)).count() as u64),
+    ("quorate_log_written_bytes_total", "Bytes written to the log.", |it| it.node.counters.log_bytes),
+    ("quorate_snapshots_saved_total", "Snapshots saved.", |it| it.node.counters.snapshots_saved),
+    ("quorate_snapshots_installed_total", "Snapshots installed from a leader.", |it| it.node.counters.snapshots_installed),
+    ("quorate_snapshots_failed_total", "Snapshots not saved or not installed.", |it| it.node.counters.snapshots_failed),
+    ("quorate_backup_last_timestamp_seconds", "When this process last served a whole backup, or 0.",
+        |it| it.gauges.last_backup / 1000),
+    ("quorate_keys", "Keys.", |it| it.node.size.keys),
+    ("quorate_keys_with_deadline", "Keys that expire.", |it| it.node.size.mortal),
+    ("quorate_data_bytes", "The size of the data that maxmemory limits.", |it| it.process.usage.bytes.unwrap_or(0)),
+    ("quorate_maxmemory_bytes", "The limit of the data, or 0.", |it| it.process.access.catalog().memory_limit().bytes),
+    ("quorate_evicted_keys_total", "Keys removed to make room.", |it| it.process.usage.evicted),
+    ("quorate_expired_keys_total", "Keys removed after their deadline.", |it| it.process.usage.expired),
+    ("quorate_clients", "Connected clients.", |it| it.process.clients),
+    ("quorate_connections_total", "Connections of clients.", |it| it.process.connections_received),
+    ("quorate_requests_forwarded_total", "Requests sent on to the leader.", |it| it.node.counters.forwarded),
+    ("quorate_requests_undetermined_total", "Requests with an unknown outcome.", |it| it.node.counters.undetermined),
+    ("process_resident_memory_bytes", "Physical memory in use.", |it| it.process.memory),
+    ("process_start_time_seconds", "When the node started.", |it| it.gauges.started / 1000),
+];
+
+/// All metrics. If the event loop does not answer, only those that do not need it.
+pub(super) fn page(probe: &Probe) -> String {
+    let (mut page, facts, syncs) = (Page::default(), probe.facts(), &probe.syncs);
+    let is_ready = probe.readiness(facts.as_ref()).iter().all(|check| check.is_ok);
+    page.by("quorate_build_info", "The release of this build.", "version", [(env!("CARGO_PKG_VERSION"), 1)]);
+    page.one("quorate_ready", "Whether /readyz answers 200.", u8::from(is_ready));
+    page.family("quorate_log_sync_duration_seconds", "How long syncs of the log took.");
+    let (within, count) = syncs.histogram();
+    page.histogram(&[], within, count, syncs.total_us());
+    let pending = syncs.pending().unwrap_or_default().as_secs_f64();
+    page.one("quorate_log_sync_pending_seconds", "How long the current write of the log has taken.", pending);
+    if let Ok(disk) = rustix::fs::statvfs(&probe.directory) {
+        page.one(
+            "quorate_data_dir_free_bytes",
+            "Free space for the data directory.",
+            disk.f_bavail.saturating_mul(disk.f_frsize),
+        );
+    }
+    if let Some(count) = process::open_files() {
+        page.one("process_open_fds", "Open file descriptors.", count);
+    }
+    if let Some(keeper) = probe.keeper.upgrade() {
+        let dates = ["client", "peer"]
+            .into_iter()
+            .zip(keeper.expiry())
+            .filter_map(|(side, at)| Some((side, at? / 1000)));
+        page.by(
+            "quorate_tls_certificate_not_after_seconds",
+            "When this node's certificates expire.",
+            "use",
+            dates,
+        );
+        page.one(
+            "quorate_tls_reload_failures_total",
+            "Reloads that kept the old certificates.",
+            keeper.failures(),
+        );
+    }
+    if let Some(facts) = &facts {
+        page.node(facts);
+        page.commands(&facts.process.command_stats.totals().collect::<Vec<_>>());
+    }
+    page.text
+}
+
+fn seconds(micros: u64) -> f64 {
+    micros as f64 / 1e6
+}
+
+#[derive(Default)]
+struct Page {
+    text: String,
+    /// The metric that is being written.
+    name: &'static str,
+}
+
+impl Page {
+    fn node(&mut self, facts: &Facts) {
+        let Facts { node, process, gauges } = facts;
+        RAFT.iter().for_each(|(name, help, value)| self.one(name, help, node.raft.as_ref().map_or(0, value)));
+        NODE.iter().for_each(|(name, help, value)| self.one(name, help, value(facts)));
+        let last = node.raft.as_ref().map_or(0, |raft| raft.last.index);
+        let lags = node
+            .matched
+            .iter()
+            .filter(|(id, _)| **id != node.id)
+            .map(|(id, at)| (id, last.saturating_sub(*at)));
+        self.by(
+            "quorate_raft_follower_lag_entries",
+            "Entries that a follower lacks, at the leader.",
+            "node",
+            lags,
+        );
+        let refused = [("max-clients", gauges.refused.full), ("denied", gauges.refused.denied)];
+        self.by(
+            "quorate_connections_refused_total",
+            "Connections of clients that were refused.",
+            "reason",
+            refused,
+        );
+        self.by(
+            "quorate_auth_failures_total",
+            "Refused logins, commands, keys and channels.",
+            "reason",
+            process.access.refused(),
+        );
+        let topics =
+            ["channel", "pattern", "shard"].into_iter().zip(process.topics.map(|count| count as u64));
+        self.by("quorate_pubsub_topics", "Topics that have subscribers in the cluster.", "scope", topics);
+        self.one(
+            "quorate_slow_subscribers_total",
+            "Subscribers that were closed for reading too slowly.",
+            process.slow_subscribers,
+        );
+        let failed = ["client", "peer"].into_iter().zip(gauges.failed_handshakes);
+        self.by("quorate_tls_handshake_failures_total", "Handshakes that failed.", "use", failed);
+        self.one(
+            "process_cpu_seconds_total",
+            "Processor time.",
+            seconds(process.cpu_user_us + process.cpu_system_us),
+        );
+    }
+
+    fn commands(&mut self, all: &[(&str, Totals)]) {
+        self.family("quorate_commands_total", "Commands of clients.");
+        for (name, totals) in all {
+            for (result, count) in [
+                ("ok", totals.calls - totals.failed),
+                ("failed", totals.failed),
+                ("rejected", totals.rejected),
+            ] {
+                self.sample("", &[("command", &name.to_lowercase()), ("result", result)], count);
+            }
+        }
+        self.family("quorate_command_duration_seconds", "The time from parsing a command to its reply.");
+        for (name, totals) in all {
+            self.histogram(&[("command", &name.to_lowercase())], totals.within, totals.calls, totals.micros);
+        }
+    }
+
+    fn one(&mut self, name: &'static str, help: &str, value: impl Display) {
+        self.family(name, help);
+        self.sample("", &[], value);
+    }
+
+    fn by(
+        &mut self,
+        name: &'static str,
+        help: &str,
+        label: &str,
+        all: impl IntoIterator<Item = (impl Display, u64)>,
+    ) {
+        self.family(name, help);
+        all.into_iter().for_each(|(which, value)| self.sample("", &[(label, &which.to_string())], value));
+    }
+
+    fn histogram(&mut self, labels: &[(&str, &str)], within: [u64; 12], count: u64, micros: u64) {
+        let bounds = Totals::BOUNDS.into_iter().map(|bound| seconds(bound).to_string());
+        for (bound, count) in bounds.zip(within).chain([("+Inf".into(), count)]) {
+            self.sample("_bucket", &[labels, &[("le", &bound)]].concat(), count);
+        }
+        self.sample("_sum", labels, seconds(micros));
+        self.sample("_count", labels, count);
+    }
+
+    fn family(&mut self, name: &'static str, help: &str) {
+        let kinds = [("_total", "counter"), ("_duration_seconds", "histogram")];
+        let kind = kinds.into_iter().find(|(end, _)| name.ends_with(end)).map_or("gauge", |(_, kind)| kind);
+        self.name = name;
+        // Writing to a String cannot fail.
+        let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
+    }
+
+    fn sample(&mut self, suffix: &str, labels: &[(&str, &str)], value: impl Display) {
+        let label = |(name, value): &(&str, &str)| {
+            format!("{name}={}", quoted(&value.replace(char::is_control, "?")))
+        };
+        let labels = labels.iter().map(label).collect::<Vec<_>>().join(",");
+        let labels = if labels.is_empty() { labels } else { format!("{{{labels}}}") };
+        let _ = writeln!(self.text, "{}{suffix}{labels} {value}", self.name);
+    }
+}

@@ -1,0 +1,105 @@
+//! Whether a node is alive, and whether it is ready for clients and for the restart of the next node.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate::node::Phase;
+use quorate::replica::{Outcome, Request};
+
+use crate::disk::log_lane::SyncTimes;
+use crate::handle::{Facts, Handle};
+use crate::tls::Keeper;
+
+/// How long the event loop has for an answer. Kubernetes gives a probe one second.
+const ANSWER: Duration = Duration::from_millis(450);
+
+/// A write of the log that takes longer has stalled.
+const STALLED: Duration = Duration::from_secs(5);
+
+/// Looks at a node from another thread.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    handle: Handle,
+    pub(super) syncs: Arc<SyncTimes>,
+    pub(super) keeper: Weak<Keeper>,
+    pub(super) directory: PathBuf,
+    /// Whether the node has passed a barrier since its start.
+    has_caught_up: AtomicBool,
+}
+
+/// One line of an answer.
+#[derive(Debug)]
+pub(crate) struct Check {
+    pub(crate) is_ok: bool,
+    text: String,
+}
+
+impl fmt::Display for Check {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", if self.is_ok { "ok" } else { "not ok" }, self.text)
+    }
+}
+
+fn check(is_ok: bool, text: impl Into<String>) -> Check {
+    Check { is_ok, text: text.into() }
+}
+
+impl Probe {
+    pub(crate) fn new(
+        handle: Handle,
+        syncs: Arc<SyncTimes>,
+        keeper: Weak<Keeper>,
+        directory: PathBuf,
+    ) -> Self {
+        Self { handle, syncs, keeper, directory, has_caught_up: AtomicBool::new(false) }
+    }
+
+    /// `None` if the event loop does not answer in time.
+    pub(crate) fn facts(&self) -> Option<Facts> {
+        self.handle.status().wait_at_most(ANSWER)
+    }
+
+    /// Never depends on a leader or a disk, because a restart cures neither. A follower's loop syncs by itself.
+    pub(crate) fn liveness(&self, facts: Option<&Facts>) -> Check {
+        match (facts, self.syncs.pending()) {
+            (Some(_), _) => check(true, "loop answers"),
+            (None, Some(_)) => check(true, "loop waits for the disk"),
+            (None, None) => check(false, "loop does not answer"),
+        }
+    }
+
+    pub(crate) fn readiness(&self, facts: Option<&Facts>) -> Vec<Check> {
+        let disk = match self.syncs.pending().filter(|time| *time >= STALLED) {
+            Some(time) => check(false, format!("disk a sync takes {} s", time.as_secs())),
+            None => check(true, "disk"),
+        };
+        let Some(Facts { node, process, .. }) = facts else {
+            return vec![check(false, "loop does not answer"), disk];
+        };
+        let (members, leader) = (&node.roster.configuration, node.raft.as_ref().and_then(|raft| raft.leader));
+        let mut checks = vec![
+            check(node.phase == Phase::Running, format!("phase {:?}", node.phase).to_lowercase()),
+            check(members.members.contains_key(&node.id), format!("member {}", members.role(node.id))),
+            check(
+                leader.is_some(),
+                leader.map_or("leader none known".into(), |id| format!("leader node {id}")),
+            ),
+            disk,
+        ];
+        let passes = || {
+            matches!(self.handle.request(Request::Barrier).wait_at_most(ANSWER), Some(Outcome::Applied(_)))
+        };
+        if !self.has_caught_up.load(Ordering::Relaxed) && checks.iter().all(|check| check.is_ok) && passes() {
+            self.has_caught_up.store(true, Ordering::Relaxed);
+        }
+        checks.push(match node.raft.as_ref().map_or(0, |raft| raft.commit.saturating_sub(raft.applied)) {
+            _ if self.has_caught_up.load(Ordering::Relaxed) && !process.loading => check(true, "caught-up"),
+            0 => check(false, "caught-up not confirmed by a leader"),
+            behind => check(false, format!("caught-up {behind} entries behind")),
+        });
+        checks
+    }
+}

@@ -1,0 +1,6 @@
+//! The parts that connections of clients and links between nodes share.
+
+pub(crate) mod listener;
+pub(crate) mod read_size;
+pub(crate) mod slots;
+pub(crate) mod work_list;

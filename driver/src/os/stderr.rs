@@ -1,0 +1,259 @@
+//! The log for people: one line on standard error for each note.
+//!
+//! A thread writes the lines, so a slow or missing reader cannot stall the event loop. If too many
+//! lines wait, they are dropped and counted, and the count is logged.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use quorate::node::Note;
+use quorate::time::Millis;
+
+use super::clock::unix_ms;
+use super::json::quoted;
+use crate::flags::Choice;
+
+/// Most lines that wait to be written.
+const MAX_WAITING: usize = 1024;
+
+/// How long [`Stderr::finish`] waits for the last lines.
+const FINISH: Duration = Duration::from_millis(500);
+
+/// How much is logged. Audit lines are always logged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum LogLevel {
+    /// What an operator asked for has failed, or the node ends.
+    Error,
+    /// Also what is wrong while the node goes on.
+    Warn,
+    /// Also starts, elections and reloads.
+    #[default]
+    Info,
+    /// Also new connections, and administrative commands that change nothing.
+    Debug,
+}
+
+impl Choice for LogLevel {
+    const WORDS: &[(&str, Self)] =
+        &[("error", Self::Error), ("warn", Self::Warn), ("info", Self::Info), ("debug", Self::Debug)];
+}
+
+/// The form of the lines on standard error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum LogFormat {
+    /// Time, node and message.
+    #[default]
+    Text,
+    /// An object with `time`, `level`, `node` and `message`.
+    Json,
+}
+
+impl Choice for LogFormat {
+    const WORDS: &[(&str, Self)] = &[("text", Self::Text), ("json", Self::Json)];
+}
+
+/// Accepts lines. Clones write to the same place.
+#[derive(Debug, Clone)]
+pub struct Stderr {
+    /// `None` ends the thread.
+    lines: SyncSender<Option<Line>>,
+    shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    dropped: AtomicU64,
+    level: AtomicU8,
+    is_json: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Line {
+    /// When it was written.
+    unix_ms: Millis,
+    level: LogLevel,
+    is_json: bool,
+    text: String,
+}
+
+impl Shared {
+    fn line(&self, level: LogLevel, text: impl Display) -> Line {
+        Line {
+            unix_ms: unix_ms(),
+            level,
+            is_json: self.is_json.load(Ordering::Relaxed),
+            text: text.to_string(),
+        }
+    }
+}
+
+impl Line {
+    /// The text on one line, after its level.
+    fn plain(&self) -> String {
+        let level = match self.level {
+            LogLevel::Error => "error: ",
+            LogLevel::Warn => "warning: ",
+            LogLevel::Info | LogLevel::Debug => "",
+        };
+        format!("{level}{}", self.text.replace(char::is_control, "?"))
+    }
+}
+
+/// Takes the lines of the log.
+pub(crate) type Log = Box<dyn FnMut(&Note) + Send>;
+
+/// Where lines go.
+type Sink = Box<dyn FnMut(Line) + Send>;
+
+/// The writing thread.
+#[derive(Debug)]
+pub struct Writer(JoinHandle<()>);
+
+impl Stderr {
+    /// Starts the thread. Each line begins with the time and `prefix`.
+    pub fn start(prefix: &str) -> io::Result<(Self, Writer)> {
+        Self::printing(prefix.into(), 0)
+    }
+
+    /// The same for a node.
+    pub(crate) fn of_node(id: u64) -> io::Result<(Self, Writer)> {
+        Self::printing(format!("node {id}:"), id)
+    }
+
+    fn printing(prefix: String, node: u64) -> io::Result<(Self, Writer)> {
+        Self::spawn(Box::new(move |line| {
+            let (time, level) = (timestamp(line.unix_ms), Choice::word(Some(line.level)));
+            let text = match line.is_json {
+                true => format!(
+                    r#"{{"time":"{time}","level":"{level}","node":{node},"message":{}}}"#,
+                    quoted(&line.text)
+                ),
+                false => format!("{time} {prefix} {}", line.plain()),
+            };
+            // One write, so that lines of several nodes do not mix. A failure cannot be reported.
+            let _ = io::stderr().write_all((text + "\n").as_bytes());
+        }))
+    }
+
+    /// Starts the thread, which gives each line to `log` instead.
+    pub(crate) fn to(mut log: Log) -> io::Result<(Self, Writer)> {
+        Self::spawn(Box::new(move |line| log(&Note(line.plain()))))
+    }
+
+    fn spawn(sink: Sink) -> io::Result<(Self, Writer)> {
+        let (lines, waiting) = sync_channel(MAX_WAITING);
+        let shared = Arc::new(Shared {
+            dropped: 0.into(),
+            level: (LogLevel::Info as u8).into(),
+            is_json: false.into(),
+        });
+        let own = Arc::clone(&shared);
+        let thread =
+            thread::Builder::new().name("stderr".into()).spawn(move || write(&waiting, &own, sink))?;
+        Ok((Self { lines, shared }, Writer(thread)))
+    }
+
+    pub(crate) fn configure(&self, level: LogLevel, format: LogFormat) {
+        self.shared.level.store(level as u8, Ordering::Relaxed);
+        self.shared.is_json.store(format == LogFormat::Json, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_json(&self) -> bool {
+        self.shared.is_json.load(Ordering::Relaxed)
+    }
+
+    /// Writes a line, or drops and counts it if too many wait.
+    pub fn note(&self, text: impl Display) {
+        self.log(LogLevel::Info, text);
+    }
+
+    pub(crate) fn error(&self, text: impl Display) {
+        self.log(LogLevel::Error, text);
+    }
+
+    pub(crate) fn warn(&self, text: impl Display) {
+        self.log(LogLevel::Warn, text);
+    }
+
+    pub(crate) fn log(&self, level: LogLevel, text: impl Display) {
+        if level as u8 <= self.shared.level.load(Ordering::Relaxed) {
+            self.send(level, text);
+        }
+    }
+
+    /// Writes a line at every level, so that CONFIG SET cannot hide what follows it.
+    pub(crate) fn audit(&self, text: impl Display) {
+        self.send(LogLevel::Info, text);
+    }
+
+    fn send(&self, level: LogLevel, text: impl Display) {
+        if self.lines.try_send(Some(self.shared.line(level, text))).is_err() {
+            self.shared.dropped.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Writes the waiting lines, for a limited time, and ends the thread.
+    pub fn finish(self, writer: Writer) {
+        let give_up = Instant::now() + FINISH;
+        while !writer.0.is_finished() && Instant::now() < give_up {
+            let _ = self.lines.try_send(None);
+            thread::sleep(Duration::from_millis(1));
+        }
+    }
+}
+
+fn write(waiting: &Receiver<Option<Line>>, shared: &Shared, mut sink: Sink) {
+    loop {
+        match waiting.recv_timeout(Duration::from_secs(1)) {
+            Ok(Some(line)) => sink(line),
+            Err(RecvTimeoutError::Timeout) => {}
+            Ok(None) | Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let lost = shared.dropped.swap(0, Ordering::Relaxed);
+        if lost > 0 {
+            sink(shared.line(LogLevel::Warn, format_args!("({lost} lines were dropped here)")));
+        }
+    }
+}
+
+/// Milliseconds of Unix time as `2026-01-31T23:59:59.999Z`.
+pub(crate) fn timestamp(unix_ms: u64) -> String {
+    let (days, ms) = (unix_ms / 86_400_000, unix_ms % 86_400_000);
+    let (year, month, day) = civil(days);
+    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1000)
+}
+
+/// The Gregorian date of a count of days since 1970-01-01, by counting years from 1 March so that leap days come last.
+fn civil(days: u64) -> (u64, u64, u64) {
+    let days = days + 719_468;
+    let (era, day_of_era) = (days / 146_097, days % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let shifted = (5 * day_of_year + 2) / 153;
+    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
+    let year = era * 400 + year_of_era + u64::from(month <= 2);
+    (year, month, day_of_year - (153 * shifted + 2) / 5 + 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_at_the_calendars_edges() {
+        assert_eq!(timestamp(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(timestamp(951_782_399_999), "2000-02-28T23:59:59.999Z");
+        assert_eq!(timestamp(951_782_400_000), "2000-02-29T00:00:00.000Z");
+        assert_eq!(timestamp(1_709_251_200_000), "2024-03-01T00:00:00.000Z");
+        assert_eq!(timestamp(4_107_542_400_000), "2100-03-01T00:00:00.000Z");
+        assert_eq!(timestamp(1_798_761_599_001), "2026-12-31T23:59:59.001Z");
+    }
+}

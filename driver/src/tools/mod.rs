@@ -1,0 +1,7 @@
+//! What runs outside a node: clients, local clusters, and the recovery of a cluster from one disk.
+
+pub mod blocking_client;
+pub(crate) mod connector;
+pub mod fleet;
+pub mod node_info;
+pub(crate) mod recovery;

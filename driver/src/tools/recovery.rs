@@ -1,0 +1,508 @@
+//! Reads the disk of a node without starting it, and creates a new cluster of one node from it,
+//! after the majority was lost for ever.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use quorate::node::Addresses;
+use quorate::raft::{Config, Configuration, DiskId, LogId, LogIndex, NodeId, Raft, Term, Version};
+use quorate::replica::{Replay, ReplicaRestorer, StateMachine};
+use quorate::storage::{
+    ClusterId, DiskError, DiskOp, FileName, Identity, LoadError, LoadSnapshot, OpenError, Opened,
+    RaiseIdentity, Recovery, Refounding, Remains, Settings,
+};
+use quorate::time::Now;
+
+use crate::disk::directory_lock::{self, LockError, UNFINISHED};
+use crate::disk::job_lane::run_job;
+use crate::disk::{Disk, SEGMENT_BYTES};
+use crate::os::process;
+
+/// What file systems keep at the top of an empty volume.
+const OF_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
+
+/// What is left to do when a directory cannot be used and there is no majority to add its node to again.
+const ANOTHER: &str = "if the cluster has lost its majority, recover it from another node's directory";
+
+/// Why nothing could be read or made.
+#[derive(Debug)]
+pub(crate) enum SurvivorError {
+    /// The directory cannot be used.
+    Directory(String),
+    /// A disk failed.
+    Disk(String),
+}
+
+impl fmt::Display for SurvivorError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(text) | Self::Disk(text) => f.write_str(text),
+        }
+    }
+}
+
+impl SurvivorError {
+    fn disk(path: &Path, error: impl fmt::Display) -> Self {
+        Self::Disk(format!("data directory {}: {error}", path.display()))
+    }
+
+    fn directory(path: &Path, error: impl fmt::Display) -> Self {
+        Self::Directory(format!("data directory {}: {error}", path.display()))
+    }
+
+    fn open(path: &Path, error: &OpenError) -> Self {
+        match error {
+            OpenError::Disk(error) => Self::disk(path, error),
+            error => Self::directory(path, format_args!("{error}; {ANOTHER}")),
+        }
+    }
+
+    fn load(path: &Path, error: &LoadError) -> Self {
+        match error {
+            LoadError::Disk(
+                error @ (DiskError::Io(..) | DiskError::NoSpace(_) | DiskError::NotSynced(_)),
+            ) => Self::disk(path, error),
+            error => Self::directory(path, format_args!("{error}; {ANOTHER}")),
+        }
+    }
+}
+
+impl From<LockError> for SurvivorError {
+    fn from(error: LockError) -> Self {
+        Self::Directory(error.to_string())
+    }
+}
+
+/// What a disk holds, with everything in its log applied, committed or not.
+#[derive(Debug)]
+pub(crate) struct Survivor<S: StateMachine> {
+    pub(crate) identity: Identity,
+    /// The highest term that it knows.
+    pub(crate) term: Term,
+    /// The last entry that its snapshot covers, if it has one.
+    pub(crate) snapshot: Option<LogId>,
+    /// The index up to which it knows its log to be committed.
+    pub(crate) commit: LogIndex,
+    /// The configuration in force at the end of its log, committed or not.
+    pub(crate) configuration: Configuration,
+    pub(crate) replay: Replay<S>,
+    /// What a person should know of.
+    pub(crate) notes: Vec<String>,
+    /// Keeps nodes out of the directory, if it has the file that carries the lock.
+    _disk: Disk,
+}
+
+impl<S: StateMachine> Survivor<S> {
+    /// Reads a member's directory, and keeps nodes out of it from then on; where that cannot be, a note says so. Writes nothing.
+    pub(crate) fn read(path: &Path) -> Result<Self, SurvivorError> {
+        let disk = Disk::open_to_read(path)?;
+        let mut survivor = Self::read_from(&disk, path)?;
+        if !disk.is_locked() {
+            survivor.notes.push(format!(
+                "the directory has no file '{}', so nothing prevents a node from starting in it; \
+                 do not start one",
+                directory_lock::NAME
+            ));
+        }
+        Ok(survivor)
+    }
+
+    fn read_from(disk: &Disk, path: &Path) -> Result<Self, SurvivorError> {
+        let mut recovery = Recovery::inspecting();
+        run_job(disk, &mut recovery);
+        let opened = recovery.take().map_err(|error| SurvivorError::open(path, &error))?;
+        let Opened::Formed { identity, recovered, notes, .. } = opened else {
+            return Err(SurvivorError::open(path, &OpenError::Unformed));
+        };
+        // Nothing is made of what a node would refuse: the core judges it, and says what is in force.
+        let refused =
+            |why: &dyn fmt::Display| SurvivorError::directory(path, format_args!("{why}; {ANOTHER}"));
+        let raft = Raft::new(Config::new(identity.node, 0), recovered.clone(), Now::new(0, 0))
+            .map_err(|error| refused(&error))?;
+        let (configuration, status) = (raft.configuration().clone(), raft.status());
+        if configuration.members.is_empty() {
+            // It joined, and its leader has sent it nothing yet.
+            return Err(SurvivorError::directory(path, "it contains nothing of its cluster's log"));
+        }
+        let restored = recovered.snapshot.as_ref().map(|meta| {
+            let file = FileName::snapshot(meta.id.last);
+            let mut load = LoadSnapshot::new(&identity, meta.clone(), file, ReplicaRestorer::new());
+            run_job(disk, &mut load);
+            load.take().map_err(|error| SurvivorError::load(path, &error))
+        });
+        let mut replay = Replay::new(recovered.snapshot.as_ref(), restored.transpose()?)
+            .map_err(|error| refused(&error))?;
+        replay.apply(&recovered.entries).map_err(|fault| refused(&fault))?;
+        let (term, commit) = (status.term, status.commit);
+        let (snapshot, _disk) = (status.snapshot.map(|id| id.last), disk.clone());
+        Ok(Self { identity, term, snapshot, commit, configuration, replay, notes, _disk })
+    }
+
+    /// The last entry that it holds.
+    pub(crate) fn last(&self) -> LogId {
+        self.replay.applied()
+    }
+
+    /// How many of its entries are not known to be committed.
+    pub(crate) fn uncommitted(&self) -> u64 {
+        self.last().index.saturating_sub(self.commit)
+    }
+
+    /// Makes a new cluster of it, whose one node has `addresses`; its id.
+    pub(crate) fn refound(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
+        Founder { node: self.identity.node, term: self.term, replay: &self.replay }.found(site, addresses)
+    }
+}
+
+/// The one node of a new cluster, with the state of a disk or a backup.
+pub(crate) struct Founder<'a, S: StateMachine> {
+    pub(crate) node: NodeId,
+    /// The highest term that is known.
+    pub(crate) term: Term,
+    pub(crate) replay: &'a Replay<S>,
+}
+
+impl<S: StateMachine> Founder<'_, S> {
+    /// Returns the id of the cluster. No node opens the directory before it is whole and was read again.
+    pub(crate) fn found(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
+        let disk = site.begin()?;
+        // What cannot be removed is not worth a second error: it stays marked, and the next attempt removes it.
+        let cluster = self.make(&disk, site, addresses).inspect_err(|_| drop(site.abandon(&disk)))?;
+        site.unmark(&disk)?;
+        Ok(cluster)
+    }
+
+    fn make(&self, disk: &Disk, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
+        let path = &site.path;
+        let random = || process::random_u128().map_err(|error| SurvivorError::disk(path, error));
+        let (cluster, fresh_disk) = (random()?, DiskId(random()?));
+        let node = self.node;
+        // No record is written to the log but the first, and a node keeps no spare of another length than its own.
+        let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
+        let remains = Remains {
+            term: self.term,
+            last: self.replay.applied(),
+            stamp: self.replay.stamp(),
+            view: self.replay.view(),
+            peer_address: addresses.peer.clone(),
+            client_address: addresses.client.clone(),
+        };
+        let mut refounding = Refounding::new(settings, cluster, remains);
+        run_job(disk, &mut refounding);
+        refounding.take().map_err(|error| SurvivorError::open(path, &error))?;
+        if self.replay.version() != Version::FIRST {
+            // Earlier builds are to refuse the directory by name, not its snapshot.
+            let mut raise = RaiseIdentity::new();
+            run_job(disk, &mut raise);
+            raise.take().map_err(|error| SurvivorError::disk(path, error))?;
+        }
+        let made = Survivor::<S>::read_from(disk, path)?;
+        if made.last() != self.replay.applied() || made.replay.digest() != self.replay.digest() {
+            return Err(SurvivorError::disk(path, "the written data could not be read back"));
+        }
+        Ok(cluster)
+    }
+}
+
+/// Where a new data directory is to be made. It may be a mount point, which cannot be renamed. So it is
+/// filled in place, and has the file [`UNFINISHED`] from before the first write until after the last.
+#[derive(Debug)]
+pub(crate) struct Site {
+    path: PathBuf,
+    is_new: bool,
+}
+
+impl Site {
+    /// A site for the directory `name`, which is not there or empty, outside of the directory `old`. Makes nothing.
+    pub(crate) fn choose(name: &Path, old: &Path) -> Result<Self, SurvivorError> {
+        let refused = |what: &str| SurvivorError::Directory(format!("{} {what}", name.display()));
+        let site = Self { path: name.to_owned(), is_new: !name.exists() };
+        // A bare name has the parent "".
+        let parent = name.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
+        let found = fs::canonicalize(if site.is_new { parent } else { name }).map_err(|error| {
+            refused(&format!("cannot be created: {}: {error}; create that directory first", parent.display()))
+        })?;
+        if !site.is_new {
+            site.leftovers()?;
+        }
+        // Where there is none, reading it will say so.
+        if fs::canonicalize(old).is_ok_and(|old| found.starts_with(old)) {
+            return Err(refused("is inside the old directory, which must not change"));
+        }
+        Ok(site)
+    }
+
+    /// The files of an interrupted attempt. Any other file is an error, and so is a node's without the mark.
+    fn leftovers(&self) -> Result<Vec<FileName>, SurvivorError> {
+        let failed = |error: io::Error| SurvivorError::directory(&self.path, error);
+        let is_marked = fs::exists(self.path.join(UNFINISHED)).map_err(failed)?;
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.path).map_err(failed)? {
+            let name = entry.map_err(failed)?.file_name();
+            let name = name.to_string_lossy();
+            match FileName::parse(&name) {
+                Some(file) if is_marked => files.push(file),
+                _ if [directory_lock::NAME, UNFINISHED].contains(&&*name) || OF_VOLUME.contains(&&*name) => {}
+                _ => {
+                    return Err(SurvivorError::Directory(format!(
+                        "{} exists already and is not empty: it has {name:?}; choose another directory",
+                        self.path.display()
+                    )));
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// Locks, empties and marks the directory.
+    fn begin(&self) -> Result<Disk, SurvivorError> {
+        let disk = Disk::open_to_fill(&self.path)?;
+        // This looks again, under the lock: a node may have run here while the backup was read.
+        self.clear(&disk)?;
+        let mark = File::create(self.path.join(UNFINISHED)).and_then(|file| file.sync_all());
+        mark.map_err(|error| SurvivorError::disk(&self.path, error))?;
+        self.sync(&disk)?;
+        Ok(disk)
+    }
+
+    fn clear(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        for file in self.leftovers()? {
+            disk.perform(&DiskOp::Remove { file }).map_err(|error| SurvivorError::disk(&self.path, error))?;
+        }
+        Ok(())
+    }
+
+    fn unmark(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        // No crash may keep this removal and lose an earlier change.
+        self.sync(disk)?;
+        fs::remove_file(self.path.join(UNFINISHED))
+            .map_err(|error| SurvivorError::disk(&self.path, error))?;
+        self.sync(disk)
+    }
+
+    /// Removes what this attempt has made.
+    fn abandon(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        self.clear(disk)?;
+        // A directory that was there keeps the mark, or a node that waits for it would start empty.
+        if self.is_new {
+            self.unmark(disk)?;
+            fs::remove_file(self.path.join(directory_lock::NAME))
+                .and_then(|()| fs::remove_dir(&self.path))
+                .map_err(|error| SurvivorError::disk(&self.path, error))?;
+        }
+        Ok(())
+    }
+
+    fn sync(&self, disk: &Disk) -> Result<(), SurvivorError> {
+        disk.perform(&DiskOp::SyncDirectory).map(drop).map_err(|error| SurvivorError::disk(&self.path, error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate::kv::KvStore;
+    use quorate::raft::{Entries, Entry, EntryKind, Member, Recovered, Stamp};
+    use quorate::storage::Formation;
+    use std::collections::BTreeMap;
+    use std::ffi::OsString;
+    use std::os::unix::fs::MetadataExt;
+    use tempfile::TempDir;
+
+    /// A directory with `old` in it, the first node of a cluster of two that holds its founding entry.
+    fn old() -> (TempDir, PathBuf) {
+        old_with(|_| {})
+    }
+
+    /// The same, with something else on its disk.
+    fn old_with(change: impl FnOnce(&mut Recovered)) -> (TempDir, PathBuf) {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("old");
+        let disk = Disk::open(&path).unwrap();
+        let settings =
+            Settings { node: NodeId(1), fresh_disk: DiskId(7), segment_bytes: 1 << 16, max_record_bytes: 0 };
+        let mut recovery = Recovery::new(settings);
+        run_job(&disk, &mut recovery);
+        let Ok(Opened::Unformed(identity)) = recovery.take() else { panic!("it is empty") };
+        let member = |n: u64| Member {
+            disk: DiskId(u128::from(n) + 6),
+            peer_address: format!("p:{n}"),
+            client_address: format!("c:{n}"),
+        };
+        let configuration = Configuration::of_voters([1, 2].map(|n| (NodeId(n), member(n))).into());
+        let mut founding = Recovered::formed(identity.disk, &configuration);
+        change(&mut founding);
+        let mut formation = Formation::new(settings, identity, 0xc1, &founding);
+        run_job(&disk, &mut formation);
+        formation.take().unwrap();
+        (root, path)
+    }
+
+    fn addresses() -> Addresses {
+        Addresses { peer: "n:1".into(), client: "n:2".into() }
+    }
+
+    fn contents(path: &Path) -> BTreeMap<OsString, Vec<u8>> {
+        let files = fs::read_dir(path).unwrap().map(Result::unwrap);
+        files.map(|file| (file.file_name(), fs::read(file.path()).unwrap())).collect()
+    }
+
+    fn refusal(name: &Path, old: &Path) -> String {
+        match Site::choose(name, old) {
+            Err(SurvivorError::Directory(text)) => text,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn what_is_made_is_a_cluster_of_its_own_and_the_old_directory_stays_as_it_was() {
+        let (root, path) = old();
+        let before = contents(&path);
+        let survivor = Survivor::<KvStore>::read(&path).unwrap();
+        assert_eq!((survivor.last(), survivor.uncommitted()), (LogId::new(0, 1), 0));
+        assert_eq!(survivor.configuration.members.len(), 2);
+        assert!(matches!(Disk::open(&path), Err(LockError::Held { .. })), "no node starts meanwhile");
+        let new = root.path().join("new");
+        let site = Site::choose(&new, &path).unwrap();
+        let cluster = survivor.refound(&site, &addresses()).unwrap();
+        drop(survivor);
+        assert_eq!(contents(&path), before);
+        let made = Survivor::<KvStore>::read(&new).unwrap();
+        assert_eq!((made.identity.cluster, made.identity.node), (Some(cluster), NodeId(1)));
+        assert_ne!(made.identity.disk, DiskId(7));
+        assert_ne!(cluster, 0xc1);
+        let members: Vec<_> = made.configuration.members.into_values().map(|m| m.peer_address).collect();
+        assert_eq!(members, ["n:1"]);
+        let mut names: Vec<_> = contents(root.path().join("new").as_path()).into_keys().collect();
+        names.retain(|name| name.to_str().and_then(FileName::parse).is_none());
+        assert_eq!(names, [directory_lock::NAME]);
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 2, "nothing unfinished is left");
+    }
+
+    #[test]
+    fn a_volume_is_filled_in_place_and_keeps_its_lost_and_found() {
+        let (root, path) = old();
+        let (volume, link) = (root.path().join("volume"), root.path().join("link"));
+        fs::create_dir_all(volume.join("lost+found")).unwrap();
+        std::os::unix::fs::symlink(&volume, &link).unwrap();
+        let inode = volume.metadata().unwrap().ino();
+        let site = Site::choose(&link, &path).unwrap();
+        Survivor::<KvStore>::read(&path).unwrap().refound(&site, &addresses()).unwrap();
+        Survivor::<KvStore>::read(&volume).unwrap();
+        assert!(volume.metadata().unwrap().ino() == inode && volume.join("lost+found").is_dir());
+    }
+
+    #[test]
+    fn an_interrupted_attempt_is_refused_by_nodes_and_replaced_by_the_next() {
+        let (root, path) = old();
+        let survivor = Survivor::<KvStore>::read(&path).unwrap();
+        let founder = Founder { node: NodeId(1), term: 0, replay: &survivor.replay };
+        let new = root.path().join("new");
+        // It ends before its first write, and after its last.
+        for has_written in [false, true] {
+            let site = Site::choose(&new, &path).unwrap();
+            let disk = site.begin().unwrap();
+            if has_written {
+                founder.make(&disk, &site, &addresses()).unwrap();
+            }
+            drop(disk);
+            assert!(matches!(Disk::open(&new), Err(LockError::Unfinished { .. })));
+            assert!(
+                Survivor::<KvStore>::read(&new).unwrap_err().to_string().contains("run that command again")
+            );
+        }
+        let site = Site::choose(&new, &path).unwrap();
+        fs::write(new.join("segment-0000000000000009"), "half").unwrap();
+        fs::write(new.join("thesis"), "mine").unwrap();
+        let refused = survivor.refound(&site, &addresses()).unwrap_err().to_string();
+        assert!(refused.contains("it has \"thesis\""), "{refused}");
+        assert!(new.join("identity").exists(), "nothing was removed");
+        fs::remove_file(new.join("thesis")).unwrap();
+        let cluster = survivor.refound(&site, &addresses()).unwrap();
+        assert!(!new.join("segment-0000000000000009").exists());
+        survivor.refound(&site, &addresses()).expect_err("a finished directory is not replaced");
+        assert_eq!(Survivor::<KvStore>::read(&new).unwrap().identity.cluster, Some(cluster));
+    }
+
+    #[test]
+    fn an_attempt_that_fails_leaves_nothing_that_a_node_would_open() {
+        let (root, path) = old();
+        let survivor = Survivor::<KvStore>::read(&path).unwrap();
+        let site = Site::choose(&root.path().join("new"), &path).unwrap();
+        // No configuration takes such an address, so that what was written cannot be read.
+        let addresses = Addresses { peer: "p".repeat(1 << 25), client: "c:1".into() };
+        survivor.refound(&site, &addresses).unwrap_err();
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
+        let volume = tempfile::tempdir().unwrap();
+        survivor.refound(&Site::choose(volume.path(), &path).unwrap(), &addresses).unwrap_err();
+        assert_eq!(
+            contents(volume.path()).into_keys().collect::<Vec<_>>(),
+            [directory_lock::NAME, UNFINISHED]
+        );
+    }
+
+    #[test]
+    fn a_place_that_cannot_be_made_or_is_used_is_refused() {
+        let (root, path) = old();
+        let used = root.path().join("used");
+        fs::create_dir(&used).unwrap();
+        fs::write(used.join("thesis"), "mine").unwrap();
+        assert!(refusal(&used, &path).contains("exists already"));
+        assert!(refusal(&path, &path).contains("exists already"));
+        assert!(refusal(&path.join("new"), &path).contains("inside the old directory"));
+        assert!(refusal(&root.path().join("a/b"), &path).contains("create that directory first"));
+    }
+
+    #[test]
+    fn without_its_lock_a_directory_is_read_and_a_note_says_what_that_means() {
+        let (_root, path) = old();
+        assert!(Survivor::<KvStore>::read(&path).unwrap().notes.is_empty());
+        fs::remove_file(path.join(directory_lock::NAME)).unwrap();
+        let survivor = Survivor::<KvStore>::read(&path).unwrap();
+        assert!(survivor.notes.iter().any(|note| note.contains("no file 'lock'")), "{:?}", survivor.notes);
+        assert!(!path.join(directory_lock::NAME).exists(), "nothing is written");
+    }
+
+    #[test]
+    fn what_a_node_would_refuse_is_no_survivor() {
+        let entry = |term, kind, data: &[u8]| Entry {
+            id: LogId::new(term, 2),
+            kind,
+            stamp: Stamp::default(),
+            data: data.to_vec().into(),
+        };
+        for (entry, expected) in [
+            (entry(3, EntryKind::NoOp, b""), "of a later term than the recovered vote"),
+            (entry(0, EntryKind::Configuration, b"?"), "a configuration that cannot be read"),
+        ] {
+            let (_root, path) = old_with(|founding| {
+                founding.entries = founding.entries.iter().cloned().chain([entry]).collect();
+            });
+            let text = match Survivor::<KvStore>::read(&path) {
+                Err(SurvivorError::Directory(text)) => text,
+                other => panic!("{other:?}"),
+            };
+            assert!(text.contains(expected) && text.ends_with(ANOTHER), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_member_that_was_sent_nothing_is_no_survivor() {
+        let (_root, path) = old_with(|founding| {
+            (founding.entries, founding.commit) = (Entries::empty(), 0);
+        });
+        let text = Survivor::<KvStore>::read(&path).unwrap_err().to_string();
+        assert!(text.ends_with("it contains nothing of its cluster's log"), "{text}");
+    }
+
+    #[test]
+    fn a_directory_that_no_node_left_is_refused() {
+        let root = tempfile::tempdir().unwrap();
+        let error = Survivor::<KvStore>::read(root.path()).unwrap_err();
+        assert!(matches!(&error, SurvivorError::Directory(text) if text.contains("belongs to no cluster")));
+        assert!(Survivor::<KvStore>::read(&root.path().join("missing")).is_err());
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0, "nothing was created");
+    }
+}
