@@ -13,7 +13,8 @@ use bytes::Bytes;
 use memmap2::MmapMut;
 use quorate::storage::{DiskError, DiskOp, DiskReply, FileName};
 
-use super::{Disk, ZERO_PIECE, classify};
+use super::errors::classify;
+use super::{Disk, ZERO_PIECE};
 
 /// One huge page, so that a write is one piece of physical memory. Bytes.
 const BUFFER: usize = 2 << 20;

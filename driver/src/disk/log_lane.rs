@@ -11,29 +11,21 @@
 //! that can afford to wait may then perform a group [on its own thread](LogLane::perform_here).
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use quorate::gateway::Totals;
 use quorate::storage::{BatchId, DiskBatch, DiskError, DiskOp, DiskResult};
 
 use super::Disk;
 use super::log_disk::LogDisk;
-use crate::os::clock::Clock;
+pub use super::sync_times::SyncTimes;
 use crate::os::wakeup::Bell;
 
 /// Most batches of one group: a report must not wait for an endless stream of later batches.
 const MAX_GROUP: usize = 1024;
-
-/// A disk is quick while its syncs take less than this on average. Beyond that, two wake-ups of threads
-/// add little to a sync. Microseconds.
-const QUICK: u64 = 2_000;
-
-/// What is assumed of a disk before it has shown how quick it is. Microseconds.
-const ASSUMED: u64 = 4 * QUICK;
 
 /// How long to wait for room on a full disk before the next try.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,94 +37,6 @@ pub struct Completion {
     pub batch: BatchId,
     /// Success, or the first error.
     pub result: Result<(), DiskError>,
-}
-
-/// The number and duration of log syncs. No value ever decreases.
-#[derive(Debug)]
-pub struct SyncTimes {
-    count: AtomicU64,
-    total_us: AtomicU64,
-    max_us: AtomicU64,
-    /// The longest since somebody asked.
-    recent_max_us: AtomicU64,
-    /// An average in which each sync weighs an eighth.
-    average_us: AtomicU64,
-    /// How many took longer than none, one, … or all of [`Totals::BOUNDS`].
-    buckets: [AtomicU64; 13],
-    clock: Clock,
-    /// When the group began that is being written, or 0.
-    began: AtomicU64,
-}
-
-impl Default for SyncTimes {
-    fn default() -> Self {
-        let zero = || AtomicU64::new(0);
-        let average_us = AtomicU64::new(ASSUMED);
-        Self {
-            count: zero(),
-            total_us: zero(),
-            max_us: zero(),
-            recent_max_us: zero(),
-            average_us,
-            buckets: Default::default(),
-            clock: Clock::start(),
-            began: zero(),
-        }
-    }
-}
-
-impl SyncTimes {
-    /// Calls of fdatasync so far.
-    pub fn count(&self) -> u64 {
-        self.count.load(Ordering::Relaxed)
-    }
-
-    /// Microseconds spent in them.
-    pub fn total_us(&self) -> u64 {
-        self.total_us.load(Ordering::Relaxed)
-    }
-
-    /// The longest sync, in microseconds.
-    pub fn max_us(&self) -> u64 {
-        self.max_us.load(Ordering::Relaxed)
-    }
-
-    /// The longest sync since the last call of this function, in microseconds.
-    pub fn take_recent_max_us(&self) -> u64 {
-        self.recent_max_us.swap(0, Ordering::Relaxed)
-    }
-
-    /// Whether recent syncs were fast.
-    pub fn are_quick(&self) -> bool {
-        self.average_us.load(Ordering::Relaxed) < QUICK
-    }
-
-    /// How many syncs took at most each of [`Totals::BOUNDS`], and how many there were.
-    pub(crate) fn histogram(&self) -> ([u64; 12], u64) {
-        let mut sum = 0;
-        let [within @ .., all] = self.buckets.each_ref().map(|bucket| {
-            sum += bucket.load(Ordering::Relaxed);
-            sum
-        });
-        (within, all)
-    }
-
-    /// How long the group has taken that is being written.
-    pub(crate) fn pending(&self) -> Option<Duration> {
-        let began = self.began.load(Ordering::Relaxed);
-        (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))
-    }
-
-    fn add(&self, us: u64) {
-        self.buckets[Totals::BOUNDS.partition_point(|bound| *bound < us)].fetch_add(1, Ordering::Relaxed);
-        self.count.fetch_add(1, Ordering::Relaxed);
-        self.total_us.fetch_add(us, Ordering::Relaxed);
-        self.max_us.fetch_max(us, Ordering::Relaxed);
-        self.recent_max_us.fetch_max(us, Ordering::Relaxed);
-        // Only one thread syncs at a time: nothing is lost between the load and the store.
-        let average = self.average_us.load(Ordering::Relaxed);
-        self.average_us.store(average - average / 8 + us / 8, Ordering::Relaxed);
-    }
 }
 
 /// The event loop's side of the log thread.
@@ -316,9 +220,9 @@ impl<D: Perform> Writer<D> {
     fn attempt(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
         let mut durable = 0;
         if self.failed.is_none() {
-            self.times.began.store(self.times.clock.mono().max(1), Ordering::Relaxed);
+            self.times.begin();
             let result = self.write_and_sync(group, &mut durable);
-            self.times.began.store(0, Ordering::Relaxed);
+            self.times.end();
             let is_full = result.as_ref().is_err_and(DiskError::is_full);
             self.full.store(is_full, Ordering::Relaxed);
             if !is_full {
@@ -523,18 +427,6 @@ mod tests {
         assert_eq!(ids, [2, 3]);
         let all = disk.perform(&DiskOp::ReadAt { file: LOG, offset: 0, len: 9 });
         assert_eq!(all, Ok(DiskReply::Bytes("c".into())));
-    }
-
-    #[test]
-    fn a_disk_has_to_show_that_it_is_quick_and_one_stall_counts() {
-        let times = SyncTimes::default();
-        assert!(!times.are_quick());
-        (0..20).for_each(|_| times.add(100));
-        assert!(times.are_quick());
-        times.add(50_000);
-        assert!(!times.are_quick());
-        (0..40).for_each(|_| times.add(100));
-        assert!(times.are_quick());
     }
 
     /// A disk that is full for so many tries, and forgets then what it could not make durable.

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
-use super::{Failed, sync};
+use super::errors::{Failed, sync};
 
 /// Bytes that are freed between two syncs while somebody waits.
 pub(super) const PIECE: u64 = 4 << 20;
@@ -65,7 +65,7 @@ pub(super) fn shorten(file: &File, len: u64) -> Result<(), Failed> {
 }
 
 /// The same in smaller pieces, with a `rest` between them.
-pub(crate) fn shorten_at_leisure(file: &File, len: u64, rest: &mut dyn FnMut()) -> Result<(), Failed> {
+pub(super) fn shorten_at_leisure(file: &File, len: u64, rest: &mut dyn FnMut()) -> Result<(), Failed> {
     shorten_by(PIECE_AT_LEISURE, file, len, sync, rest)
 }
 

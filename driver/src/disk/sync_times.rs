@@ -1,0 +1,130 @@
+//! Measures the syncs of the log, for INFO, the metrics, and the choice of the thread that syncs.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use quorate::gateway::Totals;
+
+use crate::os::clock::Clock;
+
+/// A disk is quick while its syncs take less than this on average. Beyond that, two wake-ups of threads
+/// add little to a sync. Microseconds.
+const QUICK: u64 = 2_000;
+
+/// What is assumed of a disk before it has shown how quick it is. Microseconds.
+const ASSUMED: u64 = 4 * QUICK;
+
+/// The number and duration of log syncs. No value ever decreases.
+#[derive(Debug)]
+pub struct SyncTimes {
+    count: AtomicU64,
+    total_us: AtomicU64,
+    max_us: AtomicU64,
+    /// The longest since somebody asked.
+    recent_max_us: AtomicU64,
+    /// An average in which each sync weighs an eighth.
+    average_us: AtomicU64,
+    /// How many took longer than none, one, … or all of [`Totals::BOUNDS`].
+    buckets: [AtomicU64; 13],
+    clock: Clock,
+    /// When the group began that is being written, or 0.
+    began: AtomicU64,
+}
+
+impl Default for SyncTimes {
+    fn default() -> Self {
+        let zero = || AtomicU64::new(0);
+        let average_us = AtomicU64::new(ASSUMED);
+        Self {
+            count: zero(),
+            total_us: zero(),
+            max_us: zero(),
+            recent_max_us: zero(),
+            average_us,
+            buckets: Default::default(),
+            clock: Clock::start(),
+            began: zero(),
+        }
+    }
+}
+
+impl SyncTimes {
+    /// Calls of fdatasync so far.
+    pub fn count(&self) -> u64 {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Microseconds spent in them.
+    pub fn total_us(&self) -> u64 {
+        self.total_us.load(Ordering::Relaxed)
+    }
+
+    /// The longest sync, in microseconds.
+    pub fn max_us(&self) -> u64 {
+        self.max_us.load(Ordering::Relaxed)
+    }
+
+    /// The longest sync since the last call of this function, in microseconds.
+    pub fn take_recent_max_us(&self) -> u64 {
+        self.recent_max_us.swap(0, Ordering::Relaxed)
+    }
+
+    /// Whether recent syncs were fast.
+    pub fn are_quick(&self) -> bool {
+        self.average_us.load(Ordering::Relaxed) < QUICK
+    }
+
+    /// How many syncs took at most each of [`Totals::BOUNDS`], and how many there were.
+    pub(crate) fn histogram(&self) -> ([u64; 12], u64) {
+        let mut sum = 0;
+        let [within @ .., all] = self.buckets.each_ref().map(|bucket| {
+            sum += bucket.load(Ordering::Relaxed);
+            sum
+        });
+        (within, all)
+    }
+
+    /// How long the group has taken that is being written.
+    pub(crate) fn pending(&self) -> Option<Duration> {
+        let began = self.began.load(Ordering::Relaxed);
+        (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))
+    }
+
+    /// Marks the start of a group.
+    pub(super) fn begin(&self) {
+        self.began.store(self.clock.mono().max(1), Ordering::Relaxed);
+    }
+
+    /// Marks the end of a group.
+    pub(super) fn end(&self) {
+        self.began.store(0, Ordering::Relaxed);
+    }
+
+    pub(super) fn add(&self, us: u64) {
+        self.buckets[Totals::BOUNDS.partition_point(|bound| *bound < us)].fetch_add(1, Ordering::Relaxed);
+        self.count.fetch_add(1, Ordering::Relaxed);
+        self.total_us.fetch_add(us, Ordering::Relaxed);
+        self.max_us.fetch_max(us, Ordering::Relaxed);
+        self.recent_max_us.fetch_max(us, Ordering::Relaxed);
+        // Only one thread syncs at a time: nothing is lost between the load and the store.
+        let average = self.average_us.load(Ordering::Relaxed);
+        self.average_us.store(average - average / 8 + us / 8, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_has_to_show_that_it_is_quick_and_one_stall_counts() {
+        let times = SyncTimes::default();
+        assert!(!times.are_quick());
+        (0..20).for_each(|_| times.add(100));
+        assert!(times.are_quick());
+        times.add(50_000);
+        assert!(!times.are_quick());
+        (0..40).for_each(|_| times.add(100));
+        assert!(times.are_quick());
+    }
+}
