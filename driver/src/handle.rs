@@ -20,7 +20,7 @@ use quorate::time::{Micros, Millis};
 
 use crate::clients;
 use crate::os::process;
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 
 /// Connections of calls have numbers from here on. Those of clients are far lower.
 const FIRST: u64 = 1 << 63;
@@ -309,7 +309,7 @@ pub(crate) struct Inbox {
 struct Orders {
     waiting: Vec<Order>,
     /// None once the loop has ended.
-    bell: Option<Arc<Bell>>,
+    wakeup: Option<Arc<Wakeup>>,
 }
 
 impl Inbox {
@@ -320,7 +320,7 @@ impl Inbox {
     fn push(&self, order: Order) {
         let mut orders = self.orders();
         // An order that nobody takes is dropped, and says so.
-        let Some(bell) = orders.bell.clone() else { return };
+        let Some(wakeup) = orders.wakeup.clone() else { return };
         // Probes give up while the loop waits for a disk, and their questions must not pile up.
         if matches!(order, Order::Status(_)) {
             orders
@@ -329,7 +329,7 @@ impl Inbox {
         }
         orders.waiting.push(order);
         drop(orders);
-        bell.ring();
+        wakeup.notify();
     }
 }
 
@@ -357,8 +357,8 @@ impl fmt::Debug for Calls {
 }
 
 impl Calls {
-    pub(crate) fn new(bell: Arc<Bell>) -> Self {
-        let inbox = Inbox { orders: Mutex::new(Orders { waiting: Vec::new(), bell: Some(bell) }) };
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Self {
+        let inbox = Inbox { orders: Mutex::new(Orders { waiting: Vec::new(), wakeup: Some(wakeup) }) };
         let (next, under_way) = (FIRST, BTreeMap::new());
         Self { inbox: Arc::new(inbox), next, under_way, again: Vec::new(), again_at: None }
     }
@@ -451,7 +451,7 @@ impl Calls {
 impl Drop for Calls {
     fn drop(&mut self) {
         let mut orders = self.inbox.orders();
-        orders.bell = None;
+        orders.wakeup = None;
         let waiting = std::mem::take(&mut orders.waiting);
         drop(orders);
         drop(waiting);

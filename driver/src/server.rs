@@ -17,7 +17,7 @@ use quorate::raft::{DiskId, NodeId};
 
 use crate::address::{self, Site};
 use crate::disk::Disk;
-use crate::event_loop::mailbox::Letter;
+use crate::event_loop::mailbox::Message;
 use crate::event_loop::{self, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
@@ -28,12 +28,12 @@ use crate::os::stderr::{Log, Stderr};
 use crate::peer::PeerLimits;
 use crate::settings::Settings;
 use crate::timed::Timed;
-use crate::tls::{Keeper, Loaded, Side, TlsSettings};
+use crate::tls::{Loaded, Side, TlsReloader, TlsSettings};
 
 /// How other threads reach a running node.
-type Doors = (Handle, Weak<Keeper>);
+type Handles = (Handle, Weak<TlsReloader>);
 
-/// Connections that may wait to be taken, if the system allows so many.
+/// The listen backlog, if the system allows so many.
 const BACKLOG: i32 = 4096;
 
 /// One node of a cluster, not started yet.
@@ -163,28 +163,28 @@ impl<S: Service> Server<S> {
             None => Stderr::of_node(self.id),
         }
         .map_err(ServerError::System)?;
-        let (news, told) = channel();
+        let (sender, results) = channel();
         let settings = self.settings;
         let run = move || {
             let ended = Prepared::new(site, &settings, S::commands()).and_then(|prepared| {
                 let disk = prepared.disk.clone();
                 let mut server = prepared.open::<S>(&settings, stop, stderr.clone(), Notifier::default())?;
-                let doors = (server.handle(), server.keeper());
-                let end = server.run(|| drop(news.send(Ok(doors))));
+                let handles = (server.handle(), server.tls_reloader());
+                let end = server.run(|| drop(sender.send(Ok(handles))));
                 drop(server);
-                disk.wait_until_alone();
+                disk.wait_until_unshared();
                 match end? {
                     End::Stopped => Ok(()),
                     End::Halted(fault) => Err(ServerError::Halted(fault)),
                 }
             });
             stderr.finish(writer);
-            // A node that did not come to accept connections tells it there.
-            let _ = news.send(ended.map(|()| (Handle::of_nobody(), Weak::new())));
+            // If the node never became ready, `start` receives this result.
+            let _ = sender.send(ended.map(|()| (Handle::of_nobody(), Weak::new())));
         };
         let thread = thread::Builder::new().name("quorate".into()).spawn(run).map_err(ServerError::System)?;
-        let (handle, keeper) = told.recv().unwrap_or(Err(ServerError::Late))?;
-        Ok(Running { handle, keeper, stopper, told, thread })
+        let (handle, tls_reloader) = results.recv().unwrap_or(Err(ServerError::Late))?;
+        Ok(Running { handle, tls_reloader, stopper, results, thread })
     }
 
     fn site(&self) -> Result<Site, Usage> {
@@ -198,7 +198,8 @@ impl<S: Service> Server<S> {
     }
 }
 
-/// Finds out where a node listens: where it is said to, or at its own addresses in the list of members.
+/// Determines where a node listens: at the addresses in its settings, or else at its own in the list of
+/// members.
 pub(crate) fn locate(
     id: NodeId,
     directory: PathBuf,
@@ -210,7 +211,7 @@ pub(crate) fn locate(
         let (flag, text) = match (given, own) {
             (Some(given), _) => (flag, given),
             (None, Some(own)) => ("cluster", own),
-            // Whoever joins is in no list that says where it is.
+            // A node that joins is not in the list of members.
             (None, None) => return Err(Usage::missing("serve", flag)),
         };
         let address = address::listen(flag, text)?;
@@ -247,10 +248,10 @@ pub(crate) struct Prepared {
     checked: Checked,
 }
 
-/// What settings name outside of the data directory.
+/// The files and addresses that the settings name, read and resolved.
 pub(crate) struct Checked {
     tls: Loaded,
-    users: Letter,
+    users: Message,
     http: Option<SocketAddr>,
 }
 
@@ -260,7 +261,7 @@ impl Checked {
         settings.check()?;
         Ok(Self {
             tls: Loaded::new(site.clone(), settings.tls.clone(), settings.insecure)?,
-            users: Letter::users(settings.aclfile.as_deref(), commands)?,
+            users: Message::users(settings.aclfile.as_deref(), commands)?,
             http: settings
                 .listen_http
                 .as_ref()
@@ -311,8 +312,8 @@ impl Prepared {
 
 pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage> {
     let listener = TcpListener::bind(address).and_then(|listener| {
-        // The standard library lets 128 wait. Whoever comes to a full queue is dropped and tries again after a second: when
-        // thousands of clients come at once, as they do after a failover, some would be kept out for many.
+        // The standard library's backlog is 128. A client that finds it full retries after a second. After a
+        // failover thousands connect at once, and some would wait for many seconds.
         rustix::net::listen(&listener, BACKLOG)?;
         Ok(listener)
     });
@@ -328,9 +329,9 @@ pub(crate) fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, Usage
 #[derive(Debug)]
 pub struct Running {
     handle: Handle,
-    keeper: Weak<Keeper>,
+    tls_reloader: Weak<TlsReloader>,
     stopper: Stopper,
-    told: Receiver<Result<Doors, ServerError>>,
+    results: Receiver<Result<Handles, ServerError>>,
     thread: JoinHandle<()>,
 }
 
@@ -347,8 +348,9 @@ impl Running {
     ///
     /// A setting or a file cannot be used, and the old ones stay; or the node has ended.
     pub fn reload_tls(&self, change: impl FnOnce(&mut TlsSettings)) -> Result<(), ServerError> {
-        let keeper = self.keeper.upgrade().ok_or_else(|| Usage("tls: the node has ended".into()))?;
-        Ok(keeper.change(change)?)
+        let tls_reloader =
+            self.tls_reloader.upgrade().ok_or_else(|| Usage("tls: the node has ended".into()))?;
+        Ok(tls_reloader.change(change)?)
     }
 
     /// Stops the node: it hands leadership over, answers what is in progress, and frees its directory.
@@ -359,11 +361,11 @@ impl Running {
     pub fn stop(self, within: Duration) -> Result<(), ServerError> {
         self.stopper.stop();
         let until = Instant::now() + within;
-        let ended = match self.told.recv_timeout(within) {
+        let ended = match self.results.recv_timeout(within) {
             Err(RecvTimeoutError::Timeout) => {
-                // Asked twice, it does not finish what it does.
+                // A second request stops the node at once.
                 self.stopper.stop();
-                self.told.recv_timeout(within.max(Duration::from_millis(100)))
+                self.results.recv_timeout(within.max(Duration::from_millis(100)))
             }
             ended => ended,
         };
@@ -376,17 +378,17 @@ impl Running {
     ///
     /// The node has halted.
     pub fn wait(self) -> Result<(), ServerError> {
-        let ended = self.told.recv().map_err(|_| ServerError::Late);
+        let ended = self.results.recv().map_err(|_| ServerError::Late);
         self.end(ended, Instant::now() + Duration::from_secs(1))
     }
 
     fn end(
         self,
-        ended: Result<Result<Doors, ServerError>, ServerError>,
+        ended: Result<Result<Handles, ServerError>, ServerError>,
         until: Instant,
     ) -> Result<(), ServerError> {
         let ended = ended?;
-        // It has said its last word.
+        // The thread has sent its result and is about to end.
         while !self.thread.is_finished() && Instant::now() < until {
             thread::sleep(Duration::from_millis(1));
         }

@@ -225,9 +225,9 @@ mod tests {
 
     /// Takes its time for everything, and counts the pieces that it was told to do.
     #[derive(Debug)]
-    struct Sleeper(usize);
+    struct SleepTimer(usize);
 
-    impl TryFrom<Vec<u8>> for Sleeper {
+    impl TryFrom<Vec<u8>> for SleepTimer {
         type Error = RestoreError;
 
         fn try_from(_: Vec<u8>) -> Result<Self, RestoreError> {
@@ -235,7 +235,7 @@ mod tests {
         }
     }
 
-    impl StateMachine for Sleeper {
+    impl StateMachine for SleepTimer {
         type View = Vec<u8>;
         type Restorer = Whole<Self>;
 
@@ -307,24 +307,24 @@ mod tests {
     /// What a trait does by default, a wrapper that forgets it does as well: nothing would say so.
     #[test]
     fn all_that_a_state_machine_may_do_is_passed_on() {
-        let mut timed = Timed::<Sleeper>::empty(1);
+        let mut timed = Timed::<SleepTimer>::empty(1);
         assert_eq!((timed.next_deadline(), timed.work(b"four")), (Some(7), 4));
         assert_eq!(timed.size(), StateSize { keys: 3, mortal: 2 });
         timed.expire(Context::at(1, 0), 5);
         let garbage = timed.take_garbage().and_then(|garbage| garbage.downcast::<usize>().ok());
         assert_eq!(garbage.as_deref(), Some(&5));
-        const { assert!(Timed::<Sleeper>::LEVEL == 5 && Timed::<Sleeper>::LOG_TIME) };
+        const { assert!(Timed::<SleepTimer>::LEVEL == 5 && Timed::<SleepTimer>::LOG_TIME) };
         assert!(timed.understands(b"old") && !timed.understands(b"new"));
-        assert_eq!(Timed::<Sleeper>::words(b"word"), [&b"word"[..]]);
+        assert_eq!(Timed::<SleepTimer>::words(b"word"), [&b"word"[..]]);
         assert!(timed.correct_unix_time(6) && !timed.correct_unix_time(7));
-        assert!(Timed::<Sleeper>::prolongs(b"prolong") && !Timed::<Sleeper>::prolongs(b"x"));
+        assert!(Timed::<SleepTimer>::prolongs(b"prolong") && !Timed::<SleepTimer>::prolongs(b"x"));
     }
 
     #[test]
     fn what_is_little_work_is_not_timed_and_what_nobody_has_asked_about_is() {
-        let mut timed = Timed::<Sleeper>::empty(1);
+        let mut timed = Timed::<SleepTimer>::empty(1);
         let mut out = Vec::new();
-        let mut run = |timed: &mut Timed<Sleeper>| {
+        let mut run = |timed: &mut Timed<SleepTimer>| {
             timed.apply(Context::at(1, 0), b"x", &mut out);
             timed.take_slow().len()
         };
@@ -337,8 +337,8 @@ mod tests {
 
     #[test]
     fn what_takes_long_is_noted_once_whether_it_writes_or_reads() {
-        let restored = Timed::<Sleeper>::restorer().finish().expect("it takes all");
-        for mut timed in [Timed::<Sleeper>::empty(1), restored] {
+        let restored = Timed::<SleepTimer>::restorer().finish().expect("it takes all");
+        for mut timed in [Timed::<SleepTimer>::empty(1), restored] {
             let packed = parse(&["get", "key"].map(|word| word.as_bytes().to_vec().into()));
             let Ok(Call::Read(packed)) = packed else { panic!("{packed:?}") };
             let mut out = Vec::new();

@@ -5,42 +5,42 @@ use std::ffi::OsString;
 
 use lexopt::{Arg, Parser};
 
-use super::connect_flags::Reach;
+use super::connect_flags::ConnectFlags;
 use crate::flags::Usage;
 
-pub(super) struct Line {
+pub(super) struct Arguments {
     command: &'static str,
     pub(super) operands: Vec<OsString>,
     flags: BTreeMap<String, OsString>,
 }
 
-impl Line {
+impl Arguments {
     /// `known` are the flags of `command`, with `=` after those that take a value. `None` if help is asked for.
     pub(super) fn parse(
         command: &'static str,
         mut parser: Parser,
         known: &[&str],
-        mut reach: Option<&mut Reach>,
+        mut target: Option<&mut ConnectFlags>,
     ) -> Result<Option<Self>, Usage> {
         let refused = |error: lexopt::Error| Usage::refused(command, &error);
-        let mut line = Self { command, operands: Vec::new(), flags: BTreeMap::new() };
+        let mut arguments = Self { command, operands: Vec::new(), flags: BTreeMap::new() };
         while let Some(argument) = parser.next().map_err(refused)? {
-            match (argument, &mut reach) {
+            match (argument, &mut target) {
                 (Arg::Long("help") | Arg::Short('h'), _) => return Ok(None),
-                (Arg::Value(operand), _) => line.operands.push(operand),
+                (Arg::Value(operand), _) => arguments.operands.push(operand),
                 (Arg::Long(flag), _) if known.contains(&flag) => {
-                    drop(line.flags.insert(flag.into(), OsString::new()))
+                    drop(arguments.flags.insert(flag.into(), OsString::new()))
                 }
                 (Arg::Long(flag), _) if known.contains(&&*format!("{flag}=")) => {
-                    line.flags.insert(flag.into(), parser.value().map_err(refused)?);
+                    arguments.flags.insert(flag.into(), parser.value().map_err(refused)?);
                 }
-                (Arg::Long(flag), Some(reach)) if Reach::takes(flag) => {
-                    reach.take(command, &String::from(flag), &mut parser)?
+                (Arg::Long(flag), Some(target)) if ConnectFlags::takes(flag) => {
+                    target.take(command, &String::from(flag), &mut parser)?
                 }
                 (other, _) => return Err(refused(other.unexpected())),
             }
         }
-        Ok(Some(line))
+        Ok(Some(arguments))
     }
 
     /// The operands, if there is one for each of `names`.

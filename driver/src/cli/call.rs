@@ -9,7 +9,7 @@ use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
 use quorate::gateway::Service;
 
-use super::connect_flags::{Reach, print_help};
+use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::flags::{LOCAL_NODES, Usage};
 use crate::tools::blocking_client::Client;
@@ -33,7 +33,7 @@ Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it 
 
 pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
-    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(10), 3_600_000);
+    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(10), 3_600_000);
     let mut words = Vec::new();
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
@@ -41,9 +41,9 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
                 print_help(format!("{HELP}{}{EXIT_CODES}", commands::<S>()));
                 return Ok(());
             }
-            Arg::Long(flag) if Reach::takes(flag) => {
+            Arg::Long(flag) if ConnectFlags::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(COMMAND, &flag, &mut parser)?;
+                target.take(COMMAND, &flag, &mut parser)?;
             }
             Arg::Value(word) => {
                 // What follows belongs to the command, whatever it looks like.
@@ -57,9 +57,9 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
         return Err(Usage("call: a command is missing; see 'quorate call --help'".into()).into());
     };
     let is_read = S::commands().find(name).is_none_or(|info| info.flags.contains(&"readonly"));
-    let mut client = reach.client()?;
+    let mut client = target.client()?;
     let reply = if is_read { client.read(&words) } else { client.write(&words) };
-    let reply = reply.map_err(|error| failure(&error, &client, &reach))?;
+    let reply = reply.map_err(|error| failure(&error, &client, &target))?;
     client.finish();
     show(&reply, 0);
     Ok(())
@@ -102,8 +102,8 @@ fn show(value: &Value, depth: usize) {
 }
 
 /// Why a command was not done, or may not have been.
-pub(super) fn failure(error: &ClerkError, client: &Client, reach: &Reach) -> Failure {
-    let asked = reach.connect.join(", ");
+pub(super) fn failure(error: &ClerkError, client: &Client, target: &ConnectFlags) -> Failure {
+    let asked = target.connect.join(", ");
     if let (ClerkError::TimedOut, Some(why)) = (error, client.tls_error()) {
         let text = format!("{error} (asked {asked}; no TLS connection to a node: {why})");
         return Failure::Failed { code: NOT_DONE, text };

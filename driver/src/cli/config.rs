@@ -5,8 +5,8 @@ use std::time::Duration;
 use lexopt::Parser;
 use quorate::codec::resp::Value;
 
-use super::arguments::Line;
-use super::connect_flags::{Reach, print_help};
+use super::arguments::Arguments;
+use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, call, say};
 use crate::flags::{LOCAL_NODES, Usage};
 
@@ -23,23 +23,23 @@ Exit codes: 0 done; 2 a flag is invalid; 3 not done, or not known to be done.
 ";
 
 pub(super) fn run(parser: Parser) -> Result<(), Failure> {
-    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(10), 600_000);
-    let Some(line) = Line::parse("config", parser, &[], Some(&mut reach))? else {
+    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(10), 600_000);
+    let Some(arguments) = Arguments::parse("config", parser, &[], Some(&mut target))? else {
         print_help(HELP);
         return Ok(());
     };
     let mut set = vec!["CONFIG", "SET"];
-    for operand in &line.operands {
+    for operand in &arguments.operands {
         match operand.to_str().and_then(|text| text.split_once('=')) {
             Some((name @ ("maxmemory" | "maxmemory-policy"), value)) => set.extend([name, value]),
             _ => return Err(Usage("config takes maxmemory=SIZE and maxmemory-policy=WORD".into()).into()),
         }
     }
-    let mut client = reach.client()?;
+    let mut client = target.client()?;
     // To set a value twice is as good as once, so it needs no session.
     let mut ask =
-        |command: &[&str]| client.read(command).map_err(|error| call::failure(&error, &client, &reach));
-    if !line.operands.is_empty() {
+        |command: &[&str]| client.read(command).map_err(|error| call::failure(&error, &client, &target));
+    if !arguments.operands.is_empty() {
         ask(&set)?;
     }
     if let Value::Array(values) = ask(&["CONFIG", "GET", "maxmemory*"])? {

@@ -1,4 +1,4 @@
-//! The flags with which a command reaches a cluster.
+//! The flags that say how a command connects to a cluster.
 
 use std::env;
 use std::path::PathBuf;
@@ -97,17 +97,17 @@ impl Credentials {
 
 /// Which nodes are asked, how, and for how long.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(super) struct ConnectFlags {
     /// Client addresses.
     pub(super) connect: Vec<String>,
     pub(super) timeout: Duration,
     pub(super) credentials: Credentials,
-    /// The longest timeout that is taken, in milliseconds.
+    /// The largest allowed timeout, in milliseconds.
     max_ms: u64,
 }
 
-impl Reach {
-    /// What holds where no flag is given.
+impl ConnectFlags {
+    /// The defaults.
     pub(super) fn new(connect: &[&str], timeout: Duration, max_ms: u64) -> Self {
         let connect = connect.iter().map(|&address| address.to_owned()).collect();
         Self { connect, timeout, credentials: Credentials::default(), max_ms }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lexopt::{Arg, Parser};
 
-use super::connect_flags::{Reach, print_help};
+use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, say};
 use crate::flags::{LOCAL_NODES, Usage};
 
@@ -22,35 +22,35 @@ Exit codes: 0 writes are accepted; 2 a flag is invalid; 3 writes are not accepte
 ";
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
-    let Some(reach) = parse(parser)? else {
+    let Some(target) = parse(parser)? else {
         print_help(HELP);
         return Ok(());
     };
-    let mut client = reach.client()?;
+    let mut client = target.client()?;
     // This goes through the log like any write. To close nothing twice is as good as once: it needs no
     // session itself.
     client.read(&["SESSION", "CLOSE", "0"]).map_err(|error| {
         let tls =
             client.tls_error().map(|why| format!("; no TLS connection to a node: {why}")).unwrap_or_default();
-        let text = format!("writes are not accepted: {error} (asked {}{tls})", reach.connect.join(", "));
+        let text = format!("writes are not accepted: {error} (asked {}{tls})", target.connect.join(", "));
         Failure::Failed { code: NOT_DONE, text }
     })?;
     say("writes are accepted");
     Ok(())
 }
 
-fn parse(mut parser: Parser) -> Result<Option<Reach>, Usage> {
+fn parse(mut parser: Parser) -> Result<Option<ConnectFlags>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
-    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(2), 600_000);
+    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(2), 600_000);
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::takes(flag) => {
+            Arg::Long(flag) if ConnectFlags::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(COMMAND, &flag, &mut parser)?;
+                target.take(COMMAND, &flag, &mut parser)?;
             }
             other => return Err(refused(other.unexpected())),
         }
     }
-    Ok(Some(reach))
+    Ok(Some(target))
 }

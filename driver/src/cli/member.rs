@@ -11,7 +11,7 @@ use quorate::codec::resp::Value;
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
 
-use super::connect_flags::{Reach, print_help};
+use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::address;
 use crate::flags::{self, LOCAL_NODES, Usage};
@@ -99,13 +99,13 @@ impl Verb {
 struct Options {
     /// As a node understands it.
     command: Vec<String>,
-    reach: Reach,
+    target: ConnectFlags,
     connector: Connector,
 }
 
 impl Options {
     fn crawl(&self, end: Instant) -> Crawl<impl FnMut() -> Instant> {
-        Crawl::new(&self.connector, &self.reach.connect, move || end.min(Instant::now() + PATIENCE))
+        Crawl::new(&self.connector, &self.target.connect, move || end.min(Instant::now() + PATIENCE))
     }
 }
 
@@ -128,15 +128,15 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
 
 fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
-    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(30), 3_600_000);
+    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(30), 3_600_000);
     let (mut force, mut yes) = (false, false);
     let mut words = Vec::new();
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::takes(flag) => {
+            Arg::Long(flag) if ConnectFlags::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(verb.name(), &flag, &mut parser)?;
+                target.take(verb.name(), &flag, &mut parser)?;
             }
             Arg::Long("force") if verb == Verb::Member => force = true,
             Arg::Long("yes") if verb == Verb::Upgrade => yes = true,
@@ -153,7 +153,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     if force {
         command.push("FORCE".into());
     }
-    Ok(Some(Options { command, connector: reach.credentials.connector()?, reach }))
+    Ok(Some(Options { command, connector: target.credentials.connector()?, target }))
 }
 
 /// What a node is to be told.
@@ -204,9 +204,9 @@ pub(super) fn relocate(
     connector: Connector,
 ) -> Result<(), Failure> {
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    let reach = Reach::new(&nodes, Duration::from_secs(30), 0);
+    let target = ConnectFlags::new(&nodes, Duration::from_secs(30), 0);
     let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
-    let mut options = Options { command: words(&["MEMBER", "LIST"]), reach, connector };
+    let mut options = Options { command: words(&["MEMBER", "LIST"]), target, connector };
     let id = id.0.to_string();
     let is_known = |member: &Value| {
         field(member, "id") == id
@@ -222,11 +222,11 @@ pub(super) fn relocate(
 
 /// Finds the leader and asks it, again where that may help, until there is an answer or the time is up.
 fn ask_leader(options: &Options) -> Result<Value, Failure> {
-    let end = Instant::now() + options.reach.timeout;
+    let end = Instant::now() + options.target.timeout;
     // What the last node that answered had to say.
     let mut last = format!(
         "no node answers (asked {}); is --connect right, and does the cluster run?",
-        options.reach.connect.join(", ")
+        options.target.connect.join(", ")
     );
     loop {
         match search(options, end) {

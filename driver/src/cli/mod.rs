@@ -220,7 +220,7 @@ pub(crate) fn print(text: impl AsRef<str>) {
     say(named(text.as_ref().trim_end()));
 }
 
-/// Prints a line on standard error. Nobody can be told that nobody can be told.
+/// Prints a line on standard error. A failure cannot be reported.
 fn complain(line: impl Display) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }

@@ -8,7 +8,7 @@ use std::{io, thread};
 use quorate::codec::resp::Value;
 
 use super::Failure;
-use super::connect_flags::Reach;
+use super::connect_flags::ConnectFlags;
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::node_info::{Crawl, NodeInfo};
 
@@ -35,7 +35,7 @@ pub(super) fn accepted(reply: Value) -> io::Result<Value> {
 }
 
 pub(super) struct Nodes<'a> {
-    reach: &'a Reach,
+    target: &'a ConnectFlags,
     connector: Connector,
     /// Client addresses: the given ones, and all that nodes have named.
     known: Cell<Vec<String>>,
@@ -44,22 +44,22 @@ pub(super) struct Nodes<'a> {
 }
 
 impl<'a> Nodes<'a> {
-    pub(super) fn new(reach: &'a Reach) -> Result<Self, Failure> {
+    pub(super) fn new(target: &'a ConnectFlags) -> Result<Self, Failure> {
         Ok(Self {
-            reach,
-            connector: reach.credentials.connector()?,
-            known: reach.connect.clone().into(),
-            end: Cell::new(Instant::now() + reach.timeout),
+            target,
+            connector: target.credentials.connector()?,
+            known: target.connect.clone().into(),
+            end: Cell::new(Instant::now() + target.timeout),
         })
     }
 
     pub(super) fn progressed(&self) {
-        self.end.set(Instant::now() + self.reach.timeout);
+        self.end.set(Instant::now() + self.target.timeout);
     }
 
     /// When to give up a reply that is asked for now.
     pub(super) fn until(&self) -> Instant {
-        Instant::now() + REPLY.min(self.reach.timeout)
+        Instant::now() + REPLY.min(self.target.timeout)
     }
 
     pub(super) fn connect(&self, address: &str) -> io::Result<BlockingConnection> {

@@ -15,7 +15,7 @@ use quorate::replica::StateMachine;
 use super::{Failure, NOT_DONE, printable, say};
 use crate::address;
 use crate::flags::{self, Usage};
-use crate::tools::recovery::{Site, Survivor, SurvivorError};
+use crate::tools::recovery::{Destination, RecoveryError, SourceDisk};
 
 const COMMAND: &str = "recover";
 
@@ -60,7 +60,8 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
         super::print(HELP);
         return Ok(());
     };
-    let read = || Survivor::<S::Machine>::read(&options.data_dir).map_err(|error| failure("data-dir", error));
+    let read =
+        || SourceDisk::<S::Machine>::read(&options.data_dir).map_err(|error| failure("data-dir", error));
     let Some(into) = &options.into else {
         say(summary(&read()?, &options.data_dir));
         return Ok(());
@@ -71,27 +72,27 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
         return Err(Usage(format!("{COMMAND}: {what}")).into());
     }
     // What can be refused before a large directory is read is refused then.
-    let site = Site::choose(into, &options.data_dir).map_err(|error| failure("into", error))?;
-    let survivor = read()?;
-    let addresses = addresses(&options, &survivor)?;
-    say(summary(&survivor, &options.data_dir));
+    let destination = Destination::choose(into, &options.data_dir).map_err(|error| failure("into", error))?;
+    let source = read()?;
+    let addresses = addresses(&options, &source)?;
+    say(summary(&source, &options.data_dir));
     if !options.yes && !agreed(&mut io::stdin().lock(), &mut io::stdout()).unwrap_or(false) {
         return Err(Failure::Failed { code: NOT_DONE, text: "nothing was created".into() });
     }
-    let cluster = survivor.refound(&site, &addresses).map_err(|error| failure("into", error))?;
+    let cluster = source.refound(&destination, &addresses).map_err(|error| failure("into", error))?;
     say(format_args!(
         "done: cluster {cluster:032x} of node {}, in {}\n",
-        survivor.identity.node,
+        source.identity.node,
         into.display()
     ));
-    say(next_steps(survivor.identity.node, into, &addresses, &survivor.configuration));
+    say(next_steps(source.identity.node, into, &addresses, &source.configuration));
     Ok(())
 }
 
-pub(super) fn failure(flag: &str, error: SurvivorError) -> Failure {
+pub(super) fn failure(flag: &str, error: RecoveryError) -> Failure {
     match error {
-        SurvivorError::Directory(text) => Usage::flag(flag, text).into(),
-        SurvivorError::Disk(text) => Failure::Failed { code: NOT_DONE, text },
+        RecoveryError::Directory(text) => Usage::flag(flag, text).into(),
+        RecoveryError::Disk(text) => Failure::Failed { code: NOT_DONE, text },
     }
 }
 
@@ -137,9 +138,9 @@ pub(super) fn reachable(flag: &str, value: OsString) -> Result<String, Usage> {
 }
 
 /// Where the node will be reached: as the flags say, or as the old cluster knew it.
-fn addresses<S: StateMachine>(options: &Options, survivor: &Survivor<S>) -> Result<Addresses, Usage> {
-    let node = survivor.identity.node;
-    let known = survivor.configuration.members.get(&node);
+fn addresses<S: StateMachine>(options: &Options, source: &SourceDisk<S>) -> Result<Addresses, Usage> {
+    let node = source.identity.node;
+    let known = source.configuration.members.get(&node);
     let choose = |flag: &str, given: &Option<String>, known: Option<&String>| {
         let unknown =
             || Usage::flag(flag, format_args!("is required, because node {node} was no longer a member"));
@@ -157,9 +158,9 @@ fn addresses<S: StateMachine>(options: &Options, survivor: &Survivor<S>) -> Resu
 }
 
 /// What there is, and what may be lost.
-fn summary<S: StateMachine>(survivor: &Survivor<S>, old: &Path) -> String {
-    let (identity, last) = (&survivor.identity, survivor.last());
-    let state = survivor.replay.state();
+fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
+    let (identity, last) = (&source.identity, source.last());
+    let state = source.replay.state();
     let mut text = format!(
         "{} is the directory of node {}, disk {}, of cluster {:032x}\n\n",
         old.display(),
@@ -172,30 +173,30 @@ fn summary<S: StateMachine>(survivor: &Survivor<S>, old: &Path) -> String {
         let _ = writeln!(text, "  {name:<12}{value}");
     };
     line("last entry", &format_args!("term {}, index {}", last.term, last.index));
-    line("term", &survivor.term);
-    if let Some(snapshot) = survivor.snapshot {
+    line("term", &source.term);
+    if let Some(snapshot) = source.snapshot {
         line("snapshot", &format_args!("of the entries up to index {}", snapshot.index));
     }
-    let log = last.index.saturating_sub(survivor.snapshot.map_or(0, |last| last.index));
+    let log = last.index.saturating_sub(source.snapshot.map_or(0, |last| last.index));
     line("log", &format_args!("{log} entries"));
     if state.size().keys > 0 {
         line("keys", &state.size().keys);
     }
-    line("sessions", &survivor.replay.sessions());
+    line("sessions", &source.replay.sessions());
     line(
         "committed",
         &format_args!(
             "up to index {}, as far as this disk knows; {} later entries may not be committed",
-            survivor.commit,
-            survivor.uncommitted()
+            source.commit,
+            source.uncommitted()
         ),
     );
-    for (id, member) in &survivor.configuration.members {
-        let role = survivor.configuration.role(*id);
+    for (id, member) in &source.configuration.members {
+        let role = source.configuration.role(*id);
         let (peer, client) = (&member.peer_address, &member.client_address);
         line("member", &printable(&format!("{id} {role} {peer}/{client}")));
     }
-    for note in &survivor.notes {
+    for note in &source.notes {
         line("note", note);
     }
     text.push_str(WARNING);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
 
-use super::connect_flags::{Reach, print_help};
+use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, say};
 use crate::flags::{LOCAL_NODES, Usage};
 use crate::os::json::quoted;
@@ -59,7 +59,7 @@ const VERSION: &str = "cluster_version";
 const DIGEST_DIGITS: usize = 8;
 
 struct Options {
-    reach: Reach,
+    target: ConnectFlags,
     json: bool,
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         print_help(HELP);
         return Ok(());
     };
-    let answers = ask_all(&options.reach.credentials.connector()?, &options.reach);
+    let answers = ask_all(&options.target.credentials.connector()?, &options.target);
     for line in if options.json { json(&answers) } else { table(&answers) } {
         say(line);
     }
@@ -169,14 +169,14 @@ fn upgrade(answers: &[Answer]) -> Option<String> {
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     // One node is enough: it names the others.
-    let reach = Reach::new(&LOCAL_NODES[..1], Duration::from_secs(1), 600_000);
-    let mut options = Options { reach, json: false };
+    let target = ConnectFlags::new(&LOCAL_NODES[..1], Duration::from_secs(1), 600_000);
+    let mut options = Options { target, json: false };
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::takes(flag) => {
+            Arg::Long(flag) if ConnectFlags::takes(flag) => {
                 let flag = flag.to_owned();
-                options.reach.take(COMMAND, &flag, &mut parser)?;
+                options.target.take(COMMAND, &flag, &mut parser)?;
             }
             Arg::Long("json") => options.json = true,
             other => return Err(refused(other.unexpected())),
@@ -186,9 +186,9 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
 }
 
 /// Asks the nodes named, and those that they name in turn.
-fn ask_all(connector: &Connector, reach: &Reach) -> Vec<Answer> {
+fn ask_all(connector: &Connector, target: &ConnectFlags) -> Vec<Answer> {
     let mut answers: Vec<_> =
-        Crawl::new(connector, &reach.connect, || Instant::now() + reach.timeout).collect();
+        Crawl::new(connector, &target.connect, || Instant::now() + target.timeout).collect();
     // The same node may be reached by two names.
     let id = |answer: &Answer| answer.1.as_ref().ok().and_then(|info| info.number("node_id"));
     answers.sort_by_key(|answer| (id(answer).unwrap_or(u64::MAX), answer.0.clone()));

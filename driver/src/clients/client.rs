@@ -1,4 +1,4 @@
-//! One client: its socket, its [`Connection`], and what can be done with them.
+//! One client: its socket, its [`Connection`], and the reads and writes between them.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -7,7 +7,7 @@ use quorate::gateway::Connection;
 use quorate::time::Micros;
 
 use super::ring;
-use crate::net::read_size::Appetite;
+use crate::net::read_size::ReadSize;
 use crate::net::work_list::WorkList;
 use crate::tls::Stream;
 
@@ -18,35 +18,35 @@ const READ_PER_TURN: usize = 128 << 10;
 const READ_SPACE: usize = 4096;
 
 /// Most space for one read of short commands. A long command announces its own length.
-pub(super) const READ_SPACE_MOST: usize = 16 << 10;
+pub(super) const MAX_READ_SPACE: usize = 16 << 10;
 
 /// A read that brings more than this shows that the client has sent a long command.
-const LONG_READ: usize = 4 * READ_SPACE_MOST;
+const LONG_READ: usize = 4 * MAX_READ_SPACE;
 
 /// The space for the next read of a client whose reads have brought `recent` bytes.
 fn read_space(recent: usize) -> usize {
     if recent <= LONG_READ {
-        return recent.clamp(READ_SPACE, READ_SPACE_MOST);
+        return recent.clamp(READ_SPACE, MAX_READ_SPACE);
     }
     // Another long command is likely. With room for its beginning too, it takes one read and no copy.
-    (recent + READ_SPACE_MOST + READ_SPACE).min(READ_PER_TURN)
+    (recent + MAX_READ_SPACE + READ_SPACE).min(READ_PER_TURN)
 }
 
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) stream: Stream,
     pub(super) connection: Connection,
-    /// There may be something to read; not acted upon while the connection wants no input.
+    /// The socket may have input. It is not read while the connection wants none.
     pub(super) readable: bool,
     pub(super) writable: bool,
-    pub(super) appetite: Appetite,
-    /// The poll has told of the end: a short read does not mean that nothing follows.
+    pub(super) read_size: ReadSize,
+    /// The poll has reported a hang-up, so reading continues after a short read, up to the end.
     pub(super) ending: bool,
     /// Nothing more is read.
     pub(super) ended: bool,
-    /// Bytes were read that the connection has not been told of.
+    /// The connection has input that it has not parsed.
     pub(super) fresh: bool,
-    /// To be closed when all is written.
+    /// The connection closes once its output is written.
     pub(super) closing: bool,
     pub(super) in_ready: bool,
     pub(super) in_touched: bool,
@@ -62,34 +62,35 @@ impl Client {
         !self.closing && !self.ended && self.connection.wants_input()
     }
 
-    /// Puts itself into the lists of what can be done.
-    pub(super) fn queue(&mut self, name: u64, ready: &mut WorkList, dirty: &mut WorkList) {
+    /// Adds the client to the lists for reading and writing, where it has work.
+    pub(super) fn queue(&mut self, key: u64, ready: &mut WorkList, dirty: &mut WorkList) {
         if self.readable && !self.in_ready && self.wants_input() {
             self.in_ready = true;
-            ready.push(name);
+            ready.push(key);
         }
         if self.writable && !self.in_dirty && !self.connection.output().is_empty() {
             self.in_dirty = true;
-            dirty.push(name);
+            dirty.push(key);
         }
     }
 
-    /// Sets the timer. One that has moved to later is looked at when its old time comes: most are moved with each command.
-    pub(super) fn arm(&mut self, name: u64, timers: &mut BTreeSet<(Micros, u64)>) {
+    /// Sets the timer. A timer that moves to a later time keeps its old entry until that fires, because most
+    /// timers move with each command.
+    pub(super) fn arm(&mut self, key: u64, timers: &mut BTreeSet<(Micros, u64)>) {
         let wake_at = self.connection.wake_at().into_iter().chain(self.close_by).min();
         if let Some(at) = wake_at.filter(|at| self.timer.is_none_or(|timer| *at < timer)) {
             if let Some(old) = self.timer.replace(at) {
-                timers.remove(&(old, name));
+                timers.remove(&(old, key));
             }
-            timers.insert((at, name));
+            timers.insert((at, key));
         }
     }
 
-    /// Reads this turn's share; `readable` stays if there may be more.
+    /// Reads up to the limit of a turn. `readable` stays set if there may be more.
     pub(super) fn read(&mut self, total: &mut u64) -> io::Result<()> {
         let mut left = READ_PER_TURN;
         while self.readable && left > 0 && !self.ended {
-            let space = self.connection.space(read_space(self.appetite.get()));
+            let space = self.connection.space(read_space(self.read_size.get()));
             let room = space.len();
             let read = self.stream.read(space);
             left = left.saturating_sub(self.count_read(read, room, total)?);
@@ -97,9 +98,9 @@ impl Client {
         Ok(())
     }
 
-    /// Whether the ring is likely to read all that has come.
-    pub(super) fn reads_together(&self) -> bool {
-        self.readable && !self.stream.is_tls() && self.appetite.get() < ring::SPACE && self.wants_input()
+    /// Whether one read of the ring is likely to get all of its input.
+    pub(super) fn can_read_in_batch(&self) -> bool {
+        self.readable && !self.stream.is_tls() && self.read_size.get() < ring::SPACE && self.wants_input()
     }
 
     /// Takes what the ring has read.
@@ -117,7 +118,7 @@ impl Client {
             Ok(0) => self.ended = true,
             Ok(n) => {
                 *total += n as u64;
-                self.appetite.had(n);
+                self.read_size.record(n);
                 self.connection.advance(n);
                 self.fresh = true;
                 self.readable = n == room || self.ending || self.stream.has_more();
@@ -139,7 +140,7 @@ impl Client {
     }
 
     /// Whether the ring can write its output.
-    pub(super) fn writes_together(&self) -> bool {
+    pub(super) fn can_write_in_batch(&self) -> bool {
         self.writable && !self.stream.is_tls() && !self.connection.output().is_empty()
     }
 

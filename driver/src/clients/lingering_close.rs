@@ -1,4 +1,4 @@
-//! Connections that got their last reply while their clients may still be sending.
+//! Lingering close: keeps a socket open after its last reply while the client may still be sending.
 //!
 //! If a socket is closed while unread bytes wait in it, the last reply is lost. A client in the
 //! middle of a command that is too long would see a broken pipe, and no reason. So the driver reads
@@ -11,50 +11,51 @@ use std::net::Shutdown;
 use mio::net::TcpStream;
 use quorate::time::Micros;
 
-/// Most of them at once; the oldest makes room.
-const MOST: usize = 256;
+/// The most lingering sockets. Beyond that, the oldest is closed.
+const MAX_SOCKETS: usize = 256;
 
-/// How often they are read from. Microseconds.
+/// The interval between reads, in microseconds.
 const ROUND: Micros = 5_000;
 
-/// Bytes that are dropped at a time.
+/// The size of one read, in bytes.
 const PIECE: usize = 64 << 10;
 
-/// Most such pieces of one connection in a round.
+/// The most reads from one socket in a round.
 const PIECES: usize = 64;
 
-/// A client that sends nothing for so long, and does not close either, has seen the end by now.
+/// A client that is silent for this long has seen the end. Microseconds.
 const SILENCE: Micros = 2_000_000;
 
-/// Nobody is listened to for longer.
-const LONGEST: Micros = 30_000_000;
+/// The longest time that a socket lingers, in microseconds.
+const MAX_TIME: Micros = 30_000_000;
 
 #[derive(Debug)]
-struct Farewell {
+struct Socket {
     stream: TcpStream,
     silent_since: Micros,
     ends_at: Micros,
 }
 
-/// All of them.
+/// All lingering sockets.
 #[derive(Debug, Default)]
-pub(crate) struct Farewells {
-    waiting: VecDeque<Farewell>,
+pub(crate) struct Lingering {
+    waiting: VecDeque<Socket>,
     next_round: Micros,
     buffer: Vec<u8>,
 }
 
-impl Farewells {
-    /// Says that nothing more is written, and waits for the client's end. The poll must not know the socket any more.
+impl Lingering {
+    /// Shuts the socket down for writing, and waits for the client to close. It must be deregistered from the
+    /// poll.
     pub(crate) fn add(&mut self, now: Micros, stream: TcpStream) {
-        // One that is gone already needs no farewell.
+        // The client is gone already.
         if stream.shutdown(Shutdown::Write).is_err() {
             return;
         }
-        if self.waiting.len() >= MOST {
+        if self.waiting.len() >= MAX_SOCKETS {
             self.waiting.pop_front();
         }
-        self.waiting.push_back(Farewell { stream, silent_since: now, ends_at: now.saturating_add(LONGEST) });
+        self.waiting.push_back(Socket { stream, silent_since: now, ends_at: now.saturating_add(MAX_TIME) });
         self.next_round = now.saturating_add(ROUND);
     }
 
@@ -63,7 +64,7 @@ impl Farewells {
         (!self.waiting.is_empty()).then_some(self.next_round)
     }
 
-    /// Drops what has come, if it is time.
+    /// Reads and discards input, if a round is due.
     pub(crate) fn turn(&mut self, now: Micros) {
         if self.waiting.is_empty() || now < self.next_round {
             return;
@@ -71,15 +72,16 @@ impl Farewells {
         self.next_round = now.saturating_add(ROUND);
         self.buffer.resize(PIECE, 0);
         let buffer = &mut self.buffer;
-        self.waiting.retain_mut(|farewell| farewell.goes_on(now, buffer));
+        self.waiting.retain_mut(|socket| socket.drain(now, buffer));
         if self.waiting.is_empty() {
             self.buffer = Vec::new();
         }
     }
 }
 
-impl Farewell {
-    fn goes_on(&mut self, now: Micros, buffer: &mut [u8]) -> bool {
+impl Socket {
+    /// Discards input. Returns whether the socket stays open.
+    fn drain(&mut self, now: Micros, buffer: &mut [u8]) -> bool {
         for _ in 0..PIECES {
             match self.stream.read(buffer) {
                 Ok(0) => return false,
@@ -109,12 +111,12 @@ mod tests {
     }
 
     #[test]
-    fn who_still_sends_reads_the_last_word() {
+    fn a_client_that_still_sends_gets_the_last_reply() {
         let (mut client, mut server) = pair();
         client.write_all(&[7; 100_000]).unwrap();
         server.write_all(b"-ERR too long\r\n").unwrap();
-        let mut farewells = Farewells::default();
-        farewells.add(0, server);
+        let mut lingering = Lingering::default();
+        lingering.add(0, server);
         // More than the sockets' buffers hold: it arrives only if it is read.
         let sender = std::thread::spawn(move || {
             client.write_all(&vec![7; 32 << 20]).unwrap();
@@ -123,10 +125,10 @@ mod tests {
             text
         });
         let mut now = 0;
-        while farewells.wake_at().is_some() {
+        while lingering.wake_at().is_some() {
             // Time stands still while the client sends.
-            farewells.turn(farewells.next_round.min(LONGEST / 2));
-            farewells.next_round = 0;
+            lingering.turn(lingering.next_round.min(MAX_TIME / 2));
+            lingering.next_round = 0;
             now += 1;
             if sender.is_finished() {
                 break;
@@ -138,13 +140,13 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_waited_for_for_ever() {
+    fn a_silent_client_is_closed_in_time() {
         let (_silent, server) = pair();
-        let mut farewells = Farewells::default();
-        farewells.add(0, server);
-        farewells.turn(SILENCE - 1);
-        assert_eq!(farewells.wake_at(), Some(SILENCE - 1 + ROUND));
-        farewells.turn(SILENCE + ROUND);
-        assert_eq!(farewells.wake_at(), None);
+        let mut lingering = Lingering::default();
+        lingering.add(0, server);
+        lingering.turn(SILENCE - 1);
+        assert_eq!(lingering.wake_at(), Some(SILENCE - 1 + ROUND));
+        lingering.turn(SILENCE + ROUND);
+        assert_eq!(lingering.wake_at(), None);
     }
 }

@@ -21,24 +21,24 @@ use quorate::replica::{Outcome, Request, StateMachine};
 use quorate::time::{Micros, Now};
 
 pub(crate) use self::admission::Refused;
-use self::client::{Client, READ_SPACE_MOST};
-use self::lingering_close::Farewells;
+use self::client::{Client, MAX_READ_SPACE};
+use self::lingering_close::Lingering;
 use self::ring::Ring;
 use crate::net::listener::Listener;
 use crate::net::slots::Slots;
 use crate::net::work_list::WorkList;
 use crate::os::stderr::LogLevel;
-use crate::tls::{self, Doorway};
+use crate::tls::{self, Handshakes};
 
-/// Once the commands of a turn have so many bytes, further clients wait for the next one: what has to be copied and sent for them
-/// would keep heartbeats waiting.
+/// The most bytes of commands in one turn. Further clients wait for the next turn, because copying and
+/// sending more would delay heartbeats.
 const COMMANDS_PER_TURN: usize = 4 << 20;
 
-/// Most buffers that wait for a client to read from: connections have them only while they have something to read. A turn
-/// that reads from more clients makes new ones, which costs more than the rest of a small request.
+/// The most spare read buffers. A connection holds a buffer only while it has input. A turn that reads from
+/// more clients allocates new ones, which costs more than the rest of a small request.
 const MAX_SPARES: usize = 1024;
 
-/// How long a connection that is being closed may take to write what waits. Microseconds.
+/// How long a closing connection may take to write its output, in microseconds.
 const CLOSING: Micros = 2_000_000;
 
 /// All connections of clients.
@@ -50,28 +50,28 @@ pub(crate) struct Clients {
     max_clients: usize,
     first_token: usize,
     listener: Option<Listener>,
-    doorway: Doorway,
+    handshakes: Handshakes,
     /// Whether clients of other machines need a certificate.
     is_protected: bool,
     clients: Slots<Client>,
-    farewells: Farewells,
-    /// When it was last told that there is no room for more.
-    told_full_at: Option<Micros>,
-    /// To be read from.
+    lingering: Lingering,
+    /// When the last warning about `max_clients` was logged.
+    warned_full_at: Option<Micros>,
+    /// Clients whose sockets may have input.
     ready: WorkList,
-    /// To be told what was read.
+    /// Clients with input that their connections have not parsed.
     touched: WorkList,
-    /// Have had replies in this turn.
+    /// Clients that got replies in this turn.
     answered: WorkList,
-    /// To be written to.
+    /// Clients with output to write.
     dirty: WorkList,
     timers: BTreeSet<(Micros, u64)>,
-    /// Empty between steps; kept for its space.
+    /// Empty between steps. It is kept to avoid allocations.
     actions: gateway::Actions,
     /// Buffers to read into.
     spares: Vec<BytesMut>,
     ring: Option<Ring>,
-    /// The clients of the ring's last use; kept for its space.
+    /// The clients of the last batch. It is kept to avoid allocations.
     chosen: Vec<u64>,
     /// What connections have asked of the event loop.
     orders: Vec<(node::RequestId, Order)>,
@@ -87,14 +87,14 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Tokens of clients are `first_token + 2 * place`.
+    /// The token of a client is `first_token + 2 * index`.
     pub(crate) fn new(
         registry: Registry,
         settings: gateway::Settings,
         commands: &'static Commands,
         max_clients: usize,
         first_token: usize,
-        doorway: Doorway,
+        handshakes: Handshakes,
     ) -> Self {
         Self {
             registry,
@@ -103,11 +103,11 @@ impl Clients {
             max_clients,
             first_token,
             listener: None,
-            doorway,
+            handshakes,
             is_protected: false,
             clients: Slots::new(),
-            farewells: Farewells::default(),
-            told_full_at: None,
+            lingering: Lingering::default(),
+            warned_full_at: None,
             ready: WorkList::default(),
             touched: WorkList::default(),
             answered: WorkList::default(),
@@ -133,7 +133,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Takes no more connections.
+    /// Stops accepting connections.
     pub(crate) fn close_listener(&mut self) {
         self.listener = None;
     }
@@ -153,11 +153,11 @@ impl Clients {
     }
 
     pub(crate) fn failed_handshakes(&self) -> u64 {
-        self.doorway.failures
+        self.handshakes.failures
     }
 
-    pub(crate) fn has(&self, name: u64) -> bool {
-        self.clients.iter().any(|(other, _)| other == name)
+    pub(crate) fn has(&self, key: u64) -> bool {
+        self.clients.iter().any(|(other, _)| other == key)
     }
 
     pub(crate) fn has_orders(&self) -> bool {
@@ -175,11 +175,11 @@ impl Clients {
 
     /// Whether [`step`](Self::step) or [`wake`](Self::wake) has a connection to step.
     pub(crate) fn is_due(&self, now: Now) -> bool {
-        let timer = self.timers.first().map(|(at, _)| *at).into_iter().chain(self.farewells.wake_at()).min();
+        let timer = self.timers.first().map(|(at, _)| *at).into_iter().chain(self.lingering.wake_at()).min();
         !self.touched.is_empty() || timer.is_some_and(|at| at <= now.mono)
     }
 
-    /// Whether the next turn has work that the poll will not tell of.
+    /// Whether the next turn has work that the poll will not report.
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty()
             || !self.touched.is_empty()
@@ -191,46 +191,46 @@ impl Clients {
     /// The next time at which [`wake`](Self::wake) or the listener has work.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
         let pause = self.listener.as_ref().and_then(Listener::wake_at);
-        self.timers.first().map(|(at, _)| *at).into_iter().chain(pause).chain(self.farewells.wake_at()).min()
+        self.timers.first().map(|(at, _)| *at).into_iter().chain(pause).chain(self.lingering.wake_at()).min()
     }
 
-    /// The poll has something to say about the client at `place`.
-    pub(crate) fn on_ready(&mut self, place: usize, readiness: &Readiness) {
-        let Some(name) = self.clients.name_at(place) else { return };
-        let Some(client) = self.clients.get_mut(name) else { return };
+    /// Handles a readiness event of the client at `index`.
+    pub(crate) fn on_ready(&mut self, index: usize, readiness: &Readiness) {
+        let Some(key) = self.clients.key_at(index) else { return };
+        let Some(client) = self.clients.get_mut(key) else { return };
         client.ending |= readiness.is_read_closed() || readiness.is_error();
         client.readable |= readiness.is_readable() || client.ending;
         if readiness.is_writable() || readiness.is_error() || readiness.is_write_closed() {
             client.writable = true;
         }
-        client.queue(name, &mut self.ready, &mut self.dirty);
+        client.queue(key, &mut self.ready, &mut self.dirty);
     }
 
-    /// Reads what has come, a bounded number of bytes from each client that wants input. Those that are
-    /// left when it `is_late` follow in the next turn.
+    /// Reads a bounded number of bytes from each client that wants input. Once the turn `is_late`, the
+    /// remaining clients wait for the next one.
     pub(crate) fn read<S: StateMachine>(
         &mut self,
         events: &mut Vec<node::Event<S>>,
         is_late: impl Fn() -> bool,
     ) {
         let mut ready = self.ready.take();
-        self.read_together(&ready, events);
+        self.read_batch(&ready, events);
         let mut ends = false;
-        for name in ready.drain(..) {
+        for key in ready.drain(..) {
             if ends {
-                self.ready.push(name);
+                self.ready.push(key);
                 continue;
             }
-            let Some(client) = self.clients.get_mut(name) else { continue };
+            let Some(client) = self.clients.get_mut(key) else { continue };
             client.in_ready = false;
             if !client.readable || !client.wants_input() {
                 continue;
             }
             client.connection.lend(&mut self.spares);
             let read = client.read(&mut self.bytes_in);
-            // Only who reads much needs to look at the clock.
-            ends = client.appetite.get() >= READ_SPACE_MOST && is_late();
-            self.after_read(name, read, events);
+            // Only large reads are worth a look at the clock.
+            ends = client.read_size.get() >= MAX_READ_SPACE && is_late();
+            self.after_read(key, read, events);
         }
         self.ready.give_back(ready);
     }
@@ -238,28 +238,28 @@ impl Clients {
     /// Queues a client that has new input for its step, and removes one whose read has failed.
     fn after_read<S: StateMachine>(
         &mut self,
-        name: u64,
+        key: u64,
         read: io::Result<()>,
         events: &mut Vec<node::Event<S>>,
     ) {
-        let Some(client) = self.clients.get_mut(name) else { return };
+        let Some(client) = self.clients.get_mut(key) else { return };
         match read {
             Ok(()) if client.fresh || client.ended => {
                 if !mem::replace(&mut client.in_touched, true) {
-                    self.touched.push(name);
+                    self.touched.push(key);
                 }
             }
             Ok(()) => client.connection.give_back(&mut self.spares, MAX_SPARES),
             Err(why) => {
                 if tls::is_refusal(&why) {
-                    self.doorway.log(&format!("closed a client's connection: {why}"));
+                    self.handshakes.log(&format!("closed a client's connection: {why}"));
                 }
-                self.remove(name, events);
+                self.remove(key, events);
             }
         }
     }
 
-    /// Has the connections look at what was read, and hands their requests to the node.
+    /// Lets the connections parse their input, and hands their requests to the node.
     pub(crate) fn step<S: StateMachine>(
         &mut self,
         now: Now,
@@ -269,14 +269,14 @@ impl Clients {
         let mut touched = self.touched.take();
         let mut begun = events.len();
         let mut bytes = 0;
-        for name in touched.drain(..) {
+        for key in touched.drain(..) {
             bytes += events.get(begun..).unwrap_or_default().iter().map(command_len).sum::<usize>();
             begun = events.len();
             if bytes > COMMANDS_PER_TURN {
-                self.touched.push(name);
+                self.touched.push(key);
                 continue;
             }
-            let Some(client) = self.clients.get_mut(name) else { continue };
+            let Some(client) = self.clients.get_mut(key) else { continue };
             client.in_touched = false;
             if mem::take(&mut client.fresh) {
                 client.connection.step(now, gateway::Event::Input, context, &mut self.actions);
@@ -284,7 +284,7 @@ impl Clients {
             if client.ended {
                 client.connection.step(now, gateway::Event::InputEnded, context, &mut self.actions);
             }
-            self.after_step(now, name, context, events);
+            self.after_step(now, key, context, events);
         }
         self.touched.give_back(touched);
     }
@@ -298,15 +298,15 @@ impl Clients {
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) {
-        let name = request.connection;
-        let Some(client) = self.clients.get_mut(name) else { return };
+        let key = request.connection;
+        let Some(client) = self.clients.get_mut(key) else { return };
         let event = gateway::Event::Reply { number: request.number, outcome };
         client.connection.step(now, event, context, &mut self.actions);
         if !self.actions.is_empty() {
-            self.after_step(now, name, context, events);
+            self.after_step(now, key, context, events);
         } else if !client.in_answered {
             client.in_answered = true;
-            self.answered.push(name);
+            self.answered.push(key);
         }
     }
 
@@ -318,21 +318,20 @@ impl Clients {
         push: &gateway::Push,
         events: &mut Vec<node::Event<S>>,
     ) {
-        for &name in to {
-            let Some(client) = self.clients.get_mut(name) else { continue };
+        for &key in to {
+            let Some(client) = self.clients.get_mut(key) else { continue };
             if client.connection.deliver(now, push) {
-                client.queue(name, &mut self.ready, &mut self.dirty);
+                client.queue(key, &mut self.ready, &mut self.dirty);
             } else {
                 self.slow_subscribers += 1;
-                self.doorway.log(&format!(
-                    "closed the connection of client {name}: it reads its messages too slowly"
-                ));
-                self.remove(name, events);
+                self.handshakes
+                    .log(&format!("closed the connection of client {key}: it reads its messages too slowly"));
+                self.remove(key, events);
             }
         }
     }
 
-    /// Does what follows from a turn's replies, once for each connection: a pipeline gets many of them.
+    /// Finishes a turn's replies once for each connection, because a pipeline gets many of them.
     pub(crate) fn after_replies<S: StateMachine>(
         &mut self,
         now: Now,
@@ -340,10 +339,10 @@ impl Clients {
         events: &mut Vec<node::Event<S>>,
     ) {
         let mut answered = self.answered.take();
-        for name in answered.drain(..) {
-            let Some(client) = self.clients.get_mut(name) else { continue };
+        for key in answered.drain(..) {
+            let Some(client) = self.clients.get_mut(key) else { continue };
             client.in_answered = false;
-            self.after_step(now, name, context, events);
+            self.after_step(now, key, context, events);
         }
         self.answered.give_back(answered);
     }
@@ -355,47 +354,47 @@ impl Clients {
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) {
-        self.farewells.turn(now.mono);
-        while let Some((at, name)) = self.timers.first().copied().filter(|(at, _)| *at <= now.mono) {
-            self.timers.remove(&(at, name));
-            let Some(client) = self.clients.get_mut(name) else { continue };
+        self.lingering.turn(now.mono);
+        while let Some((at, key)) = self.timers.first().copied().filter(|(at, _)| *at <= now.mono) {
+            self.timers.remove(&(at, key));
+            let Some(client) = self.clients.get_mut(key) else { continue };
             client.timer = None;
             if client.close_by.is_some_and(|by| by <= now.mono) {
-                self.remove(name, events);
+                self.remove(key, events);
                 continue;
             }
             if client.connection.wake_at().is_some_and(|at| at <= now.mono) {
                 client.connection.step(now, gateway::Event::Wake, context, &mut self.actions);
             }
-            self.after_step(now, name, context, events);
+            self.after_step(now, key, context, events);
         }
     }
 
-    /// Does what a connection asked for in its last step.
+    /// Performs the actions of a connection's last step.
     fn after_step<S: StateMachine>(
         &mut self,
         now: Now,
-        name: u64,
+        key: u64,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) {
-        // The answer to one action may be the next.
+        // One action may cause another.
         while let Some(action) = self.actions.pop() {
-            self.perform(now, name, action, context, events);
+            self.perform(now, key, action, context, events);
         }
-        let Some(client) = self.clients.get_mut(name) else { return };
+        let Some(client) = self.clients.get_mut(key) else { return };
         if client.closing && client.connection.output().is_empty() {
-            return self.part(now.mono, name, events);
+            return self.close(now.mono, key, events);
         }
         client.connection.give_back(&mut self.spares, MAX_SPARES);
-        client.queue(name, &mut self.ready, &mut self.dirty);
-        client.arm(name, &mut self.timers);
+        client.queue(key, &mut self.ready, &mut self.dirty);
+        client.arm(key, &mut self.timers);
     }
 
     fn perform<S: StateMachine>(
         &mut self,
         now: Now,
-        name: u64,
+        key: u64,
         action: gateway::Action,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
@@ -409,74 +408,74 @@ impl Clients {
                 for (_, client) in self.clients.iter() {
                     client.connection.describe(now, &mut lines);
                 }
-                if let Some(client) = self.clients.get_mut(name) {
+                if let Some(client) = self.clients.get_mut(key) {
                     let event = gateway::Event::Clients(lines);
                     client.connection.step(now, event, context, &mut self.actions);
                 }
             }
             gateway::Action::Listen { topic, listens } => {
-                events.push(node::Event::Listen { connection: name, topic, listens })
+                events.push(node::Event::Listen { connection: key, topic, listens })
             }
             gateway::Action::Order { id, order } => self.orders.push((id, *order)),
             gateway::Action::Audit { line, is_routine: true } => {
-                self.doorway.stderr().log(LogLevel::Debug, line)
+                self.handshakes.stderr().log(LogLevel::Debug, line)
             }
-            gateway::Action::Audit { line, is_routine: false } => self.doorway.stderr().audit(line),
+            gateway::Action::Audit { line, is_routine: false } => self.handshakes.stderr().audit(line),
             gateway::Action::TakeSnapshot => events.push(node::Event::TakeSnapshot),
             gateway::Action::Close => {
-                if let Some(client) = self.clients.get_mut(name) {
+                if let Some(client) = self.clients.get_mut(key) {
                     client.closing = true;
                     client.close_by = Some(now.mono.saturating_add(CLOSING));
                 }
             }
-            // A newer library's wish that this driver does not know cannot be granted; the connection goes on.
+            // An unknown action of a newer library is ignored, and the connection stays open.
             _ => {}
         }
     }
 
-    /// Writes what waits: one write for each client, as long as the socket takes all of it.
+    /// Writes pending output, with one write for each client if its socket accepts everything.
     pub(crate) fn flush<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         let mut dirty = self.dirty.take();
-        self.write_together(&dirty, events);
-        for name in dirty.drain(..) {
-            let Some(client) = self.clients.get_mut(name) else { continue };
+        self.write_batch(&dirty, events);
+        for key in dirty.drain(..) {
+            let Some(client) = self.clients.get_mut(key) else { continue };
             client.in_dirty = false;
             let written = client.write(&mut self.bytes_out);
             if written.is_err() {
-                self.remove(name, events);
+                self.remove(key, events);
             } else if client.closing && client.connection.output().is_empty() {
-                self.part(now.mono, name, events);
+                self.close(now.mono, key, events);
             } else {
-                client.queue(name, &mut self.ready, &mut self.dirty);
-                // A connection that had too much output to go on wants to as soon as it is written.
-                client.arm(name, &mut self.timers);
+                client.queue(key, &mut self.ready, &mut self.dirty);
+                // A connection that was paused by its output resumes once that is written.
+                client.arm(key, &mut self.timers);
             }
         }
         self.dirty.give_back(dirty);
     }
 
-    /// Ends a connection whose last word is written.
+    /// Closes a connection whose last reply is written.
     #[cold]
-    fn part<S: StateMachine>(&mut self, now: Micros, name: u64, events: &mut Vec<node::Event<S>>) {
-        let Some(client) = self.remove(name, events) else { return };
+    fn close<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
+        let Some(client) = self.remove(key, events) else { return };
         let mut socket = client.stream.finish();
         if !(client.ended && client.ending) && self.registry.deregister(&mut socket).is_ok() {
-            self.farewells.add(now, socket);
+            self.lingering.add(now, socket);
         }
     }
 
     #[cold]
-    fn remove<S: StateMachine>(&mut self, name: u64, events: &mut Vec<node::Event<S>>) -> Option<Client> {
-        self.forget(name).inspect(|_| events.push(node::Event::ConnectionClosed { connection: name }))
+    fn remove<S: StateMachine>(&mut self, key: u64, events: &mut Vec<node::Event<S>>) -> Option<Client> {
+        self.forget(key).inspect(|_| events.push(node::Event::ConnectionClosed { connection: key }))
     }
 
     /// Removes a client without notifying the node.
-    fn forget(&mut self, name: u64) -> Option<Client> {
-        let client = self.clients.remove(name)?;
+    fn forget(&mut self, key: u64) -> Option<Client> {
+        let client = self.clients.remove(key)?;
         if let Some(at) = client.timer {
-            self.timers.remove(&(at, name));
+            self.timers.remove(&(at, key));
         }
-        self.refused.full += u64::from(self.reserve.remove(&name) && !client.connection.is_logged_in());
+        self.refused.full += u64::from(self.reserve.remove(&key) && !client.connection.is_logged_in());
         Some(client)
     }
 }

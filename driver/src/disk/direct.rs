@@ -46,19 +46,20 @@ impl Direct {
 
     fn of(disk: &Disk, name: FileName, file: File) -> Option<Self> {
         let (buffer, page) = (MmapMut::map_anon(BUFFER).ok()?, rustix::param::page_size());
-        // Advice: nothing depends on it.
+        // This is only advice, so an error is ignored.
         #[cfg(target_os = "linux")]
         let _ = buffer.advise(memmap2::Advice::HugePage);
         Some(Self { disk: disk.clone(), name, file, page, buffer, start: 0, len: 0, due: 0 })
     }
 
-    /// One whose every write finds the disk full.
+    /// A writer whose every write fails with a full disk.
     #[cfg(all(test, target_os = "linux"))]
     pub(crate) fn without_space(disk: &Disk, name: FileName) -> Self {
         Self::of(disk, name, File::options().write(true).open("/dev/full").unwrap()).unwrap()
     }
 
-    /// Goes on with another segment, after a [flush](Self::flush). New memory would stall a write.
+    /// Switches to another segment, after a [flush](Self::flush). It keeps the buffer, because allocating one
+    /// would stall a write.
     pub(crate) fn reopen(self, name: FileName) -> Option<Self> {
         Some(Self { file: open(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
     }
@@ -86,7 +87,7 @@ impl Direct {
         self.start + self.len as u64
     }
 
-    /// Lets the buffer end at `offset`. Mostly that skips the few bytes that align a record.
+    /// Moves the end of the buffer to `offset`. Usually that skips the few bytes that align a record.
     fn seek(&mut self, offset: u64) -> Result<(), DiskError> {
         if (self.end()..=self.end().next_multiple_of(self.page as u64)).contains(&offset) {
             let len = (offset - self.start) as usize;
@@ -106,7 +107,7 @@ impl Direct {
         }
     }
 
-    /// Writes what waits. It is not durable before a sync.
+    /// Writes the buffered bytes. They are not durable before a sync.
     pub(crate) fn flush(&mut self) -> Result<(), DiskError> {
         if self.due == 0 {
             return Ok(());

@@ -11,7 +11,7 @@ use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 
-/// The file that carries the lock and, for people, the id of the process that holds it.
+/// The lock file. It contains the id of the process that holds it, for error messages.
 pub(crate) const NAME: &str = "lock";
 
 /// The file that marks a directory while a restore or a recovery fills it.
@@ -39,7 +39,7 @@ pub enum LockError {
     Held {
         /// Which one.
         path: PathBuf,
-        /// The other process, as far as it has said so.
+        /// The id of the other process, if it is known.
         holder: Option<u32>,
     },
     /// A restore or a recovery into it did not finish.
@@ -91,7 +91,7 @@ impl DirectoryLock {
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let mut file = options.open(directory.join(NAME)).map_err(failed)?;
         lock(directory, &mut file, FlockOperation::NonBlockingLockExclusive)?;
-        // The id serves the message above and nothing else: a full disk must not keep a node from starting.
+        // The id is only for error messages. A full disk must not keep a node from starting.
         let _ = file.set_len(0).and_then(|()| file.rewind());
         let _ = writeln!(file, "{}", std::process::id());
         Ok(Self { _file: file })
@@ -125,8 +125,8 @@ fn lock(directory: &Path, file: &mut File, how: FlockOperation) -> Result<(), Lo
     }
 }
 
-/// Whether this is the number of a process that can be seen from here. Another container counts from 1 too: its process 1 is none
-/// of ours, or seems to be this one.
+/// Whether this is the id of another process that is visible from here. Ids in another container also start
+/// at 1, so such an id may match no process here, or this one.
 fn is_another(process: u32) -> bool {
     let number = i32::try_from(process).ok().and_then(Pid::from_raw);
     process != std::process::id()
@@ -143,7 +143,7 @@ mod tests {
         let first = DirectoryLock::take(dir.path()).unwrap();
         let error = DirectoryLock::take(dir.path()).unwrap_err().to_string();
         assert!(error.contains(dir.path().to_str().unwrap()), "{error}");
-        // This process is no other one, as far as its number tells: so it is in another container.
+        // The holder has this process's id, so it is taken to be in another container.
         assert!(error.contains("in use by another process, perhaps in another container"), "{error}");
         std::fs::write(dir.path().join(NAME), format!("{}\n", std::os::unix::process::parent_id())).unwrap();
         let error = DirectoryLock::take(dir.path()).unwrap_err().to_string();
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn row_17_who_only_reads_keeps_nodes_out_and_writes_nothing() {
+    fn row_17_a_reader_keeps_nodes_out_and_writes_nothing() {
         let dir = tempfile::tempdir().unwrap();
         assert!(DirectoryLock::share(dir.path()).unwrap().is_none());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);

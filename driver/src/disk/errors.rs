@@ -10,7 +10,8 @@ pub(super) fn sync(file: &File) -> Result<(), Failed> {
     file.sync_data().map_err(Failed::InSync)
 }
 
-/// Where an operation failed: what a sync fails to write may be lost, and the next one does not write it again (fsync(2)).
+/// Where an operation failed. Data that a sync fails to write may be lost, and the next sync does not write
+/// it again (fsync(2)).
 #[derive(Debug)]
 pub(super) enum Failed {
     InSync(io::Error),
@@ -32,7 +33,7 @@ impl From<io::Error> for Failed {
     }
 }
 
-/// What the library calls an error of the operating system, other than that of a sync.
+/// Converts an error of the operating system. It must not come from a sync.
 pub(super) fn classify(file: Option<FileName>, error: &io::Error) -> DiskError {
     match (error.kind(), file) {
         (io::ErrorKind::NotFound, Some(file)) => DiskError::NotFound(file),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quorate::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
 
 use super::direct::Direct;
-use super::page_cache::Trail;
+use super::page_cache::CachedRange;
 use super::{Disk, ZERO_PIECE, ZEROS};
 
 /// A record of this many bytes gets no zeros ahead: writing everything twice costs more than it saves.
@@ -26,10 +26,10 @@ pub(crate) struct LogDisk {
     disk: Disk,
     /// For the segment that is written, while its records fit into its whole pages and nothing fails.
     direct: RefCell<Option<Direct>>,
-    trail: Cell<Trail>,
+    cached: Cell<CachedRange>,
     /// The length of the segment that is written.
     length: Cell<u64>,
-    /// From here on it was only reserved.
+    /// The offset from which the segment is reserved, but not written.
     written: Cell<u64>,
 }
 
@@ -38,7 +38,7 @@ impl LogDisk {
         Self {
             disk,
             direct: RefCell::default(),
-            trail: Cell::default(),
+            cached: Cell::default(),
             length: Cell::new(0),
             written: Cell::new(0),
         }
@@ -51,17 +51,17 @@ impl LogDisk {
             return self.append(op, *file, *offset, data);
         }
         self.flush()?;
-        let mut trail = self.trail.get();
+        let mut cached = self.cached.get();
         let done = self.disk.perform(op)?;
         match op {
             DiskOp::Sync { file: FileName::Segment(_) } if self.direct.borrow().is_none() => {
-                trail.synced(&self.disk);
+                cached.synced(&self.disk);
             }
             DiskOp::Sync { .. } | DiskOp::SyncDirectory | DiskOp::WriteAt { .. } => {}
-            // The segment's name may mean other bytes now.
-            _ => trail = Trail::default(),
+            // The segment's name may refer to another file now.
+            _ => cached = CachedRange::default(),
         }
-        self.trail.set(trail);
+        self.cached.set(cached);
         Ok(done)
     }
 
@@ -84,7 +84,7 @@ impl LogDisk {
         let end = data.iter().fold(offset, |end, piece| end + piece.len() as u64);
         let zeros = self.zeros_behind(offset, end);
         let padded = end + zeros.len() as u64;
-        if padded > self.length.get() || !padded.is_multiple_of(self.trail.get().page()) {
+        if padded > self.length.get() || !padded.is_multiple_of(self.cached.get().page()) {
             self.flush()?;
             self.direct.take();
         }
@@ -97,8 +97,8 @@ impl LogDisk {
 
     /// Notes a write to `file`, and switches to that segment if the last write went to another.
     fn follow(&self, write: &DiskOp, file: FileName) -> Result<(), DiskError> {
-        let mut trail = self.trail.get();
-        if trail.file() != Some(file) {
+        let mut cached = self.cached.get();
+        if cached.file() != Some(file) {
             self.flush()?;
             self.length.set(self.disk.length(file)?);
             self.written.set(self.disk.written(file)?);
@@ -107,8 +107,8 @@ impl LogDisk {
                 None => Direct::open(&self.disk, file),
             });
         }
-        trail.follow(write);
-        self.trail.set(trail);
+        cached.follow(write);
+        self.cached.set(cached);
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl LogDisk {
     fn zeros_behind(&self, start: u64, end: u64) -> &'static [u8] {
         let is_new = end > self.written.get();
         let unit =
-            if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { self.trail.get().page() };
+            if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { self.cached.get().page() };
         let whole = end.next_multiple_of(unit).min(self.length.get()).max(end);
         if is_new {
             self.written.set(whole);

@@ -22,9 +22,9 @@ use quorate::storage::{BatchId, DiskBatch, DiskError, DiskOp, DiskResult};
 use super::Disk;
 use super::log_disk::LogDisk;
 pub use super::sync_times::SyncTimes;
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 
-/// Most batches of one group: a report must not wait for an endless stream of later batches.
+/// The most batches of one group, so that a result never waits for an endless stream of later batches.
 const MAX_GROUP: usize = 1024;
 
 /// How long to wait for room on a full disk before the next try.
@@ -45,7 +45,7 @@ pub struct LogLane {
     submit: Option<Sender<DiskBatch>>,
     /// Batches that were handed to the thread and have not come back.
     outstanding: usize,
-    /// The thread has it while it performs a group.
+    /// The thread holds this lock while it performs a group.
     writer: Arc<Mutex<Writer>>,
     completions: Receiver<Completion>,
     thread: Option<JoinHandle<()>>,
@@ -54,8 +54,8 @@ pub struct LogLane {
 }
 
 impl LogLane {
-    /// Starts the thread. Each group rings `bell`.
-    pub fn start(disk: Disk, bell: Arc<Bell>) -> io::Result<Self> {
+    /// Starts the thread. It notifies `wakeup` after each group.
+    pub fn start(disk: Disk, wakeup: Arc<Wakeup>) -> io::Result<Self> {
         let (submit, batches) = channel();
         let (report, completions) = channel();
         let times = Arc::new(SyncTimes::default());
@@ -70,7 +70,7 @@ impl LogLane {
         let shared = Arc::clone(&writer);
         let thread = thread::Builder::new()
             .name("log".into())
-            .spawn(move || run(&shared, &batches, &report, &bell))?;
+            .spawn(move || run(&shared, &batches, &report, &wakeup))?;
         Ok(Self {
             submit: Some(submit),
             outstanding: 0,
@@ -86,8 +86,8 @@ impl LogLane {
     pub fn submit(&mut self, batch: DiskBatch) {
         self.outstanding += 1;
         if let Some(submit) = &self.submit {
-            // The thread ends only when this sender is dropped, or by a panic, after which no write is ever reported
-            // done; `is_alive` tells.
+            // This fails only after a panic of the thread, which `is_alive` detects. No write is reported as
+            // done after that.
             let _ = submit.send(batch);
         }
     }
@@ -115,7 +115,7 @@ impl LogLane {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let done = writer.attempt(group);
         drop(writer);
-        // What finds the disk full is left to the thread, which can wait.
+        // Batches that found the disk full go to the thread, which can wait.
         group.drain(..).skip(done.len()).for_each(|batch| self.submit(batch));
         done
     }
@@ -142,13 +142,13 @@ impl LogLane {
 
 impl Drop for LogLane {
     fn drop(&mut self) {
-        // The thread performs what it has and ends. It is not waited for: a stalled disk must not hold up the process's
-        // end, and nothing that was not reported is relied upon.
+        // The thread finishes its queue and ends. It is not joined, because a stalled disk must not delay the
+        // exit, and nothing relies on a write that was not reported.
         self.submit = None;
     }
 }
 
-fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Completion>, bell: &Bell) {
+fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Completion>, wakeup: &Wakeup) {
     let mut group = Vec::new();
     while let Ok(first) = batches.recv() {
         group.push(first);
@@ -161,16 +161,16 @@ fn run(writer: &Mutex<Writer>, batches: &Receiver<DiskBatch>, report: &Sender<Co
         // A group that panicked is never reported; the loop notices that the thread is gone.
         let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
         for completion in writer.perform(&group) {
-            // A loop that is gone needs no report.
+            // This fails only if the event loop has ended.
             let _ = report.send(completion);
         }
         drop(writer);
         group.clear();
-        bell.ring();
+        wakeup.notify();
     }
 }
 
-/// What performs operations: a directory, or a test's idea of one.
+/// Performs operations: a directory, or a fake one in tests.
 trait Perform {
     fn perform(&self, op: &DiskOp) -> DiskResult;
 
@@ -197,12 +197,13 @@ struct Writer<D = LogDisk> {
     times: Arc<SyncTimes>,
     /// The disk was full at the last try.
     full: Arc<AtomicBool>,
-    /// The first error. What comes after it in the log must not become durable before it: nothing is performed any more.
+    /// The first error. Nothing is performed after it, because later records must not become durable before
+    /// the failed one.
     failed: Option<DiskError>,
 }
 
 impl<D: Perform> Writer<D> {
-    /// Performs a group in order and says how each batch ended, in order. Waits for room if there is none.
+    /// Performs a group, and returns the result of each batch in order. Waits while the disk is full.
     fn perform(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
         let mut all = Vec::with_capacity(group.len());
         loop {
@@ -215,8 +216,9 @@ impl<D: Perform> Writer<D> {
         }
     }
 
-    /// The same without waiting: if the disk is full, the batches from the first on that is not durable are to be performed again,
-    /// whole. A sync that fails for want of room may have lost what was written before it, though it can be read (fsync(2)).
+    /// The same without waiting. If the disk is full, returns only the durable batches, and the caller
+    /// repeats the others whole. A sync that fails for lack of space may have lost the writes before it, even
+    /// if they can be read (fsync(2)).
     fn attempt(&mut self, group: &[DiskBatch]) -> Vec<Completion> {
         let mut durable = 0;
         if self.failed.is_none() {
@@ -238,48 +240,49 @@ impl<D: Perform> Writer<D> {
         done
     }
 
-    /// Performs a group; `durable` counts the batches, from the first on, that have had all their syncs.
+    /// Performs a group. `durable` counts the leading batches whose syncs are all done.
     ///
-    /// A sync is owed until the group's end, so that an equal one of a later batch makes it unnecessary. Only plain writes of
-    /// later batches may overtake it: whatever follows a sync in its own batch, and whatever changes names, waits for it.
+    /// A sync is deferred to the end of the group, so that later batches can share it. Only plain writes of
+    /// later batches may overtake it. Later operations of its own batch wait for it, and so does every change
+    /// of a name.
     fn write_and_sync(&self, group: &[DiskBatch], durable: &mut usize) -> Result<(), DiskError> {
-        let mut owed: Vec<&DiskOp> = Vec::new();
+        let mut deferred: Vec<&DiskOp> = Vec::new();
         for (i, batch) in group.iter().enumerate() {
             let mut after_sync = false;
             for op in &batch.ops {
                 if matches!(op, DiskOp::Sync { .. } | DiskOp::SyncDirectory) {
                     after_sync = true;
-                    if !owed.contains(&op) {
-                        owed.push(op);
+                    if !deferred.contains(&op) {
+                        deferred.push(op);
                     }
                     continue;
                 }
                 if after_sync || !matches!(op, DiskOp::WriteAt { .. }) {
-                    self.settle(&mut owed)?;
+                    self.sync_deferred(&mut deferred)?;
                     after_sync = false;
                     *durable = i;
                 }
                 match self.disk.perform(op) {
-                    // Renamed already, by the try before this one.
-                    Err(DiskError::NotFound(_)) if matches!(op, DiskOp::Rename { .. }) && self.is_again() => {
+                    // The previous attempt has renamed the file already.
+                    Err(DiskError::NotFound(_)) if matches!(op, DiskOp::Rename { .. }) && self.is_retry() => {
                     }
                     result => drop(result?),
                 }
             }
         }
-        self.settle(&mut owed)?;
+        self.sync_deferred(&mut deferred)?;
         *durable = group.len();
         Ok(())
     }
 
     /// Whether the last try found the disk full, so that this one repeats it.
-    fn is_again(&self) -> bool {
+    fn is_retry(&self) -> bool {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Performs all owed syncs.
-    fn settle(&self, owed: &mut Vec<&DiskOp>) -> Result<(), DiskError> {
-        for op in owed.drain(..) {
+    /// Performs all deferred syncs.
+    fn sync_deferred(&self, deferred: &mut Vec<&DiskOp>) -> Result<(), DiskError> {
+        for op in deferred.drain(..) {
             let start = Instant::now();
             self.disk.perform(op)?;
             if matches!(op, DiskOp::Sync { .. }) {
@@ -403,9 +406,9 @@ mod tests {
         drop(submit);
         let times = Arc::clone(&writer.times);
         let poll = mio::Poll::new().unwrap();
-        let bell = Bell::new(&poll, mio::Token(0)).unwrap();
+        let wakeup = Wakeup::new(&poll, mio::Token(0)).unwrap();
         let writer = Mutex::new(writer);
-        thread::spawn(move || run(&writer, &batches, &report, &bell)).join().unwrap();
+        thread::spawn(move || run(&writer, &batches, &report, &wakeup)).join().unwrap();
         let ids: Vec<_> = completions.iter().map(|c| (c.batch, c.result)).collect();
         assert_eq!(ids, (1..=20).map(|id| (id, Ok(()))).collect::<Vec<_>>());
         assert_eq!(times.count(), 1);
@@ -417,8 +420,8 @@ mod tests {
         let disk = Disk::open(dir.path()).unwrap();
         disk.perform(&DiskOp::Create { file: LOG }).unwrap();
         let poll = mio::Poll::new().unwrap();
-        let bell = Arc::new(Bell::new(&poll, mio::Token(0)).unwrap());
-        let mut lane = LogLane::start(disk.clone(), bell).unwrap();
+        let wakeup = Arc::new(Wakeup::new(&poll, mio::Token(0)).unwrap());
+        let mut lane = LogLane::start(disk.clone(), wakeup).unwrap();
         let here = lane.perform_here(&mut vec![batch(1, [write(LOG, 0, "a"), sync(LOG)])]);
         assert_eq!(here, [Completion { batch: 1, result: Ok(()) }]);
         lane.submit(batch(2, [write(LOG, 0, "b"), sync(LOG)]));

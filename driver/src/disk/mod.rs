@@ -29,7 +29,7 @@ use self::directory_lock::{DirectoryLock, LockError, UNFINISHED};
 use self::errors::{Failed, classify, sync};
 use self::space::Reclaimer;
 
-/// The length of a segment of the log where nobody asks for another.
+/// The default length of a log segment.
 pub(crate) const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// Most files kept open at once.
@@ -38,7 +38,7 @@ const MAX_OPEN: usize = 64;
 /// Bytes of one write of zeros.
 pub(crate) const ZERO_PIECE: usize = 256 << 10;
 
-/// Zeros are made durable each time so many of them are written: a large flush would stand in the way of the log's syncs.
+/// Zeros are synced after this many bytes, because one large flush would delay the log's syncs.
 const ZERO_SYNC: u64 = 4 << 20;
 
 /// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
@@ -58,7 +58,7 @@ struct Shared {
     path: PathBuf,
     directory: File,
     open: Mutex<BTreeMap<FileName, Arc<File>>>,
-    /// Whether anything but lists and reads may be asked for.
+    /// Whether operations other than lists and reads are allowed.
     writable: bool,
     lock: Option<DirectoryLock>,
 }
@@ -81,7 +81,7 @@ impl Disk {
     /// the directory [is locked](Self::is_locked), no node can use it until all clones are dropped.
     pub fn open_to_read(path: &Path) -> Result<Self, LockError> {
         let failed = |error| LockError::Directory { path: path.to_owned(), error };
-        // A file in its place is no directory, whatever its name.
+        // This fails if the path is a file.
         fs::read_dir(path).map_err(failed)?;
         let lock = DirectoryLock::share(path)?;
         Self::locked(path, lock, false).map_err(failed)?.finished()
@@ -113,8 +113,8 @@ impl Disk {
         self.shared.lock.is_some()
     }
 
-    /// Waits until nobody else uses the directory through this value, so that it can be locked again.
-    pub(crate) fn wait_until_alone(&self) {
+    /// Waits until all other clones are dropped, so that the directory can be locked again.
+    pub(crate) fn wait_until_unshared(&self) {
         while Arc::strong_count(&self.shared) > 1 {
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
@@ -159,13 +159,13 @@ impl Disk {
             DiskOp::SyncDirectory => {
                 self.shared.directory.sync_all().map(done).map_err(|e| classify(None, &e))
             }
-            // A kind of operation that a newer library knows and this driver does not: never taken for done.
+            // An unknown operation of a newer library must never count as done.
             _ => Err(DiskError::Io(None, rustix::io::Errno::NOSYS.raw_os_error())),
         }
     }
 
     fn table(&self) -> MutexGuard<'_, BTreeMap<FileName, Arc<File>>> {
-        // Each critical section leaves the table whole, whatever panicked elsewhere.
+        // No critical section leaves the table inconsistent, so poisoning is ignored.
         self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -203,7 +203,7 @@ impl Disk {
 
     fn read_at(&self, name: FileName, offset: u64, len: u64) -> io::Result<Bytes> {
         let file = self.file(name)?;
-        // What is there bounds what is allocated, whatever length was asked for.
+        // The file's length bounds the allocation, whatever length was requested.
         let there = file.metadata()?.len().saturating_sub(offset).min(len);
         let there = usize::try_from(there).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
         let mut bytes = vec![0; there];
@@ -230,7 +230,7 @@ impl Disk {
 
     fn recycle(&self, from: FileName, to: FileName) -> io::Result<()> {
         match fs::symlink_metadata(self.path(from)) {
-            // Whoever gave it another name wants its bytes.
+            // Another hard link, such as a backup, still needs the bytes.
             Ok(there) if there.nlink() > 1 => self.remove(from)?,
             Ok(_) => return self.rename(from, to),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -270,7 +270,7 @@ impl Disk {
         space::shorten_at_leisure(&file, len, rest).map(|()| DiskReply::Done).map_err(|e| e.of(name))
     }
 
-    /// The free bytes of the file system, if it tells them.
+    /// The free bytes of the file system, if it reports them.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
         space::free_bytes(&self.shared.directory)
     }
@@ -281,7 +281,7 @@ impl Disk {
         length.map_err(|e| classify(Some(name), &e))
     }
 
-    /// Where the first bytes of a file are that were only [reserved](Self::reserve), or its length.
+    /// The offset of the first byte that was only [reserved](Self::reserve), or the file's length.
     pub(crate) fn written(&self, name: FileName) -> Result<u64, DiskError> {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if let Ok(open) = self.file(name)
@@ -292,27 +292,26 @@ impl Disk {
         self.length(name)
     }
 
-    /// Nobody will soon read these bytes of a file, which are durable: the system need not keep them in
-    /// memory.
-    pub(crate) fn let_go(&self, name: FileName, from: u64, to: u64) {
+    /// Drops a synced range of a file from the page cache.
+    pub(crate) fn drop_from_cache(&self, name: FileName, from: u64, to: u64) {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if let (Ok(file), Some(len)) = (self.file(name), std::num::NonZeroU64::new(to - from)) {
-            // Advice: nothing depends on it.
+            // This is only advice, so an error is ignored.
             let _ = rustix::fs::fadvise(&*file, from, Some(len), rustix::fs::Advice::DontNeed);
         }
         #[cfg(not(any(target_os = "linux", target_os = "android")))]
         let _ = (name, from, to);
     }
 
-    /// Makes a file longer by `len` zeros from `offset` on, its end. They need not be written for that.
-    /// The first sync after each write there takes longer.
+    /// Extends a file that ends at `offset` by `len` zeros, if possible without writing them. The first sync
+    /// after each write there takes longer.
     pub(crate) fn reserve(&self, name: FileName, offset: u64, len: u64) -> DiskResult {
         #[cfg(any(target_os = "linux", target_os = "android"))]
         if self.length(name)? <= offset {
             let open = self.file(name).map_err(|e| classify(Some(name), &e))?;
             match rustix::fs::fallocate(&*open, rustix::fs::FallocateFlags::empty(), offset, len) {
                 Ok(()) => return Ok(DiskReply::Done),
-                // Not every file system can.
+                // Not every file system supports `fallocate`.
                 Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS | rustix::io::Errno::INVAL) => {}
                 Err(error) => return Err(classify(Some(name), &error.into())),
             }
@@ -321,7 +320,7 @@ impl Disk {
     }
 
     fn rename(&self, from: FileName, to: FileName) -> io::Result<()> {
-        // As in a removal: what is replaced gives its space back later.
+        // As in a removal, the space of the replaced file is freed later.
         let replaced = self.file(to);
         {
             let mut open = self.table();
@@ -332,7 +331,7 @@ impl Disk {
                 keep(&mut open, to, &file);
             }
         }
-        self.give_up(replaced.ok());
+        self.free_space(replaced.ok());
         Ok(())
     }
 
@@ -344,7 +343,7 @@ impl Disk {
             open.remove(&name);
             fs::remove_file(self.path(name))
         };
-        self.give_up(handle.ok());
+        self.free_space(handle.ok());
         match removed {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,
@@ -352,15 +351,15 @@ impl Disk {
     }
 
     /// Frees the space of a file that has lost its name. That may be slow, so the lock must not be held.
-    fn give_up(&self, file: Option<Arc<File>>) {
-        // Whoever else has it open closes it.
+    fn free_space(&self, file: Option<Arc<File>>) {
+        // If another thread has the file open, that thread's close frees the space.
         if let Some(file) = file.and_then(Arc::into_inner) {
             space::free(file, self.reclaimer.as_ref());
         }
     }
 }
 
-/// Puts a file into the table; a full table is emptied first, as opening a file again is cheap and rare.
+/// Puts a file into the table. A full table is emptied first, because reopening a file is cheap and rare.
 fn keep(open: &mut BTreeMap<FileName, Arc<File>>, name: FileName, file: &Arc<File>) {
     if open.len() >= MAX_OPEN {
         open.clear();
@@ -387,8 +386,8 @@ fn make_directory(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes all pieces one after the other. The rest of a short write is tried again: either it goes through, or it yields
-/// the error that cut the first one short.
+/// Writes all pieces in order. The rest of a short write is retried, which either succeeds or returns the
+/// error that cut it short.
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
 fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
     let slices: Vec<IoSlice<'_>> = pieces.iter().filter(|p| !p.is_empty()).map(|p| IoSlice::new(p)).collect();

@@ -1,31 +1,30 @@
-//! What was written and synced does not stay in the system's memory.
+//! Drops synced data from the page cache.
 //!
-//! Nothing reads the log or a snapshot before the next start. Their pages would push out what other
-//! programs need. And each new page of a growing cache costs more than the bytes that go into it, so the
-//! same memory is better used again and again.
+//! Nothing reads the log or a snapshot before the next start, and their pages would evict those of other
+//! programs. Also, allocating a new page costs more than filling it, so reusing the same memory is faster.
 
 use super::Disk;
 use quorate::storage::{DiskOp, FileName};
 
-/// Synced bytes are let go of by at least so many: each time costs a system call.
-const LET_GO: u64 = 1 << 20;
+/// The least number of bytes that are dropped at a time, because each drop is a system call.
+const MIN_DROP: u64 = 1 << 20;
 
-/// The newest part of a file that is written from its start to its end.
+/// The range of a sequentially written file that is still in the cache.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Trail {
+pub(crate) struct CachedRange {
     file: Option<FileName>,
     from: u64,
     to: u64,
     page: u64,
 }
 
-impl Default for Trail {
+impl Default for CachedRange {
     fn default() -> Self {
         Self { file: None, from: 0, to: 0, page: rustix::param::page_size() as u64 }
     }
 }
 
-impl Trail {
+impl CachedRange {
     /// The file that was written to last.
     pub(crate) fn file(&self) -> Option<FileName> {
         self.file
@@ -36,7 +35,7 @@ impl Trail {
         self.page
     }
 
-    /// Takes note of a write.
+    /// Records a write.
     pub(crate) fn follow(&mut self, op: &DiskOp) {
         let (file, offset, len) = match op {
             DiskOp::WriteAt { file, offset, data } => {
@@ -51,14 +50,14 @@ impl Trail {
         self.to = offset.saturating_add(len);
     }
 
-    /// All that was written is synced. The last page stays: without it, the system would have to read it
-    /// from the disk before the next write changes the rest of it.
+    /// Drops the range after a sync. The last page stays, or the next write would have to read it from the
+    /// disk first.
     pub(crate) fn synced(&mut self, disk: &Disk) {
         let to = self.to / self.page * self.page;
         if let Some(file) = self.file
-            && to >= self.from.saturating_add(LET_GO)
+            && to >= self.from.saturating_add(MIN_DROP)
         {
-            disk.let_go(file, self.from, to);
+            disk.drop_from_cache(file, self.from, to);
             self.from = to;
         }
     }
@@ -76,19 +75,19 @@ mod tests {
         for file in [one, other] {
             disk.perform(&DiskOp::Create { file }).unwrap();
         }
-        let mut trail = Trail::default();
+        let mut cached = CachedRange::default();
         let mut write = |file, offset, len| {
             let op = DiskOp::Zero { file, offset, len };
             disk.perform(&op).unwrap();
-            trail.follow(&op);
+            cached.follow(&op);
             disk.perform(&DiskOp::Sync { file }).unwrap();
-            trail.synced(&disk);
-            (trail.from, trail.to)
+            cached.synced(&disk);
+            (cached.from, cached.to)
         };
         assert_eq!(write(one, 0, 5), (0, 5));
-        assert_eq!(write(one, 5, LET_GO), (LET_GO, LET_GO + 5), "the last page stays");
-        assert_eq!(write(one, LET_GO + 5, 1), (LET_GO, LET_GO + 6));
+        assert_eq!(write(one, 5, MIN_DROP), (MIN_DROP, MIN_DROP + 5), "the last page stays");
+        assert_eq!(write(one, MIN_DROP + 5, 1), (MIN_DROP, MIN_DROP + 6));
         assert_eq!(write(other, 1, 2), (0, 3));
-        assert_eq!(disk.length(one), Ok(LET_GO + 6), "nothing is lost");
+        assert_eq!(disk.length(one), Ok(MIN_DROP + 6), "nothing is lost");
     }
 }

@@ -1,7 +1,7 @@
-//! How files give their space back: in pieces, and later if the disk can spare it.
+//! Frees the space of files in pieces, and in the background if the disk has enough free space.
 //!
-//! A file system that tells its disk what is free (`discard`) keeps the disk busy for that. Freed at once,
-//! 140 MB held up the syncs of other files for 60 to 90 ms; in pieces of 4 MiB, for 4 ms.
+//! A file system with `discard` keeps the disk busy when it frees space. Freeing 140 MB at once delayed the
+//! syncs of other files for 60 to 90 ms, and in pieces of 4 MiB for 4 ms.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,7 @@ use std::sync::mpsc::{SyncSender, TrySendError};
 
 use super::errors::{Failed, sync};
 
-/// Bytes that are freed between two syncs while somebody waits.
+/// The bytes that are freed between two syncs when the space is needed now.
 pub(super) const PIECE: u64 = 4 << 20;
 
 /// Bytes that are freed between two rests. That takes about as long as two short syncs.
@@ -18,7 +18,7 @@ const PIECE_AT_LEISURE: u64 = 1 << 20;
 /// With less free space than this, removed files give theirs back at once. Bytes.
 pub(crate) const PLENTY: u64 = 1 << 30;
 
-/// Takes files without a name, and frees their space later.
+/// Takes unlinked files, and frees their space later.
 #[derive(Debug, Clone)]
 pub(crate) struct Reclaimer {
     pub(crate) files: SyncSender<File>,
@@ -36,7 +36,7 @@ impl Reclaimer {
     }
 }
 
-/// Frees the space of a file that has lost a name. Under another name, as in a backup, it lives on.
+/// Frees the space of an unlinked file, unless it has another hard link, as in a backup.
 pub(super) fn free(file: File, reclaimer: Option<&Reclaimer>) {
     let Some(metadata) = file.metadata().ok().filter(|it| it.nlink() == 0) else { return };
     let left = match reclaimer {
@@ -54,12 +54,12 @@ pub(crate) fn has_free(file: &File, bytes: u64) -> bool {
     free_bytes(file).is_some_and(|free| free >= bytes)
 }
 
-/// The free bytes of the file system of `file`, if it tells them.
+/// The free bytes of the file system of `file`, if it reports them.
 pub(super) fn free_bytes(file: &File) -> Option<u64> {
     rustix::fs::fstatvfs(file).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
 }
 
-/// Lets a file end at `len`, unless it ends before. The last piece is not synced.
+/// Truncates a file to `len`, unless it is shorter. The last piece is not synced.
 pub(super) fn shorten(file: &File, len: u64) -> Result<(), Failed> {
     shorten_by(PIECE, file, len, sync, &mut || {})
 }

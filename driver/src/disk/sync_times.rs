@@ -11,7 +11,7 @@ use crate::os::clock::Clock;
 /// add little to a sync. Microseconds.
 const QUICK: u64 = 2_000;
 
-/// What is assumed of a disk before it has shown how quick it is. Microseconds.
+/// The average that is assumed before the first sync, in microseconds.
 const ASSUMED: u64 = 4 * QUICK;
 
 /// The number and duration of log syncs. No value ever decreases.
@@ -20,14 +20,14 @@ pub struct SyncTimes {
     count: AtomicU64,
     total_us: AtomicU64,
     max_us: AtomicU64,
-    /// The longest since somebody asked.
+    /// The longest sync since the last [`take_recent_max_us`](Self::take_recent_max_us).
     recent_max_us: AtomicU64,
-    /// An average in which each sync weighs an eighth.
+    /// A moving average, in which the last sync has a weight of one eighth.
     average_us: AtomicU64,
-    /// How many took longer than none, one, … or all of [`Totals::BOUNDS`].
+    /// The number of syncs between each two of [`Totals::BOUNDS`], and above the last.
     buckets: [AtomicU64; 13],
     clock: Clock,
-    /// When the group began that is being written, or 0.
+    /// When the current group began, or 0.
     began: AtomicU64,
 }
 
@@ -84,7 +84,7 @@ impl SyncTimes {
         (within, all)
     }
 
-    /// How long the group has taken that is being written.
+    /// How long the current group has taken so far.
     pub(crate) fn pending(&self) -> Option<Duration> {
         let began = self.began.load(Ordering::Relaxed);
         (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))

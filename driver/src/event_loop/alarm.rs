@@ -6,21 +6,21 @@
 
 use quorate::time::Micros;
 
-/// A turn that takes longer than this from the poll to the clock was held up: more may have come meanwhile. Microseconds.
-const HELD_UP: Micros = 5_000;
+/// If more time passes between the poll and the step, new input may have arrived meanwhile. Microseconds.
+const MAX_DELAY: Micros = 5_000;
 
 /// The wake-up time.
 #[derive(Debug, Default)]
 pub(crate) struct Alarm {
     at: Option<Micros>,
-    /// When the sockets were last asked for what has come.
-    asked: Micros,
-    /// The last turn was held up and put the wake-up off.
-    put_off: bool,
+    /// When the last poll began.
+    polled_at: Micros,
+    /// Whether the last turn was delayed and postponed the wake-up.
+    postponed: bool,
 }
 
 impl Alarm {
-    /// The node wants to be woken then, and not at the time that it said before.
+    /// Replaces the wake-up time.
     pub(crate) fn set(&mut self, at: Micros) {
         self.at = Some(at);
     }
@@ -30,21 +30,21 @@ impl Alarm {
         self.at
     }
 
-    /// The sockets are about to be asked for what has come.
-    pub(crate) fn ask(&mut self, now: Micros) {
-        self.asked = now;
+    /// Records that a poll begins.
+    pub(crate) fn begin_poll(&mut self, now: Micros) {
+        self.polled_at = now;
     }
 
-    /// Whether the node is to be woken in this turn, which has read what the sockets had; if so, that is done with.
+    /// Whether to wake the node in this turn, after its reads. If so, the wake-up time is cleared.
     ///
-    /// A turn that was held up after its poll puts it off to the next one; not twice in a row, for a node that always has
-    /// much to read has to be woken, too.
-    pub(crate) fn rings(&mut self, now: Micros) -> bool {
-        if self.at.is_none_or(|at| at > self.asked) {
+    /// A turn that was delayed after its poll postpones the wake-up. That never happens twice in a row,
+    /// because a node with constant input must be woken too.
+    pub(crate) fn fires(&mut self, now: Micros) -> bool {
+        if self.at.is_none_or(|at| at > self.polled_at) {
             return false;
         }
-        self.put_off = !self.put_off && now.saturating_sub(self.asked) > HELD_UP;
-        if self.put_off {
+        self.postponed = !self.postponed && now.saturating_sub(self.polled_at) > MAX_DELAY;
+        if self.postponed {
             return false;
         }
         self.at = None;
@@ -57,37 +57,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_that_comes_after_the_sockets_were_asked_is_left_to_the_next_turn() {
+    fn a_time_that_comes_after_the_poll_began_is_left_to_the_next_turn() {
         let mut alarm = Alarm::default();
         alarm.set(1_000);
-        alarm.ask(900);
-        assert!(!alarm.rings(1_000), "a heartbeat may have come between the poll and the clock");
-        alarm.ask(1_001);
-        assert!(alarm.rings(1_010));
+        alarm.begin_poll(900);
+        assert!(!alarm.fires(1_000), "a heartbeat may have come between the poll and the clock");
+        alarm.begin_poll(1_001);
+        assert!(alarm.fires(1_010));
         assert_eq!(alarm.at(), None);
-        alarm.ask(2_000);
-        assert!(!alarm.rings(2_000), "it rings once");
+        alarm.begin_poll(2_000);
+        assert!(!alarm.fires(2_000), "it fires once");
     }
 
     #[test]
-    fn a_turn_that_was_held_up_reads_once_more_before_it_rings() {
+    fn a_turn_that_was_delayed_reads_once_more_before_it_fires() {
         let mut alarm = Alarm::default();
         alarm.set(1_000);
-        alarm.ask(1_000);
-        assert!(!alarm.rings(500_000));
+        alarm.begin_poll(1_000);
+        assert!(!alarm.fires(500_000));
         assert_eq!(alarm.at(), Some(1_000), "the next poll only looks");
-        alarm.ask(500_100);
-        assert!(alarm.rings(500_200));
+        alarm.begin_poll(500_100);
+        assert!(alarm.fires(500_200));
     }
 
     #[test]
-    fn turns_that_are_always_long_do_not_put_it_off_for_ever() {
+    fn turns_that_are_always_long_do_not_postpone_it_for_ever() {
         let mut alarm = Alarm::default();
         alarm.set(0);
         let rung = (1..=10).filter(|turn| {
             alarm.set(0);
-            alarm.ask(turn * 100_000);
-            alarm.rings(turn * 100_000 + 90_000)
+            alarm.begin_poll(turn * 100_000);
+            alarm.fires(turn * 100_000 + 90_000)
         });
         assert_eq!(rung.count(), 5);
     }

@@ -12,15 +12,15 @@ use quorate::node::RequestId;
 use quorate::replica::View;
 use quorate::time::{Micros, Millis};
 
-use super::mailbox::{Answer, Letter, Mailbox};
+use super::mailbox::{Answer, Mailbox, Message};
 use crate::os::clock::unix_ms;
 use crate::os::process::random_u128;
 
 /// The most bytes of one piece.
 pub(crate) const PIECE: usize = 256 << 10;
 
-/// A backup that nobody reads for so long is released: it keeps old values in memory.
-const SILENCE: Micros = 60_000_000;
+/// A backup that is not read for this long is released, because it keeps old values in memory.
+const IDLE_TIMEOUT: Micros = 60_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Backups {
@@ -60,16 +60,16 @@ impl Backups {
     ) -> io::Result<u64> {
         // Random, so that a client never continues in the backup of a restarted node.
         let id = random_u128()? as u64 >> 12;
-        let ((reads, asked), finished) = (channel(), Arc::clone(&self.finished));
+        let ((reads, requests), finished) = (channel(), Arc::clone(&self.finished));
         let mut stream = Stream { view, start: 0, window: Vec::new() };
         thread::Builder::new().name("backup".into()).spawn(move || {
-            for (request, offset, count) in asked {
+            for (request, offset, count) in requests {
                 let answer = stream.read(offset, count);
                 if answer.is_ok() && stream.window.is_empty() {
                     finished.store(unix_ms(), Ordering::Relaxed);
                 }
-                mailbox.post(Letter::Reply(request, answer));
-                // While the client verifies this piece.
+                mailbox.post(Message::Reply(request, answer));
+                // Reads ahead while the client verifies this piece.
                 stream.fill(2 * PIECE);
             }
         })?;
@@ -77,7 +77,7 @@ impl Backups {
         Ok(id)
     }
 
-    /// Asks the thread, which posts the reply.
+    /// Passes a read to the thread, which posts the reply.
     pub(crate) fn read(
         &mut self,
         now: Micros,
@@ -100,11 +100,12 @@ impl Backups {
     }
 
     pub(crate) fn expire(&mut self, now: Micros) {
-        self.open.take_if(|open| now.saturating_sub(open.used) >= SILENCE);
+        self.open.take_if(|open| now.saturating_sub(open.used) >= IDLE_TIMEOUT);
     }
 }
 
-/// A view, and its bytes from the last piece on: the client asks again if its connection broke.
+/// A view, and its bytes from the start of the last piece. A client asks for that piece again if its
+/// connection broke.
 struct Stream<V> {
     view: V,
     start: u64,
@@ -155,7 +156,7 @@ mod tests {
     fn silence_releases_a_backup() {
         let open = Open { id: 1, reader: 7, used: 5, reads: channel().0 };
         let mut backups = Backups { open: Some(open), ..Backups::default() };
-        for (now, reader) in [(SILENCE, Some(7)), (SILENCE + 5, None)] {
+        for (now, reader) in [(IDLE_TIMEOUT, Some(7)), (IDLE_TIMEOUT + 5, None)] {
             backups.expire(now);
             assert_eq!(backups.reader(), reader);
         }

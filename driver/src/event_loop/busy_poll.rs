@@ -13,13 +13,13 @@
 use quorate::time::Micros;
 
 /// A short wait earns one credit, up to this many. The loop polls while it has half of them.
-const MOST: u32 = 32;
+const MAX_CREDIT: u32 = 32;
 
-/// What any other wait costs. So in the long run at most one wait in nine is polled for in vain.
-const MISS: u32 = 8;
+/// Any other wait costs this many credits. So in the long run at most one wait in nine is polled in vain.
+const MISS_COST: u32 = 8;
 
-/// More events at once than a message and a timer mean concurrent clients, who share the wake-ups anyway.
-const FEW: usize = 2;
+/// More events than a message and a timer indicate concurrent clients, which share the wake-ups anyway.
+const MAX_EVENTS: usize = 2;
 
 /// What a wait is for.
 #[derive(Debug, Clone, Copy)]
@@ -47,17 +47,17 @@ pub(crate) struct BusyPoll {
 impl BusyPoll {
     /// Whether the next wait is likely to be short.
     pub(crate) fn pays(&self) -> bool {
-        self.credit >= MOST / 2
+        self.credit >= MAX_CREDIT / 2
     }
 
-    /// A wait for so many `events` has taken `waited`, and polling may take `limit`. A sleep includes its
-    /// wake-up, so it counts as short up to twice the limit.
+    /// Records a wait that took `waited` and ended with `events` events. Polling may take `limit`. A sleep
+    /// includes its wake-up, so it counts as short up to twice the limit.
     pub(crate) fn count(&mut self, events: usize, waited: Micros, limit: Micros) {
         let is_short = waited < if self.pays() { limit } else { limit.saturating_mul(2) };
-        self.credit = if is_short && events <= FEW {
-            MOST.min(self.credit + 1)
+        self.credit = if is_short && events <= MAX_EVENTS {
+            MAX_CREDIT.min(self.credit + 1)
         } else {
-            self.credit.saturating_sub(MISS)
+            self.credit.saturating_sub(MISS_COST)
         };
     }
 }
@@ -95,8 +95,8 @@ mod tests {
 
     #[test]
     fn concurrent_clients_end_the_polling() {
-        let mut policy = BusyPoll { credit: MOST };
-        (0..3).for_each(|_| policy.count(FEW + 1, 0, 50));
+        let mut policy = BusyPoll { credit: MAX_CREDIT };
+        (0..3).for_each(|_| policy.count(MAX_EVENTS + 1, 0, 50));
         assert!(!policy.pays());
     }
 }

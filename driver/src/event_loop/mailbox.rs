@@ -1,4 +1,4 @@
-//! What other threads hand to the event loop, which opens no file itself.
+//! Messages from other threads to the event loop, which opens no file itself.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use quorate::gateway::{Commands, UserFile};
 use quorate::node::RequestId;
 
 use crate::flags::Usage;
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 use crate::tls::Policy;
 
 /// A client's reply in RESP3, or the text of its error.
 pub(crate) type Answer = Result<Vec<u8>, String>;
 
 #[derive(Debug)]
-pub(crate) enum Letter {
+pub(crate) enum Message {
     Tls(Box<Policy>),
     /// The setting `aclfile`, and the users in it.
     Users(Option<PathBuf>, UserFile),
@@ -24,7 +24,7 @@ pub(crate) enum Letter {
     Reply(RequestId, Answer),
 }
 
-impl Letter {
+impl Message {
     /// Reads a file of users. Without one, there are none.
     pub(crate) fn users(path: Option<&Path>, commands: &Commands) -> Result<Self, Usage> {
         let read = |path: &Path| {
@@ -45,19 +45,19 @@ impl Letter {
 
 #[derive(Debug, Clone)]
 pub(crate) struct Mailbox {
-    letters: Sender<Letter>,
-    bell: Arc<Bell>,
+    messages: Sender<Message>,
+    wakeup: Arc<Wakeup>,
 }
 
 impl Mailbox {
-    pub(crate) fn new(bell: Arc<Bell>) -> (Self, Receiver<Letter>) {
-        let (letters, received) = channel();
-        (Self { letters, bell }, received)
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> (Self, Receiver<Message>) {
+        let (messages, received) = channel();
+        (Self { messages, wakeup }, received)
     }
 
-    pub(crate) fn post(&self, letter: Letter) {
-        // A loop that has ended needs no letters.
-        let _ = self.letters.send(letter);
-        self.bell.ring();
+    pub(crate) fn post(&self, message: Message) {
+        // This fails only if the loop has ended.
+        let _ = self.messages.send(message);
+        self.wakeup.notify();
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! # One turn of the loop, in order
 //!
-//! 1. **Sleep** until a socket is ready, a thread rings the bell, or the next deadline of the node,
+//! 1. **Sleep** until a socket is ready, a thread wakes the loop, or the next deadline of the node,
 //!    a client or a link has come. If work is left from the last turn, the poll does not wait.
 //!    During a quick exchange, a leader polls for a moment first ([`Settings::busy_poll`]).
 //! 2. **Read.** Accept new connections, and read a limited number of bytes from each ready socket,
@@ -46,18 +46,18 @@
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
 //! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
 //! | `http`, `notify` | probes, metrics, and reports to systemd | they answer while the loop waits for a disk |
-//! | `stderr` | writes the log for people | a pipe that nobody reads stalls nothing |
+//! | `stderr` | writes the log for operators | a pipe that nobody reads stalls nothing |
 //!
-//! The threads return results through channels and ring a bell, which takes a system call only if
-//! the loop sleeps.
+//! The threads return results through channels and wake the loop, which takes a system call only if it
+//! sleeps.
 //!
 //! # Limits
 //!
-//! These are limited: bytes read from one socket per turn; connections accepted per turn; the
-//! number of clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each,
-//! and the time for connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the output that
-//! waits for one client ([`gateway::Settings`](quorate::gateway::Settings)). A client that does not
-//! read its replies is not read from.
+//! These are limited: bytes read from one socket per turn; connections accepted per turn; the number of
+//! clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each, and the time for
+//! connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the output that
+//! waits for one client ([`gateway::Settings`](quorate::gateway::Settings)). The loop stops reading from a
+//! client that does not read its replies.
 
 mod alarm;
 pub(crate) mod backups;
@@ -88,8 +88,8 @@ use quorate::time::{Micros, Millis, Now};
 use self::alarm::Alarm;
 use self::backups::Backups;
 use self::busy_poll::{Awaited, Polling};
-use self::mailbox::{Letter, Mailbox};
-use self::sleep_timer::Sleeper;
+use self::mailbox::{Mailbox, Message};
+use self::sleep_timer::SleepTimer;
 use crate::clients::Clients;
 use crate::disk::job_lane::JobLanes;
 use crate::disk::log_lane::{LogLane, SyncTimes};
@@ -99,13 +99,13 @@ use crate::os::clock::{Clock, micros};
 use crate::os::process;
 use crate::os::signals::StopSignal;
 use crate::os::stderr::Stderr;
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 use crate::peer::Peers;
 use crate::settings::Settings;
 use crate::timed::Timed;
-use crate::tls::Keeper;
+use crate::tls::TlsReloader;
 
-const BELL: Token = Token(0);
+const WAKEUP: Token = Token(0);
 const STOP: Token = Token(1);
 const CLIENT_LISTENER: Token = Token(2);
 const PEER_LISTENER: Token = Token(3);
@@ -117,64 +117,64 @@ const FIRST_CLIENT: usize = 7;
 /// Most readiness events of one poll.
 const MAX_EVENTS: usize = 1024;
 
-/// The longest sleep. Lanes are looked after at least this often, whatever happens.
+/// The longest sleep, in microseconds.
 const MAX_SLEEP: Micros = 1_000_000;
 
-/// How long a clean end may take. Microseconds.
+/// How long a clean shutdown may take, in microseconds.
 const STOP_TIMEOUT: Micros = 3_000_000;
 
-/// A sync of the log that takes longer is told to people: elections and clients feel it. Microseconds.
+/// A longer sync of the log is logged as a warning, because it delays elections and clients. Microseconds.
 const SLOW_SYNC: Micros = 200_000;
 
-/// A follower writes more than this on the log's thread, however quick the disk. Bytes.
+/// A follower hands larger writes to the log thread, however fast its disk is. Bytes.
 const SYNC_HERE_BYTES: usize = 1 << 20;
 
-/// Sending so many bytes takes longer than waking the log's thread. Waking it afterwards costs single writes
-/// of 100 KiB a tenth of their rate.
+/// From this size on, a write goes to the log thread before it is sent to peers, because sending takes longer
+/// than waking the thread. The other order costs single writes of 100 KiB a tenth of their rate.
 const LOG_FIRST_BYTES: usize = 32 << 10;
 
-/// Clients that send long commands are read from for so long in one turn: heartbeats wait meanwhile. Microseconds.
+/// The time per turn for reading long commands, which delays heartbeats. Microseconds.
 const READ_TIME: Micros = 10_000;
 
-/// How old the figure of the process's memory may be. Microseconds.
+/// How often the process's memory and processor time are measured, in microseconds.
 const MEMORY_AGE: Micros = 1_000_000;
 
 /// A node with its sockets, disk threads and clock.
 #[derive(Debug)]
 pub struct EventLoop<S: StateMachine> {
     poll: Poll,
-    sleeper: Sleeper,
-    bell: Arc<Bell>,
+    sleep_timer: SleepTimer,
+    wakeup: Arc<Wakeup>,
     clock: Clock,
     node: Node<S>,
     id: NodeId,
-    /// What the next step is given.
+    /// The events for the node's next step.
     events: Vec<Event<S>>,
     actions: Actions<S>,
     log: LogLane,
-    /// What the log is to write, in this turn.
+    /// This turn's writes to the log.
     batches: Vec<DiskBatch>,
     jobs: JobLanes<S>,
     peers: Peers,
     clients: Clients,
     /// Reloads the settings of TLS.
-    keeper: Option<Arc<Keeper>>,
+    tls_reloader: Option<Arc<TlsReloader>>,
     mailbox: Mailbox,
-    letters: Receiver<Letter>,
+    messages: Receiver<Message>,
     /// The settings in force.
     settings: Settings,
     backups: Backups,
     commands: &'static Commands,
-    /// Of other threads of this process.
+    /// Calls from other threads of this process.
     calls: Calls,
-    /// How long a request may take.
-    patience: Micros,
-    /// Waits for the node to have recovered.
+    /// The request timeout of those calls.
+    request_timeout: Micros,
+    /// Bound, but not polled until the node has recovered.
     peer_listener: Option<TcpListener>,
     stderr: Stderr,
     stop: StopSignal,
     alarm: Alarm,
-    /// Whether the node knows that the log waits for room.
+    /// Whether the node was notified that the log waits for disk space.
     log_is_full: bool,
     now: Now,
     /// What clients see of the process.
@@ -189,8 +189,8 @@ pub struct EventLoop<S: StateMachine> {
     /// The generation of the users that all connections have seen.
     users_seen: u64,
     warned_of_default: bool,
-    looked_for_limit: bool,
-    /// When to end, finished or not, once a stop was asked for.
+    checked_memory_limit: bool,
+    /// The deadline of a requested shutdown.
     stop_by: Option<Micros>,
     stopped: bool,
     fault: Option<Fault>,
@@ -213,8 +213,8 @@ where
             self.read(&readiness);
             self.now = self.clock.now();
             self.step();
-            // A write's way through its peers is longer than that through this node's disk. But while
-            // sockets copy long entries, the disk can work.
+            // Peers come first, because replication takes longer than the local sync. Long entries are the
+            // exception: the disk can work while the sockets copy them.
             if written_bytes(&self.batches) >= LOG_FIRST_BYTES {
                 self.write_log();
             }
@@ -229,7 +229,7 @@ where
                 return Ok(End::Stopped);
             }
             if self.peer_listener.is_some() && self.node.status().phase == Phase::Recovering {
-                self.look_for_room();
+                self.check_disk_space();
             } else if self.peer_listener.is_some() {
                 self.listen()?;
                 if let Some(ready) = ready.take() {
@@ -241,7 +241,7 @@ where
 
     /// Sleeps until there is something to do.
     fn wait(&mut self, readiness: &mut Events) -> io::Result<()> {
-        self.bell.lie_down();
+        self.wakeup.before_sleep();
         self.take_from_threads();
         let busy = !self.events.is_empty() || self.peers.has_work() || self.clients.has_work();
         if !busy {
@@ -249,20 +249,20 @@ where
         }
         let now = self.clock.mono();
         let time = if busy { 0 } else { self.sleep(now) };
-        self.alarm.ask(now);
+        self.alarm.begin_poll(now);
         // Followers on the leader's machine would take the processors from it and from the client.
         let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
         let awaited = if self.node.has_requests() { Awaited::Progress } else { Awaited::Request };
         let polling = Polling { awaited, limit };
-        let polled = self.sleeper.wait(&mut self.poll, readiness, &self.clock, now, time, polling);
-        self.bell.get_up();
+        let polled = self.sleep_timer.wait(&mut self.poll, readiness, &self.clock, now, time, polling);
+        self.wakeup.after_sleep();
         match polled {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => Err(error),
             _ => Ok(()),
         }
     }
 
-    /// How long nothing is due from `now` on.
+    /// The time from `now` to the next deadline.
     fn sleep(&self, now: Micros) -> Micros {
         let calls = self.calls.wake_at();
         let due = [self.alarm.at(), self.peers.wake_at(), self.clients.wake_at(), calls, self.stop_by];
@@ -270,11 +270,11 @@ where
         until.min(MAX_SLEEP)
     }
 
-    /// Takes in all that sockets, lanes and signals have to say, up to each one's share of a turn.
+    /// Reads from sockets, threads and signals, each up to its limit per turn.
     fn read(&mut self, readiness: &Events) {
         for event in readiness {
             match event.token() {
-                BELL | TIMER => {}
+                WAKEUP | TIMER => {}
                 STOP => self.on_stop_signal(),
                 CLIENT_LISTENER => self.clients.listener_ready(),
                 PEER_LISTENER => self.peers.listener_ready(),
@@ -282,7 +282,7 @@ where
                 Token(t) => self.clients.on_ready((t - FIRST_CLIENT) / 2, event),
             }
         }
-        // For deadlines only: what is stepped gets the clock that is read when all of this is done.
+        // This time is for deadlines only. The step reads the clock again, after all input.
         let now = Now { mono: self.clock.mono(), ..self.now };
         for result in [self.peers.accept(now.mono, &mut self.events), self.clients.accept(now, &self.process)]
         {
@@ -297,16 +297,16 @@ where
 
     /// Collects what other threads have finished.
     fn take_from_threads(&mut self) {
-        if !self.bell.was_rung() {
+        if !self.wakeup.was_notified() {
             return;
         }
-        while let Ok(letter) = self.letters.try_recv() {
+        while let Ok(message) = self.messages.try_recv() {
             self.now = self.clock.now();
-            self.receive(letter);
+            self.receive(message);
         }
         let now = Now { mono: self.clock.mono(), ..self.now };
         self.peers.take_from_threads(now.mono, &mut self.events);
-        if let Err(error) = self.clients.take_from_doorway(now, &self.process) {
+        if let Err(error) = self.clients.add_after_handshakes(now, &self.process) {
             self.stderr.warn(format_args!("cannot accept a connection: {error}"));
         }
         while let Some(done) = self.log.try_next() {
@@ -327,7 +327,7 @@ where
             };
             Facts { node: self.node.status(), process: self.process.clone(), gauges }
         };
-        self.calls.take(now.mono, level, self.patience, facts, &mut self.events);
+        self.calls.take(now.mono, level, self.request_timeout, facts, &mut self.events);
     }
 
     /// Steps the connections, then the node with the whole batch, then performs what it asks for.
@@ -341,11 +341,11 @@ where
         }
         self.peers.expire(now.mono, &mut self.events);
         self.calls.retry(now.mono, &mut self.events);
-        if self.alarm.rings(now.mono) {
+        if self.alarm.fires(now.mono) {
             self.events.push(Event::Wake);
             self.check_lanes();
             self.backups.expire(now.mono);
-            self.look_for_limit();
+            self.check_memory_limit();
         }
         self.step_node();
         if self.clients.has_orders() {
@@ -373,7 +373,7 @@ where
         }
     }
 
-    /// Adds what the state machine has just spent long on to the slow log.
+    /// Adds the slow commands of the last step to the slow log.
     fn note_slow(&mut self) {
         let slow = self.node.replica().map(|replica| replica.state().take_slow());
         for command in slow.unwrap_or_default() {
@@ -381,11 +381,11 @@ where
         }
     }
 
-    /// Performs the actions of a step. What follows from them at once goes into the next turn's batch.
+    /// Performs the actions of a step. The events that they cause go into the next turn's batch.
     fn perform(&mut self) {
         let replies = self.actions.iter().any(|action| matches!(action, Action::Reply { .. }));
         if replies {
-            // What the step took is part of what its replies took.
+            // The latency of the replies includes the step.
             self.now = self.clock.now();
             self.count();
         }
@@ -419,7 +419,7 @@ where
                 Action::Warn(note) => self.stderr.warn(note.0),
                 Action::Stopped => self.stopped = true,
                 Action::Halt(fault) => self.fault = Some(fault),
-                // A newer library's action that this driver does not know: going on would break what it promises.
+                // An unknown action of a newer library. Ignoring it could break the library's guarantees.
                 _ => {
                     self.fault = Some(Fault::Directory(
                         "the library requests an action that this driver does not support".into(),
@@ -440,9 +440,9 @@ where
         }
     }
 
-    /// Syncs what a follower has to sync on this thread, and sends its answer in the same turn: that saves two wake-ups of
-    /// threads for each write. A leader never does so, as it has to notice that its disk stalls; a follower whose disk stalls
-    /// has nothing to say anyway, and leaves the next syncs to the thread.
+    /// Syncs a follower's log on this thread and answers the leader in the same turn, which saves two thread
+    /// wake-ups per write. A leader never does this, because it must notice a stalled disk. If a follower's
+    /// disk stalls here, its clients wait too, and later syncs go to the log thread.
     fn sync_here(&mut self) {
         if self.batches.is_empty() || self.fault.is_some() {
             return;
@@ -468,7 +468,7 @@ where
     fn on_stop_signal(&mut self) {
         for _ in 0..self.stop.take() {
             if self.stop_by.is_some() {
-                // Asked twice: whoever asks does not want to wait.
+                // A second request stops the node at once.
                 self.stop_by = Some(0);
                 continue;
             }
@@ -487,22 +487,21 @@ where
         late || (self.stopped && !self.clients.has_output())
     }
 
-    /// A lane whose thread has died can never answer: that is a failed disk as far as the node can tell. A slow one is told
-    /// of (`storage_rows` 6).
+    /// Treats a dead disk thread as a failed disk, and logs slow syncs as warnings (`storage_rows` 6).
     #[cold]
     fn check_lanes(&mut self) {
         if !self.log.is_alive() || !self.jobs.are_alive() {
             self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
         }
-        self.look_for_room();
+        self.check_disk_space();
         let longest = self.log.times().take_recent_max_us();
         if longest >= SLOW_SYNC {
             self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
         }
     }
 
-    /// A disk that has no room for what the log overwrites is full, and not failed.
-    fn look_for_room(&mut self) {
+    /// Notifies the node when the disk becomes full or has space again. A full disk has not failed.
+    fn check_disk_space(&mut self) {
         let is_full = self.log.is_full() || self.jobs.wait_for_room();
         if is_full != self.log_is_full {
             self.log_is_full = is_full;
@@ -515,7 +514,7 @@ where
         }
     }
 
-    /// Renews the figures that clients may see of the process.
+    /// Updates the figures that clients see of the process.
     fn count(&mut self) {
         count(self.now.mono, &mut self.process, &mut self.measured, &self.clients, self.log.times());
     }
@@ -547,7 +546,7 @@ fn count(
     }
 }
 
-/// Bytes that batches are to write.
+/// The number of bytes that the batches write.
 fn written_bytes(batches: &[DiskBatch]) -> usize {
     let written = |op: &DiskOp| match op {
         DiskOp::WriteAt { data, .. } => data.iter().map(bytes::Bytes::len).sum(),

@@ -1,4 +1,4 @@
-//! What the loop does for operators: orders of client connections, and changes of settings and users.
+//! Operators' commands that need the driver, and changes of settings and users.
 
 use std::cell::LazyCell;
 use std::{io, thread};
@@ -9,7 +9,7 @@ use quorate::node::RequestId;
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
-use super::mailbox::{Answer, Letter};
+use super::mailbox::{Answer, Message};
 use crate::flags::Usage;
 use crate::os::process;
 use crate::settings::Settings;
@@ -22,7 +22,7 @@ fn refused(error: io::Error) -> String {
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
-    /// Performs the orders that wait. Those that their replies release wait for the next turn.
+    /// Performs the queued orders. Orders that their replies unblock wait for the next turn.
     #[cold]
     pub(super) fn perform_orders(&mut self) {
         for (id, order) in self.clients.take_orders() {
@@ -73,10 +73,10 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         let (path, mailbox, commands) =
             (self.settings.aclfile.clone().ok_or(none)?, self.mailbox.clone(), self.commands);
         let load = move || {
-            let loaded = Letter::users(Some(&path), commands).map(|users| mailbox.post(users));
+            let loaded = Message::users(Some(&path), commands).map(|users| mailbox.post(users));
             let answer =
                 loaded.map(|()| OK.into()).map_err(|Usage(why)| format!("ERR {why}; the old users stay"));
-            mailbox.post(Letter::Reply(request, answer));
+            mailbox.post(Message::Reply(request, answer));
         };
         thread::Builder::new().name("users".into()).spawn(load).map(drop).map_err(refused)
     }
@@ -114,29 +114,29 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 
     #[cold]
-    pub(super) fn receive(&mut self, letter: Letter) {
-        match letter {
-            Letter::Tls(policy) => {
+    pub(super) fn receive(&mut self, message: Message) {
+        match message {
+            Message::Tls(policy) => {
                 self.clients.enforce(policy.clients, policy.is_protected);
                 self.peers.enforce(self.clock.mono(), self.id, policy.peers);
                 self.settings.tls = policy.settings;
             }
-            Letter::Users(path, users) => {
+            Message::Users(path, users) => {
                 self.process.access.set_file(users);
                 self.settings.aclfile = path;
             }
-            Letter::Settings(values) => match self.settings.changed(&values) {
+            Message::Settings(values) => match self.settings.changed(&values) {
                 Ok(settings) => self.configure(settings),
                 Err((name, why)) => {
                     self.stderr.error(format_args!("not reloaded, the old settings stay: {name}: {why}"))
                 }
             },
-            Letter::Reply(request, answer) => return self.answer(request, answer),
+            Message::Reply(request, answer) => return self.answer(request, answer),
         }
         self.process.settings = self.settings.shown().into();
     }
 
-    /// Puts the settings into force that can change while the node runs.
+    /// Applies the settings that can change while the node runs.
     #[cold]
     pub(super) fn configure(&mut self, settings: Settings) {
         self.stderr.configure(settings.log_level, settings.log_format);
@@ -155,26 +155,26 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.settings = settings;
     }
 
-    /// Lets all connections see that users have changed.
+    /// Notifies all connections that the users have changed.
     #[cold]
     pub(super) fn review_users(&mut self) {
         let access = &self.process.access;
         self.users_seen = access.generation();
-        let is_ajar = access.has_users() && access.is_open() && !self.process.loading;
-        if is_ajar && !self.warned_of_default {
+        let default_is_open = access.has_users() && access.is_open() && !self.process.loading;
+        if default_is_open && !self.warned_of_default {
             self.stderr.warn("there are users, but 'default' needs no password: give it one, or turn it off");
         }
-        self.warned_of_default = is_ajar;
+        self.warned_of_default = default_is_open;
         let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
         self.clients.review(self.now, &context, &mut self.events);
     }
 
     /// Warns once, when the cluster's settings are known, if nothing limits its data.
-    pub(super) fn look_for_limit(&mut self) {
+    pub(super) fn check_memory_limit(&mut self) {
         let is_known =
             || !self.process.loading && self.node.replica().is_some_and(|it| it.status().leader.is_some());
-        if !self.looked_for_limit && is_known() {
-            self.looked_for_limit = true;
+        if !self.checked_memory_limit && is_known() {
+            self.checked_memory_limit = true;
             if self.process.usage.bytes.is_some() && self.process.access.catalog().memory_limit().bytes == 0 {
                 self.stderr.warn(crate::settings::NO_MAXMEMORY);
             }

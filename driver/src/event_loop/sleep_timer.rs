@@ -13,15 +13,15 @@ use quorate::time::Micros;
 use super::busy_poll::{BusyPoll, Polling};
 use crate::os::clock::Clock;
 
-/// The waits of one poll.
+/// Waits on a poll until an event or a deadline.
 #[derive(Debug)]
-pub(crate) struct Sleeper {
+pub(crate) struct SleepTimer {
     timer: Timer,
-    /// By what is awaited. `None` with one processor, which whoever sends the next event may need.
+    /// One for each kind of wait. `None` on a single processor, which the sender of the next event may need.
     busy: Option<[BusyPoll; 2]>,
 }
 
-impl Sleeper {
+impl SleepTimer {
     /// Events of `token` only end a sleep.
     pub(crate) fn new(poll: &Poll, token: Token) -> io::Result<Self> {
         Self::with_processors(poll, token, std::thread::available_parallelism().map_or(1, usize::from))
@@ -64,7 +64,7 @@ impl Sleeper {
 #[derive(Debug)]
 struct Timer {
     file: std::os::fd::OwnedFd,
-    /// It has not fired before this time.
+    /// The timer fires at this time or later.
     fires_at: Micros,
 }
 
@@ -131,16 +131,16 @@ mod tests {
     /// For which kinds of waits it polls after 40 rounds of these, each ended by an event.
     fn polls_after(processors: usize, waits: &[Polling]) -> [bool; 2] {
         let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
-        let mut sleeper = Sleeper::with_processors(&poll, Token(0), processors).unwrap();
+        let mut sleep_timer = SleepTimer::with_processors(&poll, Token(0), processors).unwrap();
         let waker = mio::Waker::new(poll.registry(), Token(1)).unwrap();
         let mut events = Events::with_capacity(2);
         // Every wait begins at 0, and so takes a millisecond at least.
         std::thread::sleep(Duration::from_millis(1));
         for &polling in waits.iter().cycle().take(40 * waits.len()) {
             waker.wake().unwrap();
-            sleeper.wait(&mut poll, &mut events, &clock, 0, 1_000, polling).unwrap();
+            sleep_timer.wait(&mut poll, &mut events, &clock, 0, 1_000, polling).unwrap();
         }
-        sleeper.busy.map_or([false; 2], |busy| busy.map(|kind| kind.pays()))
+        sleep_timer.busy.map_or([false; 2], |busy| busy.map(|kind| kind.pays()))
     }
 
     /// With this limit every wait is short, however busy the machine is.
@@ -159,10 +159,10 @@ mod tests {
     #[test]
     fn every_wait_ends_without_an_event_of_a_socket() {
         let (mut poll, clock) = (Poll::new().unwrap(), Clock::start());
-        let mut sleeper = Sleeper::new(&poll, Token(0)).unwrap();
+        let mut sleep_timer = SleepTimer::new(&poll, Token(0)).unwrap();
         for _ in 0..20 {
             let now = clock.mono();
-            sleeper
+            sleep_timer
                 .wait(
                     &mut poll,
                     &mut Events::with_capacity(1),

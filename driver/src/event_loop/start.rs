@@ -13,9 +13,9 @@ use quorate::replica::StateMachine;
 
 use super::alarm::Alarm;
 use super::backups::Backups;
-use super::mailbox::{Letter, Mailbox};
-use super::sleep_timer::Sleeper;
-use super::{BELL, CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER};
+use super::mailbox::{Mailbox, Message};
+use super::sleep_timer::SleepTimer;
+use super::{CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER, WAKEUP};
 use crate::clients::Clients;
 use crate::disk::Disk;
 use crate::disk::job_lane::JobLanes;
@@ -25,12 +25,12 @@ use crate::monitor::{Http, Notifier, Probe};
 use crate::os::clock::Clock;
 use crate::os::signals::StopSignal;
 use crate::os::stderr::Stderr;
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 use crate::peer::{PeerLimits, Peers};
 use crate::timed::Timed;
-use crate::tls::{Doorway, Keeper, Loaded, Side};
+use crate::tls::{Handshakes, Loaded, Side, TlsReloader};
 
-/// What a restart takes for an entry besides the time for its bytes, in bytes of short entries: about a microsecond.
+/// The fixed cost of an entry in a restart, about a microsecond, expressed in bytes of short entries.
 const ENTRY_COST: u64 = 128;
 
 /// What a server is made of.
@@ -59,7 +59,7 @@ pub struct Setup {
 /// Why a loop has ended.
 #[derive(Debug)]
 pub enum End {
-    /// It was asked to.
+    /// A stop was requested.
     Stopped,
     /// The node has halted.
     Halted(Fault),
@@ -109,36 +109,37 @@ where
     #[cold]
     pub(crate) fn serving(setup: Setup, commands: &'static Commands) -> Result<Self, StartError> {
         let poll = Poll::new()?;
-        let bell = Arc::new(Bell::new(&poll, BELL)?);
+        let wakeup = Arc::new(Wakeup::new(&poll, WAKEUP)?);
         let clock = Clock::start();
         let now = clock.now();
         let mut actions = Actions::with_warnings();
-        let (id, patience) = (setup.node.raft.id, setup.node.request_timeout);
+        let (id, request_timeout) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
         let runner = super::scripts::runner(setup.node.raft.election_timeout, &setup.gateway);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
         if let Some(runner) = runner {
             node.run_scripts(runner);
         }
-        // Who sets a size wants that size.
+        // A size that the operator has set counts plain bytes.
         if log_bytes == crate::Settings::default().snapshot_log_bytes {
             node.measure_log_by_restart(ENTRY_COST);
         }
-        let log = LogLane::start(setup.disk.clone(), Arc::clone(&bell))?;
-        let jobs = JobLanes::start(&setup.disk, &bell)?;
+        let log = LogLane::start(setup.disk.clone(), Arc::clone(&wakeup))?;
+        let jobs = JobLanes::start(&setup.disk, &wakeup)?;
         let registry = || poll.registry().try_clone();
-        let doorway = |side| Doorway::new(side, Arc::clone(&bell), setup.stderr.clone());
-        let peers = Peers::new(registry()?, setup.peers, FIRST_LINK, Arc::clone(&bell), doorway(Side::Peers));
+        let handshakes = |side| Handshakes::new(side, Arc::clone(&wakeup), setup.stderr.clone());
+        let peers =
+            Peers::new(registry()?, setup.peers, FIRST_LINK, Arc::clone(&wakeup), handshakes(Side::Peers));
         let clients = Clients::new(
             registry()?,
             setup.gateway,
             commands,
             setup.max_clients,
             FIRST_CLIENT,
-            doorway(Side::Clients),
+            handshakes(Side::Clients),
         );
-        let calls = Calls::new(Arc::clone(&bell));
-        let (mailbox, letters) = Mailbox::new(Arc::clone(&bell));
+        let calls = Calls::new(Arc::clone(&wakeup));
+        let (mailbox, messages) = Mailbox::new(Arc::clone(&wakeup));
         let mut stop = setup.stop;
         stop.register(poll.registry(), STOP)?;
         let port = setup.client_listener.local_addr()?.port();
@@ -146,7 +147,7 @@ where
         setup.peer_listener.set_nonblocking(true)?;
         let listeners =
             (TcpListener::from_std(setup.client_listener), TcpListener::from_std(setup.peer_listener));
-        // Clients are told that the node is loading; peers have to wait.
+        // Clients get LOADING errors during recovery. Peers cannot connect until it ends.
         let mut clients = clients;
         clients.listen(listeners.0, CLIENT_LISTENER)?;
         let mut process = Process::default();
@@ -158,9 +159,9 @@ where
         process.port = port;
         process.commit = env!("QUORATE_COMMIT");
         let mut this = Self {
-            sleeper: Sleeper::new(&poll, TIMER)?,
+            sleep_timer: SleepTimer::new(&poll, TIMER)?,
             poll,
-            bell,
+            wakeup,
             clock,
             node,
             id,
@@ -171,9 +172,9 @@ where
             jobs,
             peers,
             clients,
-            keeper: None,
+            tls_reloader: None,
             mailbox,
-            letters,
+            messages,
             settings: crate::Settings::default(),
             backups: Backups::default(),
             http: None,
@@ -181,10 +182,10 @@ where
             started: now.wall,
             users_seen: 0,
             warned_of_default: false,
-            looked_for_limit: false,
+            checked_memory_limit: false,
             commands,
             calls,
-            patience,
+            request_timeout,
             peer_listener: Some(listeners.1),
             stderr: setup.stderr,
             stop,
@@ -201,14 +202,14 @@ where
         Ok(this)
     }
 
-    /// Puts settings, TLS and users into force. Call it before [`run`](Self::run).
-    pub(crate) fn equip(&mut self, settings: crate::Settings, tls: Loaded, users: Letter) -> io::Result<()> {
+    /// Applies the settings, TLS and the users. Call it before [`run`](Self::run).
+    pub(crate) fn equip(&mut self, settings: crate::Settings, tls: Loaded, users: Message) -> io::Result<()> {
         self.configure(settings);
         self.receive(users);
-        self.receive(Letter::Tls(tls.policy.clone().into()));
+        self.receive(Message::Tls(tls.policy.clone().into()));
         let mailbox = self.mailbox.clone();
-        self.keeper = Some(Keeper::start(tls, self.stderr.clone(), move |policy| {
-            mailbox.post(Letter::Tls(policy.into()))
+        self.tls_reloader = Some(TlsReloader::start(tls, self.stderr.clone(), move |policy| {
+            mailbox.post(Message::Tls(policy.into()))
         })?);
         Ok(())
     }
@@ -220,15 +221,16 @@ where
         http: Option<std::net::TcpListener>,
         notifier: Notifier,
     ) -> io::Result<()> {
-        let probe = Arc::new(Probe::new(self.handle(), self.log.shared_times(), self.keeper(), directory));
+        let probe =
+            Arc::new(Probe::new(self.handle(), self.log.shared_times(), self.tls_reloader(), directory));
         self.http = http.map(|listener| Http::start(listener, Arc::clone(&probe))).transpose()?;
         self.notifier = notifier.clone();
         notifier.watch(probe)
     }
 
     /// Changes the settings of TLS from other threads.
-    pub(crate) fn keeper(&self) -> Weak<Keeper> {
-        self.keeper.as_ref().map_or_else(Weak::new, Arc::downgrade)
+    pub(crate) fn tls_reloader(&self) -> Weak<TlsReloader> {
+        self.tls_reloader.as_ref().map_or_else(Weak::new, Arc::downgrade)
     }
 
     pub(crate) fn mailbox(&self) -> Mailbox {

@@ -26,7 +26,7 @@ impl<'a> Class<'a> {
     fn take(pattern: &'a [u8]) -> Result<(Self, &'a [u8])> {
         match pattern {
             [] | [b'%'] => fail("malformed pattern (ends with '%')"),
-            [b'%', letter, rest @ ..] => Ok((Self::Escaped(*letter), rest)),
+            [b'%', message, rest @ ..] => Ok((Self::Escaped(*message), rest)),
             [b'.', rest @ ..] => Ok((Self::Any, rest)),
             [b'[', rest @ ..] => {
                 let mut end = usize::from(rest.starts_with(b"^"));
@@ -46,9 +46,9 @@ impl<'a> Class<'a> {
         match self {
             Self::Any => true,
             Self::Byte(only) => byte == only,
-            Self::Escaped(letter) => {
-                letter.is_ascii_lowercase()
-                    == match letter.to_ascii_lowercase() {
+            Self::Escaped(message) => {
+                message.is_ascii_lowercase()
+                    == match message.to_ascii_lowercase() {
                         b'a' => byte.is_ascii_alphabetic(),
                         b'c' => byte.is_ascii_control(),
                         b'd' => byte.is_ascii_digit(),
@@ -59,7 +59,7 @@ impl<'a> Class<'a> {
                         b'w' => byte.is_ascii_alphanumeric(),
                         b'x' => byte.is_ascii_hexdigit(),
                         b'z' => byte == 0,
-                        _ => return byte == letter,
+                        _ => return byte == message,
                     }
             }
             Self::Set(set) => {
@@ -67,7 +67,7 @@ impl<'a> Class<'a> {
                 while !is_in {
                     (is_in, rest) = match rest {
                         [] => break,
-                        [b'%', letter, rest @ ..] => (Self::Escaped(*letter).has(byte), rest),
+                        [b'%', message, rest @ ..] => (Self::Escaped(*message).has(byte), rest),
                         [low, b'-', high, rest @ ..] => ((*low..=*high).contains(&byte), rest),
                         [one, rest @ ..] => (*one == byte, rest),
                     };

@@ -160,13 +160,13 @@ fn expand(
 ) -> Result<()> {
     while let Some(at) = memchr::memchr(b'%', template) {
         out.extend_from_slice(&template[..at]);
-        let letter = template.get(at + 1).copied().unwrap_or(0);
-        match (letter, pattern.captures.get(usize::from(letter.wrapping_sub(b'1')))) {
+        let message = template.get(at + 1).copied().unwrap_or(0);
+        match (message, pattern.captures.get(usize::from(message.wrapping_sub(b'1')))) {
             (b'1'..=b'9', Some(it)) if it.is_position => out.extend((it.range.start + 1).to_string().bytes()),
             (b'1'..=b'9', Some(it)) => out.extend_from_slice(&text[it.range.clone()]),
             (b'0' | b'1', _) => out.extend_from_slice(&text[whole.clone()]),
             (b'2'..=b'9', None) => return fail("invalid capture index"),
-            _ => out.push(letter),
+            _ => out.push(message),
         }
         template = template.get(at + 2..).unwrap_or_default();
         budget::check_with(out.len())?;

@@ -15,7 +15,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
 
 /// One letter of a format.
 struct Field {
-    letter: u8,
+    message: u8,
     /// 0 if the data decides.
     size: usize,
     alignment: usize,
@@ -28,13 +28,13 @@ fn fields(format: &String) -> Result<Vec<Field>> {
     if rest.len() > MAX_RESULTS {
         return fail("the format is too long");
     }
-    while let Some(&letter) = rest.split_off_first() {
+    while let Some(&message) = rest.split_off_first() {
         let digits =
-            rest.iter().take_while(|byte| byte.is_ascii_digit() && b"ciI!".contains(&letter)).count();
+            rest.iter().take_while(|byte| byte.is_ascii_digit() && b"ciI!".contains(&message)).count();
         let given = rest
             .split_off(..digits.min(9))
             .and_then(|digits| str::from_utf8(digits).ok()?.parse::<usize>().ok());
-        let size = match (letter, given) {
+        let size = match (message, given) {
             (b's', _) => 0,
             (b'b' | b'B' | b'x' | b'c', None) => 1,
             (b'h' | b'H', _) => 2,
@@ -42,19 +42,19 @@ fn fields(format: &String) -> Result<Vec<Field>> {
             (b'd' | b'l' | b'L' | b'T', _) => 8,
             (b'c', Some(size)) | (b'i' | b'I', Some(size @ 1..=16)) => size,
             _ => {
-                match letter {
+                match message {
                     b' ' => {}
-                    b'<' | b'>' | b'=' => is_big_endian = letter == b'>',
+                    b'<' | b'>' | b'=' => is_big_endian = message == b'>',
                     b'!' if given.is_none_or(usize::is_power_of_two) => alignment = given.unwrap_or(8),
-                    _ => return fail(format!("invalid format option '{}'", letter.escape_ascii())),
+                    _ => return fail(format!("invalid format option '{}'", message.escape_ascii())),
                 }
                 continue;
             }
         };
         fields.push(Field {
-            letter,
+            message,
             size,
-            alignment: if letter == b'c' { 1 } else { size.clamp(1, alignment) },
+            alignment: if message == b'c' { 1 } else { size.clamp(1, alignment) },
             is_big_endian,
         });
     }
@@ -70,21 +70,21 @@ fn size(_: &Lua, format: String) -> Result<usize> {
 
 fn pack(lua: &Lua, (format, mut values): (String, MultiValue)) -> Result<String> {
     let mut out = Vec::new();
-    for Field { letter, size, alignment, is_big_endian } in fields(&format)? {
+    for Field { message, size, alignment, is_big_endian } in fields(&format)? {
         budget::check_with(out.len())?;
         out.resize(out.len().next_multiple_of(alignment), 0);
-        let value = if letter == b'x' { Value::Integer(0) } else { values.pop_front().unwrap_or_default() };
-        if matches!(letter, b'c' | b's') {
+        let value = if message == b'x' { Value::Integer(0) } else { values.pop_front().unwrap_or_default() };
+        if matches!(message, b'c' | b's') {
             let text: String = lua.unpack(value)?;
             let text = text.as_bytes();
             out.extend(
                 text.get(..if size == 0 { text.len() } else { size })
                     .map_or_else(|| fail("string too short"), Ok)?,
             );
-            out.extend((letter == b's').then_some(0));
+            out.extend((message == b's').then_some(0));
             continue;
         }
-        let bits = match (letter, lua.unpack::<f64>(value)?) {
+        let bits = match (message, lua.unpack::<f64>(value)?) {
             (b'f', number) => (number as f32).to_bits().into(),
             (b'd', number) => number.to_bits().into(),
             (_, number) => number as i128,
@@ -101,19 +101,19 @@ fn pack(lua: &Lua, (format, mut values): (String, MultiValue)) -> Result<String>
 fn unpack(lua: &Lua, (format, data, from): (String, String, Option<u32>)) -> Result<MultiValue> {
     let (data, mut values, mut at) =
         (data.as_bytes(), MultiValue::new(), from.unwrap_or(1).max(1) as usize - 1);
-    for Field { letter, size, alignment, is_big_endian } in fields(&format)? {
+    for Field { message, size, alignment, is_big_endian } in fields(&format)? {
         at = at.next_multiple_of(alignment);
         let rest = data.get(at..).unwrap_or_default();
-        let size = match (letter, size) {
+        let size = match (message, size) {
             (b's', _) => memchr::memchr(0, rest).unwrap_or(usize::MAX),
             (b'c', 0) => lua.unpack(values.pop_back().unwrap_or_default())?,
             _ => size,
         };
         let Some(bytes) = rest.get(..size) else { return fail("data string too short") };
-        at += size + usize::from(letter == b's');
+        at += size + usize::from(message == b's');
         let add = |sum: u128, byte: &u8| sum << 8 | u128::from(*byte);
         let bits = || if is_big_endian { bytes.iter().fold(0, add) } else { bytes.iter().rfold(0, add) };
-        values.push_back(match letter {
+        values.push_back(match message {
             b'x' => continue,
             b'c' | b's' => Value::String(lua.create_string(bytes)?),
             b'f' => Value::Number(f32::from_bits(bits() as u32).into()),

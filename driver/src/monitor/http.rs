@@ -16,14 +16,14 @@ use super::metrics;
 use super::probe::Probe;
 use crate::tls::Stream;
 
-/// The most connections. Beyond them the oldest is closed, so that silent ones fail no probe.
+/// The most connections. Beyond that the oldest is closed, so that silent ones cannot block a probe.
 const MAX_CONNECTIONS: usize = 16;
 
 /// The longest request, in bytes.
 const MAX_REQUEST: usize = 4096;
 
 /// How long a connection may last.
-const PATIENCE: Duration = Duration::from_secs(5);
+const MAX_TIME: Duration = Duration::from_secs(5);
 
 const LISTENER: Token = Token(0);
 const END: Token = Token(1);
@@ -56,13 +56,13 @@ impl Drop for Http {
 }
 
 /// A connection. Dropping it ends the thread that serves it.
-struct Visit {
+struct Connection {
     socket: TcpStream,
     began: Instant,
     thread: Option<JoinHandle<io::Result<()>>>,
 }
 
-impl Visit {
+impl Connection {
     fn begin(socket: TcpStream, probe: Arc<Probe>) -> io::Result<Self> {
         socket.set_nonblocking(false)?;
         let own = socket.try_clone()?;
@@ -70,12 +70,12 @@ impl Visit {
         Ok(Self { socket, began: Instant::now(), thread: Some(thread) })
     }
 
-    fn goes_on(&self) -> bool {
-        self.began.elapsed() < PATIENCE && !self.thread.as_ref().is_some_and(JoinHandle::is_finished)
+    fn is_active(&self) -> bool {
+        self.began.elapsed() < MAX_TIME && !self.thread.as_ref().is_some_and(JoinHandle::is_finished)
     }
 }
 
-impl Drop for Visit {
+impl Drop for Connection {
     fn drop(&mut self) {
         let _ = self.socket.shutdown(Shutdown::Both);
         // Waiting for it bounds the number of threads.
@@ -84,14 +84,16 @@ impl Drop for Visit {
 }
 
 fn accept(mut poll: Poll, listener: &TcpListener, probe: &Arc<Probe>) {
-    let (mut events, mut visits) = (Events::with_capacity(2), VecDeque::new());
+    let (mut events, mut connections) = (Events::with_capacity(2), VecDeque::new());
     while events.iter().all(|event| event.token() != END) {
-        visits.retain(Visit::goes_on);
+        connections.retain(Connection::is_active);
         let accepted = listener.accept();
         let pause = if accepted.is_ok() { Duration::ZERO } else { Duration::from_millis(500) };
         if let Ok((socket, _)) = accepted {
-            visits.truncate(MAX_CONNECTIONS - 1);
-            Visit::begin(socket, Arc::clone(probe)).into_iter().for_each(|visit| visits.push_front(visit));
+            connections.truncate(MAX_CONNECTIONS - 1);
+            Connection::begin(socket, Arc::clone(probe))
+                .into_iter()
+                .for_each(|connection| connections.push_front(connection));
         }
         // It fails only if a signal interrupts it.
         let _ = poll.poll(&mut events, Some(pause));
@@ -101,7 +103,9 @@ fn accept(mut poll: Poll, listener: &TcpListener, probe: &Arc<Probe>) {
 fn serve(socket: TcpStream, probe: &Probe) -> io::Result<()> {
     let (mut stream, mut first) = (Stream::plain(socket), [0]);
     stream.socket.peek(&mut first)?;
-    if let ([0x16], Some(tls)) = (first, probe.keeper.upgrade().and_then(|keeper| keeper.for_probes())) {
+    if let ([0x16], Some(tls)) =
+        (first, probe.tls_reloader.upgrade().and_then(|tls_reloader| tls_reloader.for_probes()))
+    {
         stream.secure(tls.open("")?);
         stream.handshake()?;
     }

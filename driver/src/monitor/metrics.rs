@@ -72,10 +72,10 @@ pub(super) fn page(probe: &Probe) -> String {
     if let Some(count) = process::open_files() {
         page.one("process_open_fds", "Open file descriptors.", count);
     }
-    if let Some(keeper) = probe.keeper.upgrade() {
+    if let Some(tls_reloader) = probe.tls_reloader.upgrade() {
         let dates = ["client", "peer"]
             .into_iter()
-            .zip(keeper.expiry())
+            .zip(tls_reloader.expiry())
             .filter_map(|(side, at)| Some((side, at? / 1000)));
         page.by(
             "quorate_tls_certificate_not_after_seconds",
@@ -86,7 +86,7 @@ pub(super) fn page(probe: &Probe) -> String {
         page.one(
             "quorate_tls_reload_failures_total",
             "Reloads that kept the old certificates.",
-            keeper.failures(),
+            tls_reloader.failures(),
         );
     }
     if let Some(facts) = &facts {

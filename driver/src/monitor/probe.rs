@@ -11,7 +11,7 @@ use quorate::replica::{Outcome, Request};
 
 use crate::disk::log_lane::SyncTimes;
 use crate::handle::{Facts, Handle};
-use crate::tls::Keeper;
+use crate::tls::TlsReloader;
 
 /// How long the event loop has for an answer. Kubernetes gives a probe one second.
 const ANSWER: Duration = Duration::from_millis(450);
@@ -24,7 +24,7 @@ const STALLED: Duration = Duration::from_secs(5);
 pub(crate) struct Probe {
     handle: Handle,
     pub(super) syncs: Arc<SyncTimes>,
-    pub(super) keeper: Weak<Keeper>,
+    pub(super) tls_reloader: Weak<TlsReloader>,
     pub(super) directory: PathBuf,
     /// Whether the node has passed a barrier since its start.
     has_caught_up: AtomicBool,
@@ -51,10 +51,10 @@ impl Probe {
     pub(crate) fn new(
         handle: Handle,
         syncs: Arc<SyncTimes>,
-        keeper: Weak<Keeper>,
+        tls_reloader: Weak<TlsReloader>,
         directory: PathBuf,
     ) -> Self {
-        Self { handle, syncs, keeper, directory, has_caught_up: AtomicBool::new(false) }
+        Self { handle, syncs, tls_reloader, directory, has_caught_up: AtomicBool::new(false) }
     }
 
     /// `None` if the event loop does not answer in time.

@@ -13,15 +13,15 @@ use rustix::net::sockopt;
 /// Most connections taken in one turn of the loop.
 const MAX_PER_TURN: usize = 64;
 
-/// How long to leave connections waiting when one could not be taken. Microseconds.
+/// How long to pause after a failed accept, in microseconds.
 const PAUSE: Micros = 100_000;
 
 /// A silent connection is probed by the kernel after this time, so that a vanished host is noticed.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// What came of a try to take a connection.
+/// The result of an accept.
 pub(crate) enum Accepted {
-    /// One was taken.
+    /// A new connection.
     Stream(TcpStream, SocketAddr),
     /// No connection waits, or the limit of this turn is reached.
     Enough,
@@ -33,9 +33,9 @@ pub(crate) enum Accepted {
 #[derive(Debug)]
 pub(crate) struct Listener {
     socket: TcpListener,
-    /// More may wait.
+    /// More connections may wait.
     ready: bool,
-    /// Leave them until then.
+    /// The end of the pause after a failed accept.
     paused_until: Option<Micros>,
     left: usize,
     /// For new connections. `None` for no probes.
@@ -48,12 +48,12 @@ impl Listener {
         Ok(Self { socket, ready: true, paused_until: None, left: MAX_PER_TURN, keepalive: Some(KEEPALIVE) })
     }
 
-    /// The poll has said that connections wait.
+    /// Records that the poll has reported waiting connections.
     pub(crate) fn set_ready(&mut self) {
         self.ready = true;
     }
 
-    /// Whether the next turn should look here without being told by the poll.
+    /// Whether the next turn should accept without a new event of the poll.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready && self.paused_until.is_none()
     }
@@ -82,7 +82,7 @@ impl Listener {
                 }
                 Err(error) => match error.kind() {
                     io::ErrorKind::WouldBlock => self.ready = false,
-                    // This connection ended before it was taken; the next one may be well.
+                    // This connection ended before it was accepted. The next one may succeed.
                     io::ErrorKind::Interrupted | io::ErrorKind::ConnectionAborted => self.left -= 1,
                     _ => {
                         self.paused_until = Some(now + PAUSE);
@@ -95,13 +95,13 @@ impl Listener {
     }
 }
 
-/// Sets what every connection has: no delay of small writes, and probes of silent peers.
+/// Sets the options of every connection: `TCP_NODELAY` and keepalive probes.
 pub(crate) fn prepare(stream: &TcpStream) {
     prepare_with(stream, Some(KEEPALIVE));
 }
 
 fn prepare_with(stream: &TcpStream, keepalive: Option<Duration>) {
-    // Both are a help, not a need: a connection without them is still right.
+    // The connection works without these options, so errors are ignored.
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, keepalive.is_some());
     #[cfg(not(target_os = "openbsd"))]

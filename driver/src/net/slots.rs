@@ -2,63 +2,64 @@
 
 use slab::Slab;
 
-/// The lower bits of a name are the entry's place, the upper ones a number that only grows.
-const PLACE_BITS: u32 = 16;
+/// The lower bits of a key are the entry's index. The upper bits are a counter.
+const INDEX_BITS: u32 = 16;
 
 /// Most entries at once.
-pub(crate) const MAX_SLOTS: usize = 1 << PLACE_BITS;
+pub(crate) const MAX_SLOTS: usize = 1 << INDEX_BITS;
 
-/// Entries by place, for sockets' tokens, and by name, for all that may outlive them.
+/// Entries are found by index, for the tokens of sockets, and by key, for references that may outlive them.
 #[derive(Debug)]
 pub(crate) struct Slots<T> {
     slab: Slab<(u64, T)>,
-    named: u64,
+    inserted: u64,
 }
 
 impl<T> Slots<T> {
     pub(crate) fn new() -> Self {
-        Self { slab: Slab::new(), named: 0 }
+        Self { slab: Slab::new(), inserted: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {
         self.slab.len()
     }
 
-    /// Puts in what `make` builds for its name and place; `None` if it builds nothing or all places are taken.
+    /// Inserts what `make` builds from the new key and index. Returns `None` if it builds nothing or the slab
+    /// is full.
     pub(crate) fn insert_with(&mut self, make: impl FnOnce(u64, usize) -> Option<T>) -> Option<u64> {
         let entry = self.slab.vacant_entry();
-        let place = entry.key();
-        if place >= MAX_SLOTS {
+        let index = entry.key();
+        if index >= MAX_SLOTS {
             return None;
         }
-        let name = (self.named + 1) << PLACE_BITS | place as u64;
-        entry.insert((name, make(name, place)?));
-        self.named += 1;
-        Some(name)
+        let key = (self.inserted + 1) << INDEX_BITS | index as u64;
+        entry.insert((key, make(key, index)?));
+        self.inserted += 1;
+        Some(key)
     }
 
-    pub(crate) fn get(&self, name: u64) -> Option<&T> {
-        let (held, value) = self.slab.get(place(name))?;
-        (*held == name).then_some(value)
+    pub(crate) fn get(&self, key: u64) -> Option<&T> {
+        let (held, value) = self.slab.get(index(key))?;
+        (*held == key).then_some(value)
     }
 
-    pub(crate) fn get_mut(&mut self, name: u64) -> Option<&mut T> {
-        let (held, value) = self.slab.get_mut(place(name))?;
-        (*held == name).then_some(value)
+    pub(crate) fn get_mut(&mut self, key: u64) -> Option<&mut T> {
+        let (held, value) = self.slab.get_mut(index(key))?;
+        (*held == key).then_some(value)
     }
 
-    /// The name at a place.
-    pub(crate) fn name_at(&self, place: usize) -> Option<u64> {
-        self.slab.get(place).map(|(name, _)| *name)
+    /// The key of the entry at `index`.
+    pub(crate) fn key_at(&self, index: usize) -> Option<u64> {
+        self.slab.get(index).map(|(key, _)| *key)
     }
 
-    pub(crate) fn remove(&mut self, name: u64) -> Option<T> {
-        let (held, _) = self.slab.get(place(name))?;
-        (*held == name).then(|| self.slab.remove(place(name)).1)
+    pub(crate) fn remove(&mut self, key: u64) -> Option<T> {
+        let (held, _) = self.slab.get(index(key))?;
+        (*held == key).then(|| self.slab.remove(index(key)).1)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &T)> {
-        self.slab.iter().map(|(_, (name, value))| (*name, value))
+        self.slab.iter().map(|(_, (key, value))| (*key, value))
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
@@ -66,8 +67,8 @@ impl<T> Slots<T> {
     }
 }
 
-fn place(name: u64) -> usize {
-    (name & (MAX_SLOTS as u64 - 1)) as usize
+fn index(key: u64) -> usize {
+    (key & (MAX_SLOTS as u64 - 1)) as usize
 }
 
 #[cfg(test)]
@@ -75,21 +76,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_never_used_again_though_its_place_is() {
+    fn an_index_is_reused_and_a_key_is_not() {
         let mut slots = Slots::new();
         let first = slots.insert_with(|_, _| Some('a')).unwrap();
         assert_eq!(slots.remove(first), Some('a'));
         let second = slots.insert_with(|_, _| Some('b')).unwrap();
-        assert_eq!(place(first), place(second));
+        assert_eq!(index(first), index(second));
         assert_ne!(first, second);
         assert_eq!(slots.get_mut(first), None);
         assert_eq!(slots.remove(first), None);
         assert_eq!(slots.get_mut(second), Some(&mut 'b'));
-        assert_eq!(slots.name_at(place(second)), Some(second));
+        assert_eq!(slots.key_at(index(second)), Some(second));
     }
 
     #[test]
-    fn what_could_not_be_built_takes_no_place() {
+    fn a_failed_insert_takes_no_slot() {
         let mut slots = Slots::<char>::new();
         assert_eq!(slots.insert_with(|_, _| None), None);
         assert_eq!(slots.len(), 0);

@@ -1,26 +1,27 @@
-//! A list of keys that have work, one turn after the other.
+//! The keys of the connections that have work in the next turn.
 
 use std::mem;
 
-/// A list that is gone through while new names are put in, which are for the next time. It allocates only to grow.
+/// A double-buffered list: keys that are pushed during a pass wait for the next pass. It allocates only to
+/// grow.
 #[derive(Debug, Default)]
 pub(crate) struct WorkList {
-    names: Vec<u64>,
+    keys: Vec<u64>,
     spare: Vec<u64>,
 }
 
 impl WorkList {
-    pub(crate) fn push(&mut self, name: u64) {
-        self.names.push(name);
+    pub(crate) fn push(&mut self, key: u64) {
+        self.keys.push(key);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.names.is_empty()
+        self.keys.is_empty()
     }
 
-    /// Takes all names out; [`give_back`](Self::give_back) when they are gone through.
+    /// Takes all keys. [`give_back`](Self::give_back) returns the buffer after the pass.
     pub(crate) fn take(&mut self) -> Vec<u64> {
-        mem::replace(&mut self.names, mem::take(&mut self.spare))
+        mem::replace(&mut self.keys, mem::take(&mut self.spare))
     }
 
     /// Keeps the memory of a list that was taken.
@@ -35,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_put_in_meanwhile_is_for_the_next_time_and_memory_is_kept() {
+    fn keys_pushed_during_a_pass_wait_for_the_next_and_buffers_are_reused() {
         let mut list = WorkList::default();
         let mut memory = std::collections::BTreeSet::new();
         for turn in 0..10 {

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 use quorate::time::{Micros, Millis, Now};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The clock that counts elapsed time. It also counts while the machine is suspended: with a clock that stands still then, a
-/// leader would wake up to a lease that the others have long forgotten, and answer reads with what they have overwritten.
+/// The clock for elapsed time. It also runs while the machine is suspended. Otherwise a leader would resume
+/// with a lease that has expired on the other nodes, and answer reads with stale values.
 ///
 /// The poll sleeps by the plain monotonic clock. After a suspension a deadline may therefore be noticed late, by no more than
 /// the rest of one sleep.
@@ -15,7 +15,7 @@ const ELAPSED: ClockId = ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const ELAPSED: ClockId = ClockId::Monotonic;
 
-/// Reads both clocks; the monotonic one counts from this clock's making.
+/// Reads both clocks. The monotonic one counts from [`start`](Self::start).
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clock {
     origin: Micros,

@@ -16,7 +16,7 @@ pub(crate) struct Interrupt {
 }
 
 impl Interrupt {
-    /// Takes both signals over for the rest of the process's life.
+    /// Handles both signals until the process ends.
     pub(crate) fn watch() -> io::Result<Self> {
         let (reader, writer) = UnixStream::pair()?;
         writer.set_nonblocking(true)?;
@@ -25,12 +25,12 @@ impl Interrupt {
         Ok(Self { reader, seen: AtomicBool::new(false) })
     }
 
-    /// Whether one has come, now or before; waits at most `patience`.
-    pub(crate) fn wait(&self, patience: Duration) -> bool {
+    /// Whether a signal has arrived, now or earlier. Waits at most `timeout`.
+    pub(crate) fn wait(&self, timeout: Duration) -> bool {
         if !self.seen.load(Ordering::Relaxed) {
-            // A timeout of nothing would be none at all.
-            let _ = self.reader.set_nonblocking(patience.is_zero());
-            let _ = self.reader.set_read_timeout(Some(patience).filter(|p| !p.is_zero()));
+            // A read timeout cannot be zero, so the socket becomes non-blocking instead.
+            let _ = self.reader.set_nonblocking(timeout.is_zero());
+            let _ = self.reader.set_read_timeout(Some(timeout).filter(|p| !p.is_zero()));
             let came = matches!((&self.reader).read(&mut [0; 16]), Ok(1..));
             self.seen.fetch_or(came, Ordering::Relaxed);
         }

@@ -5,10 +5,10 @@ use std::fs;
 use quorate::gateway::Process;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors that are not clients': listeners, links, files, the poll.
+/// Descriptors that are kept for listeners, links, files and the poll.
 const RESERVED_DESCRIPTORS: u64 = 512;
 
-/// Reads memory and processor time, where the system tells them.
+/// Reads memory and processor time, where the system reports them.
 pub(crate) fn measure(process: &mut Process) {
     let [status, stat] =
         ["/proc/self/status", "/proc/self/stat"].map(|file| fs::read_to_string(file).unwrap_or_default());
@@ -28,8 +28,7 @@ pub(crate) fn open_files() -> Option<usize> {
     fs::read_dir("/proc/self/fd").ok().map(Iterator::count)
 }
 
-/// Raises the limit of open files as far as the process may, and says how many clients it then has room for, at most
-/// `wanted`.
+/// Raises the limit of open files if needed and allowed. Returns how many of the `wanted` clients fit.
 pub(crate) fn room_for_clients(wanted: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let needed = (wanted as u64).saturating_add(RESERVED_DESCRIPTORS);

@@ -37,9 +37,10 @@ pub struct StopSignal {
 pub(crate) struct Stopper(StdUnixStream);
 
 impl Stopper {
-    /// Asks once more. A second request ends the node at once.
+    /// Requests a stop. A second request ends the node at once.
     pub(crate) fn stop(&self) {
-        // A full pipe has requests enough, and one without a reader needs none.
+        // An error is harmless: a full pipe holds requests already, and a closed one means that the node has
+        // ended.
         let _ = io::Write::write(&mut &self.0, b"s");
     }
 }
@@ -77,7 +78,7 @@ impl StopSignal {
         Ok(())
     }
 
-    /// Has the poll tell when a request comes.
+    /// Registers the pipe with the poll.
     pub(crate) fn register(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         registry.register(&mut self.reader, token, Interest::READABLE)
     }

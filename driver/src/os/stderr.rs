@@ -1,4 +1,4 @@
-//! The log for people: one line on standard error for each note.
+//! The log for operators: one line on standard error for each note.
 //!
 //! A thread writes the lines, so a slow or missing reader cannot stall the event loop. If too many
 //! lines wait, they are dropped and counted, and the count is logged.
@@ -28,9 +28,9 @@ const FINISH: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub enum LogLevel {
-    /// What an operator asked for has failed, or the node ends.
+    /// Failed requests of an operator, and faults that end the node.
     Error,
-    /// Also what is wrong while the node goes on.
+    /// Also problems that the node survives.
     Warn,
     /// Also starts, elections and reloads.
     #[default]

@@ -1,4 +1,4 @@
-//! A directory that is removed when its owner ends.
+//! A directory that is removed when its value is dropped.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -15,7 +15,7 @@ pub(crate) struct TemporaryDirectory {
 }
 
 impl TemporaryDirectory {
-    /// Makes one whose name begins with `prefix`.
+    /// Creates a directory whose name begins with `prefix`.
     pub(crate) fn new(prefix: &str) -> io::Result<Self> {
         let path = std::env::temp_dir().join(format!("{prefix}-{:016x}", random_u128()? as u64));
         DirBuilder::new().mode(0o700).create(&path)?;
@@ -26,7 +26,7 @@ impl TemporaryDirectory {
         &self.path
     }
 
-    /// Leaves it for a person to look at.
+    /// Keeps the directory for inspection.
     #[cfg(feature = "cli")]
     pub(crate) fn keep(&mut self) {
         self.keep = true;
@@ -36,7 +36,7 @@ impl TemporaryDirectory {
 impl Drop for TemporaryDirectory {
     fn drop(&mut self) {
         if !self.keep {
-            // What cannot be removed is left to the system's own cleaning.
+            // After an error, the system's own cleanup removes the rest.
             let _ = fs::remove_dir_all(&self.path);
         }
     }

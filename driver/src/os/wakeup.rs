@@ -7,51 +7,51 @@ use mio::{Poll, Token, Waker};
 
 /// A waker that knows whether the loop sleeps.
 #[derive(Debug)]
-pub struct Bell {
+pub struct Wakeup {
     waker: Waker,
     asleep: AtomicBool,
-    /// Whether it was rung since the loop looked.
-    rung: AtomicBool,
+    /// Whether a thread has notified the loop since the last check.
+    notified: AtomicBool,
 }
 
-impl Bell {
-    /// A bell that wakes `poll` with an event for `token`.
+impl Wakeup {
+    /// Wakes `poll` with an event for `token`.
     pub fn new(poll: &Poll, token: Token) -> io::Result<Self> {
         Ok(Self {
             waker: Waker::new(poll.registry(), token)?,
             asleep: AtomicBool::new(false),
-            rung: AtomicBool::new(false),
+            notified: AtomicBool::new(false),
         })
     }
 
     /// Wakes the loop. Another thread calls this after it has added something that the loop must
     /// process.
-    pub fn ring(&self) {
-        self.rung.store(true, Ordering::Release);
-        // Either this sees that the loop is about to sleep, or the loop, which asks once more after it has said so, sees
-        // that it was rung: the two fences forbid that both miss.
+    pub fn notify(&self) {
+        self.notified.store(true, Ordering::Release);
+        // Either this thread sees `asleep`, or the loop sees `notified` when it checks again after setting
+        // `asleep`. The two fences rule out that both miss.
         fence(Ordering::SeqCst);
         if self.asleep.swap(false, Ordering::SeqCst) {
-            // A wake that fails leaves only a delay: the loop sleeps no longer than its next timer.
+            // A failed wake-up only delays the loop until its next timer.
             let _ = self.waker.wake();
         }
     }
 
-    /// Whether the bell was rung since the last call of this function.
-    pub fn was_rung(&self) -> bool {
+    /// Whether [`notify`](Self::notify) was called since the last call of this function.
+    pub fn was_notified(&self) -> bool {
         // Most turns end here, at the price of a plain load.
-        self.rung.load(Ordering::Acquire) && self.rung.swap(false, Ordering::AcqRel)
+        self.notified.load(Ordering::Acquire) && self.notified.swap(false, Ordering::AcqRel)
     }
 
-    /// The loop calls this before it checks [`was_rung`](Self::was_rung) for the last time and
+    /// The loop calls this before it checks [`was_notified`](Self::was_notified) for the last time and
     /// sleeps.
-    pub fn lie_down(&self) {
+    pub fn before_sleep(&self) {
         self.asleep.store(true, Ordering::SeqCst);
         fence(Ordering::SeqCst);
     }
 
-    /// The loop calls this when it is awake. Until it sleeps again, ringing takes no system call.
-    pub fn get_up(&self) {
+    /// The loop calls this when it wakes up. Until it sleeps again, a notification takes no system call.
+    pub fn after_sleep(&self) {
         self.asleep.store(false, Ordering::Relaxed);
     }
 }
@@ -66,32 +66,32 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn nothing_that_was_put_there_is_slept_over() {
+    fn no_notification_is_lost() {
         const ROUNDS: u32 = 20_000;
         let mut poll = Poll::new().unwrap();
-        let bell = Arc::new(Bell::new(&poll, Token(0)).unwrap());
+        let wakeup = Arc::new(Wakeup::new(&poll, Token(0)).unwrap());
         let (question, questions) = channel();
         let (answer, answers) = sync_channel(1);
-        let ringer = Arc::clone(&bell);
+        let notifier = Arc::clone(&wakeup);
         let other = thread::spawn(move || {
             for n in questions {
                 answer.send(n).unwrap();
-                ringer.ring();
+                notifier.notify();
             }
         });
         let mut events = Events::with_capacity(4);
         for n in 0..ROUNDS {
             question.send(n).unwrap();
             loop {
-                bell.lie_down();
-                if bell.was_rung() {
-                    bell.get_up();
+                wakeup.before_sleep();
+                if wakeup.was_notified() {
+                    wakeup.after_sleep();
                     assert_eq!(answers.try_recv(), Ok(n));
                     break;
                 }
                 poll.poll(&mut events, Some(Duration::from_secs(10))).unwrap();
-                bell.get_up();
-                assert!(!events.is_empty(), "the ring of round {n} was lost");
+                wakeup.after_sleep();
+                assert!(!events.is_empty(), "the notification of round {n} was lost");
             }
         }
         drop(question);
@@ -99,15 +99,15 @@ mod tests {
     }
 
     #[test]
-    fn ringing_wakes_nobody_who_is_awake() {
+    fn a_loop_that_is_awake_gets_no_event() {
         let mut poll = Poll::new().unwrap();
-        let bell = Bell::new(&poll, Token(0)).unwrap();
+        let wakeup = Wakeup::new(&poll, Token(0)).unwrap();
         let mut events = Events::with_capacity(4);
-        bell.ring();
+        wakeup.notify();
         poll.poll(&mut events, Some(Duration::ZERO)).unwrap();
         assert!(events.is_empty());
-        bell.lie_down();
-        bell.ring();
+        wakeup.before_sleep();
+        wakeup.notify();
         poll.poll(&mut events, Some(Duration::ZERO)).unwrap();
         assert!(!events.is_empty());
     }

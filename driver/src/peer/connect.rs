@@ -14,21 +14,21 @@ use quorate::time::Micros;
 use super::Peers;
 use super::link::{End, Link, Stage};
 use crate::net::listener::{Accepted, prepare};
-use crate::net::read_size::Appetite;
-use crate::tls::{Passage, Port, Stream};
+use crate::net::read_size::ReadSize;
+use crate::tls::{Finished, Port, Stream};
 
 /// Most accepted connections that are in their TLS handshakes.
-const HANDSHAKES: usize = 64;
+const MAX_HANDSHAKES: usize = 64;
 
 /// Links of plain text are closed at this interval, so that a leader keeps its majority. Microseconds.
 const RETIRE: Micros = 1_000_000;
 
-/// A connection on which something was sent, and of which nothing has been heard for so long, is dead. Milliseconds.
+/// A connection is dead if sent data stays unacknowledged for this long. Milliseconds.
 #[cfg(any(target_os = "linux", target_os = "android"))]
-pub(super) const SILENCE_MS: u32 = 5_000;
+pub(super) const USER_TIMEOUT_MS: u32 = 5_000;
 
 impl Peers {
-    /// Takes new connections. An error is one that people should know about.
+    /// Accepts new connections. The caller logs an error as a warning.
     pub(crate) fn accept<S: StateMachine>(
         &mut self,
         now: Micros,
@@ -41,15 +41,15 @@ impl Peers {
             match listener.accept(now) {
                 Accepted::Enough => return Ok(()),
                 Accepted::Failed(error) => return Err(error),
-                Accepted::Stream(socket, from) if self.doorway.port.accept.is_some() => {
-                    self.doorway.accept(socket, from, HANDSHAKES)?;
+                Accepted::Stream(socket, from) if self.handshakes.port.accept.is_some() => {
+                    self.handshakes.accept(socket, from, MAX_HANDSHAKES)?;
                 }
                 Accepted::Stream(socket, _) => self.open(now, Some(Stream::plain(socket)), None, events),
             }
         }
     }
 
-    /// Reports a connection that is ready for frames, or that there is none.
+    /// Reports a new link to the node, or a failed dial.
     #[cold]
     fn open<S: StateMachine>(
         &mut self,
@@ -59,27 +59,26 @@ impl Peers {
         events: &mut Vec<Event<S>>,
     ) {
         let deadline = now.saturating_add(self.limits.greeting_timeout);
-        let Some(name) = stream.and_then(|stream| self.add(stream, dialled, Stage::Greeting, deadline))
-        else {
+        let Some(key) = stream.and_then(|stream| self.add(stream, dialled, Stage::Greeting, deadline)) else {
             return events.extend(dialled.map(|peer| Event::DialFailed { peer }));
         };
-        events.push(Event::LinkOpened { link: name, dialled });
+        events.push(Event::LinkOpened { link: key, dialled });
         // The greeting may have been read with the end of the handshake.
-        if let Some(link) = self.links.get_mut(name).filter(|link| link.stream.has_more()) {
+        if let Some(link) = self.links.get_mut(key).filter(|link| link.stream.has_more()) {
             link.in_ready = true;
-            self.ready.push(name);
+            self.ready.push(key);
         }
     }
 
-    /// Hands a dialled connection to the doorway, for its handshake.
+    /// Hands a dialled connection to the thread for handshakes.
     #[cold]
-    pub(super) fn secure<S: StateMachine>(&mut self, name: LinkId, events: &mut Vec<Event<S>>) {
-        let Some(Link { mut stream, dialled: Some(peer), .. }) = self.links.remove(name) else { return };
+    pub(super) fn secure<S: StateMachine>(&mut self, key: LinkId, events: &mut Vec<Event<S>>) {
+        let Some(Link { mut stream, dialled: Some(peer), .. }) = self.links.remove(key) else { return };
         prepare(&stream.socket);
         let host = self.addresses.get(&peer).map_or("", |address| crate::address::host(address));
         let left = self.registry.deregister(&mut stream.socket);
-        if let Err(why) = left.and_then(|()| self.doorway.dial(stream, peer, host)) {
-            self.doorway.log(&format!("no TLS connection to node {peer}: {why}"));
+        if let Err(why) = left.and_then(|()| self.handshakes.dial(stream, peer, host)) {
+            self.handshakes.log(&format!("no TLS connection to node {peer}: {why}"));
             events.push(Event::DialFailed { peer });
         }
     }
@@ -88,20 +87,20 @@ impl Peers {
     pub(crate) fn enforce(&mut self, now: Micros, own: NodeId, port: Port) {
         // Nodes that are reloaded together take turns.
         let turn = now + own.0 % 5 * RETIRE / 5;
-        let begins = !self.doorway.port.requires_tls && self.listener.is_some();
+        let begins = !self.handshakes.port.requires_tls && self.listener.is_some();
         self.retire_at = self.retire_at.or(begins.then_some(turn)).filter(|_| port.requires_tls);
-        self.doorway.port = port;
+        self.handshakes.port = port;
     }
 
     /// Closes one link of plain text. It is dialled again, with TLS.
     #[cold]
     pub(super) fn retire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         let is_plain = |link: &Link| !link.stream.is_tls() && link.stage != Stage::Dialling;
-        let next = self.links.iter().find(|(_, link)| is_plain(link)).map(|(name, _)| name);
+        let next = self.links.iter().find(|(_, link)| is_plain(link)).map(|(key, _)| key);
         self.retire_at = next.map(|_| now + RETIRE);
         match next {
-            Some(name) => self.end(name, End::Gone, events),
-            None => self.doorway.stderr().note("all connections to other nodes use TLS"),
+            Some(key) => self.end(key, End::Gone, events),
+            None => self.handshakes.stderr().note("all connections to other nodes use TLS"),
         }
     }
 
@@ -120,9 +119,9 @@ impl Peers {
         }
     }
 
-    /// Goes on with the dials whose names were resolved, and the connections whose handshakes have ended.
+    /// Continues the dials whose names are resolved, and the connections whose handshakes have ended.
     pub(crate) fn take_from_threads<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
-        while let Some(Passage { stream, dialled, .. }) = self.doorway.try_next() {
+        while let Some(Finished { stream, dialled, .. }) = self.handshakes.try_next() {
             self.open(now, stream, dialled, events);
         }
         while let Some((peer, address)) = self.resolver.try_next() {
@@ -153,10 +152,10 @@ impl Peers {
         }
         let (registry, first, max_frame) = (&self.registry, self.first_token, self.limits.max_frame);
         let mut stream = stream;
-        bound_silence(&stream.socket);
-        let link = self.links.insert_with(|_, place| {
+        set_user_timeout(&stream.socket);
+        let link = self.links.insert_with(|_, index| {
             let interest = Interest::READABLE | Interest::WRITABLE;
-            registry.register(&mut stream.socket, Token(first + 2 * place), interest).ok()?;
+            registry.register(&mut stream.socket, Token(first + 2 * index), interest).ok()?;
             Some(Link {
                 stream,
                 dialled,
@@ -168,7 +167,7 @@ impl Peers {
                 in_ready: false,
                 in_dirty: false,
                 writable: true,
-                appetite: Appetite::default(),
+                read_size: ReadSize::default(),
                 ending: false,
             })
         })?;
@@ -177,17 +176,17 @@ impl Peers {
     }
 }
 
-/// Lets the kernel give up a connection soon when the network swallows what is sent. By itself it tries for a quarter of an
-/// hour, ever more rarely: after a network was cut for a minute the leader's messages would wait for up to another minute.
-fn bound_silence(stream: &TcpStream) {
-    // A help, not a need: a connection without it is still right.
+/// Sets `TCP_USER_TIMEOUT`. By default the kernel retransmits for a quarter of an hour, at growing intervals.
+/// After a partition of one minute, the leader's messages would then wait for up to another minute.
+fn set_user_timeout(stream: &TcpStream) {
+    // The connection works without this option, so an error is ignored.
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(stream, SILENCE_MS);
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(stream, USER_TIMEOUT_MS);
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     let _ = stream;
 }
 
-/// Whether a dial has come to its end, and how.
+/// Whether a dial has succeeded. `false` while it is in progress.
 pub(super) fn is_connected(stream: &TcpStream) -> io::Result<bool> {
     if let Some(error) = stream.take_error()? {
         return Err(error);

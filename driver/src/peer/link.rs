@@ -10,7 +10,7 @@ use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
-use crate::net::read_size::Appetite;
+use crate::net::read_size::ReadSize;
 use crate::tls::{self, Stream};
 
 /// Bytes read from one connection in one turn.
@@ -27,7 +27,7 @@ const MAX_SLICES: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Our dial is on its way.
+    /// This node is connecting.
     Dialling,
     /// Connected, without a complete frame so far.
     Greeting,
@@ -47,12 +47,12 @@ pub(super) struct Link {
     pub(super) decoder: Decoder,
     pub(super) output: VecDeque<Bytes>,
     pub(super) output_bytes: usize,
-    /// Whether it stands in the list of those to read from, or to write to.
+    /// Whether the link is in the list for reading, and in that for writing.
     pub(super) in_ready: bool,
     pub(super) in_dirty: bool,
     pub(super) writable: bool,
-    pub(super) appetite: Appetite,
-    /// The poll has told of the end: a short read does not mean that nothing follows.
+    pub(super) read_size: ReadSize,
+    /// The poll has reported a hang-up, so reading continues after a short read, up to the end.
     pub(super) ending: bool,
 }
 
@@ -67,25 +67,25 @@ pub(super) enum End {
 }
 
 impl Link {
-    /// Reads and decodes; `true` if there may be more than this turn's share.
+    /// Reads and decodes up to the limit of a turn. Returns whether there may be more.
     pub(super) fn read<S: StateMachine>(
         &mut self,
-        name: LinkId,
+        key: LinkId,
         events: &mut Vec<Event<S>>,
     ) -> Result<bool, End> {
         let (mut left, mut frames, mut bytes) = (READ_PER_TURN, 0, 0);
         let mut more = true;
         while more && left > 0 {
-            // Of a frame that has begun to arrive the length is known.
+            // The decoder knows the length of a frame that has begun to arrive.
             let begun = self.decoder.unfinished();
-            let expected = if begun == 0 { self.appetite.get() } else { 0 };
+            let expected = if begun == 0 { self.read_size.get() } else { 0 };
             // A read that fills its space needs another one, to learn that nothing follows.
             let space = self.decoder.space(expected + READ_SPACE);
             let room = space.len();
             match self.stream.read(space) {
                 Ok(0) => return Err(End::Gone),
                 Ok(n) => {
-                    self.appetite.had_after(begun, n);
+                    self.read_size.record_continued(begun, n);
                     self.decoder.advance(n);
                     bytes += n;
                     left = left.saturating_sub(n);
@@ -99,7 +99,7 @@ impl Link {
             while let Some(frame) = self.decoder.next_frame().map_err(End::Refused)? {
                 frames += 1;
                 if self.stage != Stage::Closing {
-                    events.push(Event::LinkFrame { link: name, frame });
+                    events.push(Event::LinkFrame { link: key, frame });
                 }
             }
         }
@@ -107,21 +107,21 @@ impl Link {
             self.stage = Stage::Open;
             self.deadline = None;
         } else if frames == 0 && bytes > 0 && self.stage == Stage::Open {
-            events.push(Event::LinkProgress { link: name });
+            events.push(Event::LinkProgress { link: key });
         }
         Ok(more)
     }
 
-    /// If a long frame is likely to come next, allocates and clears its space now, when nobody waits for that.
+    /// Allocates and clears space in idle time, if a long frame is likely to come next.
     pub(super) fn prepare(&mut self) {
-        if self.appetite.get() >= LONG_FRAME && self.decoder.unfinished() == 0 {
-            self.decoder.space(self.appetite.get() + READ_SPACE);
+        if self.read_size.get() >= LONG_FRAME && self.decoder.unfinished() == 0 {
+            self.decoder.space(self.read_size.get() + READ_SPACE);
         }
     }
 
     pub(super) fn write(&mut self) -> io::Result<()> {
         while !self.output.is_empty() {
-            // Mostly one frame of one piece: no use in clearing the array for it.
+            // The usual output is one piece, which needs no array of slices.
             let (result, length) = match (self.output.front(), self.output.len()) {
                 (Some(only), 1) => (self.stream.write(only), only.len()),
                 _ => {

@@ -25,8 +25,8 @@ use self::resolver::Resolver;
 use crate::net::listener::{Listener, prepare};
 use crate::net::slots::Slots;
 use crate::net::work_list::WorkList;
-use crate::os::wakeup::Bell;
-use crate::tls::Doorway;
+use crate::os::wakeup::Wakeup;
+use crate::tls::Handshakes;
 
 /// The limits of connections between nodes.
 #[derive(Debug, Clone)]
@@ -68,25 +68,25 @@ pub(crate) struct Peers {
     listener: Option<Listener>,
     links: Slots<Link>,
     resolver: Resolver,
-    doorway: Doorway,
+    handshakes: Handshakes,
     /// The address that was dialled last, for whose host the peer needs a certificate.
     addresses: BTreeMap<NodeId, String>,
     /// When to close the next link of plain text, while TLS is required and there are some.
     retire_at: Option<Micros>,
     ready: WorkList,
     dirty: WorkList,
-    /// No deadline is earlier.
+    /// A lower bound of the links' deadlines.
     deadline: Option<Micros>,
 }
 
 impl Peers {
-    /// Tokens of links are `first_token + 2 * place`.
+    /// The token of a link is `first_token + 2 * index`.
     pub(crate) fn new(
         registry: Registry,
         limits: PeerLimits,
         first_token: usize,
-        bell: Arc<Bell>,
-        doorway: Doorway,
+        wakeup: Arc<Wakeup>,
+        handshakes: Handshakes,
     ) -> Self {
         Self {
             registry,
@@ -94,8 +94,8 @@ impl Peers {
             first_token,
             listener: None,
             links: Slots::new(),
-            resolver: Resolver::new(bell),
-            doorway,
+            resolver: Resolver::new(wakeup),
+            handshakes,
             addresses: BTreeMap::new(),
             retire_at: None,
             ready: WorkList::default(),
@@ -109,7 +109,7 @@ impl Peers {
         Ok(())
     }
 
-    /// Takes no more connections.
+    /// Stops accepting connections.
     pub(crate) fn close_listener(&mut self) {
         self.listener = None;
     }
@@ -120,24 +120,24 @@ impl Peers {
         }
     }
 
-    /// The poll has something to say about the link at `place`.
-    pub(crate) fn on_ready(&mut self, place: usize, readiness: &Readiness) {
-        let Some(name) = self.links.name_at(place) else { return };
-        let Some(link) = self.links.get_mut(name) else { return };
+    /// Handles a readiness event of the link at `index`.
+    pub(crate) fn on_ready(&mut self, index: usize, readiness: &Readiness) {
+        let Some(key) = self.links.key_at(index) else { return };
+        let Some(link) = self.links.get_mut(key) else { return };
         link.writable |= readiness.is_writable() || readiness.is_error() || readiness.is_write_closed();
         link.ending |= readiness.is_read_closed() || readiness.is_error();
         let news = readiness.is_readable() || link.ending || link.stage == Stage::Dialling;
         if news && !link.in_ready {
             link.in_ready = true;
-            self.ready.push(name);
+            self.ready.push(key);
         }
         if link.writable && !link.output.is_empty() && !link.in_dirty {
             link.in_dirty = true;
-            self.dirty.push(name);
+            self.dirty.push(key);
         }
     }
 
-    /// Whether the next turn has work that the poll will not tell of.
+    /// Whether the next turn has work that the poll will not report.
     pub(crate) fn has_work(&self) -> bool {
         !self.ready.is_empty() || self.listener.as_ref().is_some_and(Listener::is_ready)
     }
@@ -149,48 +149,48 @@ impl Peers {
     }
 
     pub(crate) fn failed_handshakes(&self) -> u64 {
-        self.doorway.failures
+        self.handshakes.failures
     }
 
-    /// Reads what has come, a bounded number of bytes from each link.
+    /// Reads a bounded number of bytes from each ready link.
     pub(crate) fn read<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         let mut ready = self.ready.take();
-        for name in ready.drain(..) {
-            let Some(link) = self.links.get_mut(name) else { continue };
+        for key in ready.drain(..) {
+            let Some(link) = self.links.get_mut(key) else { continue };
             link.in_ready = false;
             if link.stage == Stage::Dialling {
                 match connect::is_connected(&link.stream.socket) {
                     Ok(false) => continue,
-                    Ok(true) if self.doorway.port.dial.is_some() => {
-                        self.secure(name, events);
+                    Ok(true) if self.handshakes.port.dial.is_some() => {
+                        self.secure(key, events);
                         continue;
                     }
                     Ok(true) => {
                         prepare(&link.stream.socket);
                         link.stage = Stage::Greeting;
                         link.deadline = Some(now.saturating_add(self.limits.greeting_timeout));
-                        events.push(Event::LinkOpened { link: name, dialled: link.dialled });
+                        events.push(Event::LinkOpened { link: key, dialled: link.dialled });
                     }
                     Err(_) => {
                         events.extend(link.dialled.map(|peer| Event::DialFailed { peer }));
-                        self.links.remove(name);
+                        self.links.remove(key);
                         continue;
                     }
                 }
             }
-            match link.read(name, events) {
+            match link.read(key, events) {
                 Ok(false) => {}
                 Ok(true) => {
                     link.in_ready = true;
-                    self.ready.push(name);
+                    self.ready.push(key);
                 }
                 Err(end) => {
                     if let End::Tls(why) = &end {
                         let whom =
                             link.dialled.map_or_else(|| "a node".into(), |peer| format!("node {peer}"));
-                        self.doorway.log(&format!("no TLS connection to {whom}: {why}"));
+                        self.handshakes.log(&format!("no TLS connection to {whom}: {why}"));
                     }
-                    self.end(name, end, events);
+                    self.end(key, end, events);
                 }
             }
         }
@@ -198,8 +198,8 @@ impl Peers {
     }
 
     /// Queues a frame. Nothing is written before [`flush`](Self::flush).
-    pub(crate) fn send<S: StateMachine>(&mut self, name: LinkId, frame: Frame, events: &mut Vec<Event<S>>) {
-        let Some(link) = self.links.get_mut(name) else { return };
+    pub(crate) fn send<S: StateMachine>(&mut self, key: LinkId, frame: Frame, events: &mut Vec<Event<S>>) {
+        let Some(link) = self.links.get_mut(key) else { return };
         if link.stage == Stage::Closing {
             return;
         }
@@ -210,38 +210,38 @@ impl Peers {
             }
         }
         if link.output_bytes > self.limits.max_output {
-            return self.end(name, End::Gone, events);
+            return self.end(key, End::Gone, events);
         }
         if link.writable && !link.in_dirty {
             link.in_dirty = true;
-            self.dirty.push(name);
+            self.dirty.push(key);
         }
     }
 
     /// Closes a link when all is written, or when that takes too long.
-    pub(crate) fn close<S: StateMachine>(&mut self, now: Micros, name: LinkId, events: &mut Vec<Event<S>>) {
+    pub(crate) fn close<S: StateMachine>(&mut self, now: Micros, key: LinkId, events: &mut Vec<Event<S>>) {
         let by = now.saturating_add(self.limits.closing_timeout);
-        let Some(link) = self.links.get_mut(name) else { return };
+        let Some(link) = self.links.get_mut(key) else { return };
         if link.output.is_empty() {
-            return self.end(name, End::Gone, events);
+            return self.end(key, End::Gone, events);
         }
         link.stage = Stage::Closing;
         link.deadline = Some(by);
         self.due_by(by);
     }
 
-    /// Writes what waits: one vectored write for each link, as long as the socket takes all of it.
+    /// Writes pending output, with one vectored write for each link if its socket accepts everything.
     pub(crate) fn flush<S: StateMachine>(&mut self, events: &mut Vec<Event<S>>) {
         let mut dirty = self.dirty.take();
-        // Clients wait for the peers that are up to date, and those have the least to get.
-        dirty.sort_by_key(|name| self.links.get_mut(*name).map(|link| link.output_bytes));
-        for name in dirty.drain(..) {
-            let Some(link) = self.links.get_mut(name) else { continue };
+        // Commits wait for the peers that are up to date, and those have the least output.
+        dirty.sort_by_key(|key| self.links.get_mut(*key).map(|link| link.output_bytes));
+        for key in dirty.drain(..) {
+            let Some(link) = self.links.get_mut(key) else { continue };
             link.in_dirty = false;
             let written = link.write();
             let closed = link.stage == Stage::Closing && link.output.is_empty();
             if written.is_err() || closed {
-                self.end(name, End::Gone, events);
+                self.end(key, End::Gone, events);
             }
         }
         self.dirty.give_back(dirty);
@@ -252,7 +252,7 @@ impl Peers {
         self.links.values_mut().for_each(Link::prepare);
     }
 
-    /// Ends what has taken too long.
+    /// Closes the links whose deadlines have passed.
     pub(crate) fn expire<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
         if self.retire_at.is_some_and(|at| at <= now) {
             self.retire(now, events);
@@ -261,9 +261,9 @@ impl Peers {
             return;
         }
         let due = |link: &Link| link.deadline.is_some_and(|by| by <= now);
-        let late: Vec<_> = self.links.iter().filter(|(_, link)| due(link)).map(|(name, _)| name).collect();
-        for name in late {
-            self.end(name, End::Gone, events);
+        let late: Vec<_> = self.links.iter().filter(|(_, link)| due(link)).map(|(key, _)| key).collect();
+        for key in late {
+            self.end(key, End::Gone, events);
         }
         self.deadline = self.links.iter().filter_map(|(_, link)| link.deadline).min();
     }
@@ -273,15 +273,15 @@ impl Peers {
     }
 
     #[cold]
-    fn end<S: StateMachine>(&mut self, name: LinkId, end: End, events: &mut Vec<Event<S>>) {
-        let Some(link) = self.links.remove(name) else { return };
+    fn end<S: StateMachine>(&mut self, key: LinkId, end: End, events: &mut Vec<Event<S>>) {
+        let Some(link) = self.links.remove(key) else { return };
         let error = match end {
             End::Gone | End::Tls(_) => None,
             End::Refused(error) => Some(error),
         };
         match (link.stage, link.dialled) {
             (Stage::Dialling, Some(peer)) => events.push(Event::DialFailed { peer }),
-            _ => events.push(Event::LinkClosed { link: name, error }),
+            _ => events.push(Event::LinkClosed { link: key, error }),
         }
     }
 }

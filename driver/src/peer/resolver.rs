@@ -9,27 +9,27 @@ use std::thread;
 
 use quorate::raft::NodeId;
 
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 
-/// The answer to a question: whose address, and what it is.
+/// A node, and the result of resolving its address.
 pub(crate) type Answer = (NodeId, io::Result<SocketAddr>);
 
 /// Resolves names on a thread that is started with the first of them.
 #[derive(Debug)]
 pub(crate) struct Resolver {
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     questions: Option<Sender<(NodeId, String)>>,
     answers: Receiver<Answer>,
     answer: Sender<Answer>,
 }
 
 impl Resolver {
-    pub(crate) fn new(bell: Arc<Bell>) -> Self {
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Self {
         let (answer, answers) = channel();
-        Self { bell, questions: None, answers, answer }
+        Self { wakeup, questions: None, answers, answer }
     }
 
-    /// The address if it is numeric; otherwise the answer comes by [`try_next`](Self::try_next).
+    /// Returns a numeric address at once. For a name, [`try_next`](Self::try_next) returns the result later.
     pub(crate) fn resolve(&mut self, peer: NodeId, address: String) -> Option<SocketAddr> {
         if let Ok(numeric) = address.parse() {
             return Some(numeric);
@@ -40,7 +40,7 @@ impl Resolver {
         let asked = self.questions.as_ref().is_some_and(|q| q.send((peer, address)).is_ok());
         if !asked {
             let _ = self.answer.send((peer, Err(io::ErrorKind::OutOfMemory.into())));
-            self.bell.ring();
+            self.wakeup.notify();
         }
         None
     }
@@ -52,16 +52,16 @@ impl Resolver {
 
     fn start(&mut self) {
         let (questions, asked) = channel();
-        let (answer, bell) = (self.answer.clone(), Arc::clone(&self.bell));
-        let run = move || look_up(&asked, &answer, &bell);
+        let (answer, wakeup) = (self.answer.clone(), Arc::clone(&self.wakeup));
+        let run = move || look_up(&asked, &answer, &wakeup);
         if thread::Builder::new().name("resolver".into()).spawn(run).is_ok() {
             self.questions = Some(questions);
         }
     }
 }
 
-fn look_up(asked: &Receiver<(NodeId, String)>, answer: &Sender<Answer>, bell: &Bell) {
-    // Each try takes the next of a name's addresses: one that nobody listens on does not hide the others.
+fn look_up(asked: &Receiver<(NodeId, String)>, answer: &Sender<Answer>, wakeup: &Wakeup) {
+    // Successive dials rotate through a name's addresses, so a dead one does not hide the others.
     for (tries, (peer, name)) in asked.iter().enumerate() {
         let found = name.to_socket_addrs().and_then(|all| {
             let all: Vec<_> = all.collect();
@@ -71,6 +71,6 @@ fn look_up(asked: &Receiver<(NodeId, String)>, answer: &Sender<Answer>, bell: &B
         if answer.send((peer, found)).is_err() {
             return;
         }
-        bell.ring();
+        wakeup.notify();
     }
 }

@@ -67,10 +67,10 @@ struct Side {
 impl Side {
     fn new(limits: PeerLimits) -> Self {
         let poll = Poll::new().unwrap();
-        let bell = Arc::new(Bell::new(&poll, Token(0)).unwrap());
+        let wakeup = Arc::new(Wakeup::new(&poll, Token(0)).unwrap());
         let (stderr, _) = crate::os::stderr::Stderr::start("test:").unwrap();
-        let doorway = Doorway::new(crate::tls::Side::Peers, Arc::clone(&bell), stderr);
-        let peers = Peers::new(poll.registry().try_clone().unwrap(), limits, FIRST, bell, doorway);
+        let handshakes = Handshakes::new(crate::tls::Side::Peers, Arc::clone(&wakeup), stderr);
+        let peers = Peers::new(poll.registry().try_clone().unwrap(), limits, FIRST, wakeup, handshakes);
         Self { poll, peers, events: Vec::new() }
     }
 
@@ -152,7 +152,7 @@ fn the_kernel_gives_up_a_connection_into_a_silent_network_soon() {
     let (client, ours, server, theirs) = connected(PeerLimits::new(1 << 20));
     for (mut side, link) in [(client, ours), (server, theirs)] {
         let stream = &side.peers.links.get_mut(link).unwrap().stream.socket;
-        assert_eq!(rustix::net::sockopt::tcp_user_timeout(stream), Ok(connect::SILENCE_MS));
+        assert_eq!(rustix::net::sockopt::tcp_user_timeout(stream), Ok(connect::USER_TIMEOUT_MS));
     }
 }
 
@@ -266,7 +266,7 @@ fn a_peer_that_reads_nothing_is_dropped_when_too_much_waits() {
 }
 
 #[test]
-fn a_stranger_who_says_nothing_is_dropped_in_time() {
+fn a_silent_connection_is_dropped_in_time() {
     let limits = PeerLimits::new(1 << 20);
     let late = limits.greeting_timeout + limits.dial_timeout;
     let (mut client, _, mut server, _) = connected(limits);

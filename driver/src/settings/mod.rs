@@ -114,7 +114,7 @@ impl Default for Settings {
     }
 }
 
-/// All that a command line can say about a server.
+/// The settings of `serve`, with those that identify the node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Chosen {
     pub(crate) id: Option<u64>,
@@ -123,7 +123,7 @@ pub(crate) struct Chosen {
     pub(crate) join: Option<String>,
     pub(crate) settings: Settings,
     pub(crate) id_is_of_host: bool,
-    /// For each setting that was given: the text that counts, and where it stands.
+    /// For each setting that was given: its effective text, and its source.
     pub(crate) given: BTreeMap<&'static str, (String, String)>,
 }
 
@@ -149,7 +149,7 @@ impl Chosen {
 pub(crate) const NO_MAXMEMORY: &str =
     "nothing limits the data, so all nodes can run out of memory together: quorate config maxmemory=SIZE";
 
-/// Where the texts of the help begin, and where they end.
+/// The columns at which the help texts begin and end.
 const COLUMN: usize = 28;
 const WIDTH: usize = 102;
 

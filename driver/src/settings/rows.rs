@@ -22,16 +22,16 @@ pub(crate) enum Changes {
 #[derive(Debug)]
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// What stands for the value in the help. Empty for a switch.
+    /// The placeholder of the value in the help. Empty for a switch.
     pub(crate) value: &'static str,
     pub(crate) help: &'static str,
     pub(crate) changes: Changes,
     set: fn(&mut Chosen, &str, OsString) -> Result<(), Usage>,
-    /// The value, where it is more than what this node was started with.
+    /// Shows the value for CONFIG GET and the help. `None` if the setting has no default to show.
     pub(super) show: Option<fn(&Settings) -> Shown>,
 }
 
-/// A value for people.
+/// A setting's value, for display.
 pub(super) enum Shown {
     Number(u64),
     Bytes(u64),

@@ -1,4 +1,4 @@
-//! Where settings come from: a file, the environment, and flags. The later ones count more.
+//! Where settings come from: a file, the environment, and flags. Later sources override earlier ones.
 
 use std::env;
 use std::ffi::OsString;
@@ -18,10 +18,10 @@ const LOGIN: [&str; 2] = ["QUORATE_USER", "QUORATE_PASSWORD"];
 /// The settings that the cluster stores, and that no node has for itself.
 const OF_CLUSTER: [&str; 4] = ["maxmemory", "maxmemory-policy", "notify-keyspace-events", "requirepass"];
 
-/// A value for a setting, and where it stands, for an error.
+/// A value for a setting, and its source for error messages.
 pub(crate) type Given = (&'static Row, OsString, String);
 
-/// What a command line says. The file may say something else each time.
+/// The command line's part. The file is read again for each reload.
 #[derive(Debug)]
 pub(crate) struct Sources {
     /// The file that a flag names.
@@ -31,7 +31,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    /// Takes in all settings.
+    /// Reads all sources.
     pub(crate) fn gather(&self) -> Result<Chosen, Usage> {
         let mut chosen = Chosen::default();
         if let Some(path) = self.config.clone().or_else(|| env::var_os(FILE)).filter(|path| !path.is_empty())
@@ -44,7 +44,7 @@ impl Sources {
     }
 }
 
-/// Takes in the settings of one source.
+/// Applies the settings of one source.
 fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
     // These two exclude each other, so a source that has one of them replaces both.
     if source.iter().any(|(row, ..)| matches!(row.name, "cluster" | "join")) {

@@ -4,7 +4,7 @@ use rustls::pki_types::{CertificateDer, SubjectPublicKeyInfoDer};
 
 use super::credentials::PROVIDER;
 
-/// A CA is known by its key: unrelated ones often have the same name.
+/// A CA is identified by its key, because unrelated CAs often have the same name.
 pub(super) type Key = SubjectPublicKeyInfoDer<'static>;
 
 pub(super) fn key(certificate: &CertificateDer<'_>) -> Option<Key> {

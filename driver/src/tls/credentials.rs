@@ -21,7 +21,7 @@ use rustls::{
 use super::ca_chain::{self, Key};
 use super::files::File;
 use super::session::{Config, flaw};
-use super::{AuthClients, Files, PeerTlsMode, Port, Side, Standing, Tls, TlsSettings};
+use super::{AuthClients, Files, OwnCertificate, PeerTlsMode, Port, Side, Tls, TlsSettings};
 use crate::flags::Usage;
 
 /// aws-lc takes a quarter of ring's time for a handshake. It is named, because a program that embeds a
@@ -207,7 +207,7 @@ fn as_server(own: &CertifiedKey, roots: &RootCertStore, now: UnixTime) -> Result
     verify_server_cert_signed_by_trust_anchor(&parsed, roots, &own.cert[1..], now, algorithms)
 }
 
-fn standing(file: &File, own: &CertifiedKey, error: Option<Error>) -> Standing {
+fn standing(file: &File, own: &CertifiedKey, error: Option<Error>) -> OwnCertificate {
     // At the end of time every certificate has expired, and the error says when.
     let not_after = match as_server(own, &RootCertStore::empty(), UnixTime::since_unix_epoch(Duration::MAX)) {
         Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
@@ -215,7 +215,7 @@ fn standing(file: &File, own: &CertifiedKey, error: Option<Error>) -> Standing {
         }
         _ => None,
     };
-    Standing { flag: file.flag, not_after, flaw: error.map(|error| file.error(flaw(&error)).0) }
+    OwnCertificate { flag: file.flag, not_after, flaw: error.map(|error| file.error(flaw(&error)).0) }
 }
 
 /// Accepts the certificates of the peer CA that have one of `names`, or all if there are no names.

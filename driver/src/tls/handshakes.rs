@@ -23,19 +23,19 @@ use super::refusals::Refusals;
 use super::{Port, Side, Stream, is_refusal, refusal};
 use crate::os::clock::Clock;
 use crate::os::stderr::Stderr;
-use crate::os::wakeup::Bell;
+use crate::os::wakeup::Wakeup;
 
-/// Connections that may be in the doorway beyond its room: the thread has yet to drop as many older ones.
+/// The connections that may be pending beyond the limit, until the thread has dropped as many older ones.
 const OVERFLOW: usize = 32;
 
-/// So many bytes of a refused connection are read, so that closing it does not destroy the refusal.
+/// This many bytes of a refused connection are read, so that closing it does not discard the refusal.
 const DISCARDED: usize = 1 << 20;
 
 const WAKER: Token = Token(0);
 
 impl Side {
-    /// How long a connection may stay in the doorway.
-    const fn patience(self) -> Micros {
+    /// How long a connection may stay pending.
+    const fn timeout(self) -> Micros {
         match self {
             Self::Clients => 10_000_000,
             Self::Peers => 2_000_000,
@@ -55,83 +55,83 @@ impl Side {
     }
 }
 
-/// A connection that has left the doorway.
+/// A connection that the thread has finished with.
 #[derive(Debug)]
-pub(crate) struct Passage {
+pub(crate) struct Finished {
     /// `None` if it was refused or has ended.
     pub(crate) stream: Option<Stream>,
     pub(crate) address: SocketAddr,
     /// The peer, if this node opened the connection.
     pub(crate) dialled: Option<NodeId>,
-    /// Whether it said something, and did not pass.
+    /// Whether it sent something and was not admitted.
     has_failed: bool,
 }
 
 /// The event loop's side. The thread starts with the first connection, and ends with this value.
 #[derive(Debug)]
-pub(crate) struct Doorway {
+pub(crate) struct Handshakes {
     /// What the port speaks.
     pub(crate) port: Port,
     side: Side,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
     refusals: Refusals,
     clock: Clock,
     thread: Option<Channels>,
-    /// Connections that have entered and not left.
-    inside: usize,
+    /// The connections that the thread has not returned yet.
+    in_progress: usize,
     /// Handshakes that failed.
     pub(crate) failures: u64,
 }
 
 #[derive(Debug)]
 struct Channels {
-    /// Each visitor, with the number of connections for which there is room.
-    arrivals: Sender<(Visitor, usize)>,
-    passages: Receiver<Passage>,
+    /// Each new connection, with the current limit of pending ones.
+    arrivals: Sender<(Pending, usize)>,
+    finished: Receiver<Finished>,
     waker: Arc<Waker>,
 }
 
-impl Doorway {
-    pub(crate) fn new(side: Side, bell: Arc<Bell>, stderr: Stderr) -> Self {
+impl Handshakes {
+    pub(crate) fn new(side: Side, wakeup: Arc<Wakeup>, stderr: Stderr) -> Self {
         Self {
             port: Port::default(),
             side,
-            bell,
+            wakeup,
             refusals: Refusals::new(stderr),
             clock: Clock::start(),
             thread: None,
-            inside: 0,
+            in_progress: 0,
             failures: 0,
         }
     }
 
-    /// Takes an accepted connection. If more than `room` are in the doorway, the oldest are dropped.
+    /// Takes an accepted connection. If more than `room` are pending, the oldest are dropped.
     pub(crate) fn accept(&mut self, socket: TcpStream, address: SocketAddr, room: usize) -> io::Result<()> {
-        if self.inside >= room + OVERFLOW {
+        if self.in_progress >= room + OVERFLOW {
             return Ok(());
         }
         let stage = Stage::Silent(self.port.clone());
-        self.enter(Visitor { stream: Stream::plain(socket), address, dialled: None, stage }, room)
+        self.submit(Pending { stream: Stream::plain(socket), address, dialled: None, stage }, room)
     }
 
     /// Takes a connection that was opened to `peer` at `host`.
     pub(crate) fn dial(&mut self, mut stream: Stream, peer: NodeId, host: &str) -> io::Result<()> {
         stream.secure(self.port.dial.as_ref().ok_or(ErrorKind::Unsupported)?.open(host)?);
         let address = stream.socket.peer_addr()?;
-        self.enter(Visitor { stream, address, dialled: Some(peer), stage: Stage::Handshake }, usize::MAX)
+        self.submit(Pending { stream, address, dialled: Some(peer), stage: Stage::Handshake }, usize::MAX)
     }
 
-    /// The next connection that has left. Each rings the bell.
-    pub(crate) fn try_next(&mut self) -> Option<Passage> {
-        let mut passage = self.thread.as_ref()?.passages.try_recv().ok()?;
-        self.inside -= 1;
-        self.failures += u64::from(passage.has_failed);
-        // It may have entered before a reload.
-        passage.stream.take_if(|stream| self.port.requires_tls && !stream.is_tls());
-        Some(passage)
+    /// The next finished connection. Each one wakes the event loop.
+    pub(crate) fn try_next(&mut self) -> Option<Finished> {
+        let mut done = self.thread.as_ref()?.finished.try_recv().ok()?;
+        self.in_progress -= 1;
+        self.failures += u64::from(done.has_failed);
+        // A reload may have begun to require TLS meanwhile.
+        done.stream.take_if(|stream| self.port.requires_tls && !stream.is_tls());
+        Some(done)
     }
 
-    /// Logs why a connection failed outside the doorway, unless that was logged a short time ago.
+    /// Logs why an established connection failed, unless the same line was logged recently.
     pub(crate) fn log(&mut self, line: &str) {
         self.refusals.log(self.clock.mono(), line);
     }
@@ -140,38 +140,38 @@ impl Doorway {
         &self.refusals.stderr
     }
 
-    fn enter(&mut self, visitor: Visitor, room: usize) -> io::Result<()> {
+    fn submit(&mut self, pending: Pending, room: usize) -> io::Result<()> {
         let thread = self.thread.take().map_or_else(|| self.start(), Ok)?;
         let thread = self.thread.insert(thread);
         thread
             .arrivals
-            .send((visitor, room))
+            .send((pending, room))
             .map_err(|_| io::Error::other("the thread for handshakes has ended"))?;
-        self.inside += 1;
+        self.in_progress += 1;
         thread.waker.wake()
     }
 
     fn start(&self) -> io::Result<Channels> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
-        let ((arrivals, arrived), (passed, passages)) = (channel(), channel());
-        let porter = Porter {
+        let ((arrivals, arrived), (results, finished)) = (channel(), channel());
+        let worker = Worker {
             poll,
             _waker: Arc::clone(&waker),
             side: self.side,
             clock: self.clock,
-            visitors: BTreeMap::new(),
+            connections: BTreeMap::new(),
             last: WAKER,
-            passed,
-            bell: Arc::clone(&self.bell),
+            results,
+            wakeup: Arc::clone(&self.wakeup),
             refusals: Refusals::new(self.refusals.stderr.clone()),
         };
-        thread::Builder::new().name("handshakes".into()).spawn(move || porter.run(&arrived))?;
-        Ok(Channels { arrivals, passages, waker })
+        thread::Builder::new().name("handshakes".into()).spawn(move || worker.run(&arrived))?;
+        Ok(Channels { arrivals, finished, waker })
     }
 }
 
-impl Drop for Doorway {
+impl Drop for Handshakes {
     fn drop(&mut self) {
         if let Some(Channels { arrivals, waker, .. }) = self.thread.take() {
             drop(arrivals);
@@ -180,9 +180,9 @@ impl Drop for Doorway {
     }
 }
 
-/// A connection in the doorway.
+/// A connection before the end of its handshake.
 #[derive(Debug)]
-struct Visitor {
+struct Pending {
     stream: Stream,
     address: SocketAddr,
     dialled: Option<NodeId>,
@@ -194,12 +194,12 @@ enum Stage {
     /// Its first bytes have not come.
     Silent(Port),
     Handshake,
-    /// It was told why. So many more of its bytes are read and dropped.
+    /// The refusal is sent. This many more bytes are read and discarded.
     Refused(usize),
 }
 
-impl Visitor {
-    /// Goes on as far as the socket allows. `Ok` if the connection may pass.
+impl Pending {
+    /// Continues until the socket would block. `Ok` if the connection is admitted.
     fn advance(&mut self, side: Side) -> io::Result<()> {
         let socket = &mut self.stream.socket;
         match &mut self.stage {
@@ -244,22 +244,22 @@ impl Visitor {
 }
 
 /// The thread.
-struct Porter {
+struct Worker {
     poll: Poll,
-    /// Closing it would take back the last wake-up.
+    /// Dropping the waker would cancel the last wake-up.
     _waker: Arc<Waker>,
     side: Side,
     clock: Clock,
     /// With their deadlines, in the order of their arrival.
-    visitors: BTreeMap<Token, (Visitor, Micros)>,
+    connections: BTreeMap<Token, (Pending, Micros)>,
     last: Token,
-    passed: Sender<Passage>,
-    bell: Arc<Bell>,
+    results: Sender<Finished>,
+    wakeup: Arc<Wakeup>,
     refusals: Refusals,
 }
 
-impl Porter {
-    fn run(mut self, arrived: &Receiver<(Visitor, usize)>) {
+impl Worker {
+    fn run(mut self, arrived: &Receiver<(Pending, usize)>) {
         let mut events = Events::with_capacity(64);
         loop {
             let timeout = self.expire();
@@ -268,7 +268,7 @@ impl Porter {
             events.iter().for_each(|event| self.advance(event.token()));
             loop {
                 match arrived.try_recv() {
-                    Ok((visitor, room)) => self.admit(visitor, room),
+                    Ok((pending, room)) => self.admit(pending, room),
                     Err(TryRecvError::Empty) => break,
                     Err(TryRecvError::Disconnected) => return,
                 }
@@ -276,75 +276,81 @@ impl Porter {
         }
     }
 
-    fn admit(&mut self, mut visitor: Visitor, room: usize) {
-        // The oldest goes, so that strangers who say nothing keep nobody out.
-        if self.visitors.len() >= room
-            && let Some((&oldest, _)) = self.visitors.iter().find(|(_, (old, _))| old.dialled.is_none())
+    fn admit(&mut self, mut pending: Pending, room: usize) {
+        // The oldest is dropped, so that silent connections cannot block new ones.
+        if self.connections.len() >= room
+            && let Some((&oldest, _)) = self.connections.iter().find(|(_, (old, _))| old.dialled.is_none())
         {
-            self.give_up(oldest);
+            self.time_out(oldest);
         }
         self.last = Token(self.last.0.checked_add(1).unwrap_or(1));
         let interest = Interest::READABLE | Interest::WRITABLE;
-        let registered = self.poll.registry().register(&mut visitor.stream.socket, self.last, interest);
-        self.visitors.insert(self.last, (visitor, self.clock.mono() + self.side.patience()));
+        let registered = self.poll.registry().register(&mut pending.stream.socket, self.last, interest);
+        self.connections.insert(self.last, (pending, self.clock.mono() + self.side.timeout()));
         if registered.is_err() {
-            self.leave(self.last, false);
+            self.finish(self.last, false);
         }
     }
 
     fn advance(&mut self, token: Token) {
-        let Some((visitor, _)) = self.visitors.get_mut(&token) else { return };
-        let Err(error) = visitor.advance(self.side) else { return self.leave(token, true) };
+        let Some((pending, _)) = self.connections.get_mut(&token) else { return };
+        let Err(error) = pending.advance(self.side) else { return self.finish(token, true) };
         if is_refusal(&error) {
-            self.refusals.log(self.clock.mono(), &visitor.failure(self.side, error));
-            let _ = visitor.stream.socket.shutdown(Shutdown::Write);
-            visitor.stage = Stage::Refused(DISCARDED);
+            self.refusals.log(self.clock.mono(), &pending.failure(self.side, error));
+            let _ = pending.stream.socket.shutdown(Shutdown::Write);
+            pending.stage = Stage::Refused(DISCARDED);
             self.advance(token);
         } else if error.kind() != ErrorKind::WouldBlock {
             // A probe that only connects is not worth a line.
-            if matches!(visitor.stage, Stage::Handshake) {
+            if matches!(pending.stage, Stage::Handshake) {
                 let why =
                     "it ended the handshake without a reason; does it use TLS, and trust our certificate?";
-                self.refusals.log(self.clock.mono(), &visitor.failure(self.side, why));
+                self.refusals.log(self.clock.mono(), &pending.failure(self.side, why));
             }
-            self.leave(token, false);
+            self.finish(token, false);
         }
     }
 
-    /// Gives up those whose time is over, and returns the time that the next one has.
+    /// Ends the connections whose deadlines have passed, and returns the time until the next deadline.
     fn expire(&mut self) -> Option<Duration> {
         loop {
-            let (&token, (_, deadline)) = self.visitors.first_key_value()?;
+            let (&token, (_, deadline)) = self.connections.first_key_value()?;
             match deadline.saturating_sub(self.clock.mono()) {
-                0 => self.give_up(token),
+                0 => self.time_out(token),
                 left => return Some(Duration::from_micros(left)),
             }
         }
     }
 
-    fn give_up(&mut self, token: Token) {
-        let Some((visitor, _)) = self.visitors.get(&token) else { return };
-        let passes = match &visitor.stage {
+    fn time_out(&mut self, token: Token) {
+        let Some((pending, _)) = self.connections.get(&token) else { return };
+        let is_admitted = match &pending.stage {
             // Clients of plain text often connect long before their first command.
             Stage::Silent(port) => !port.requires_tls,
             Stage::Handshake => {
                 let why = "it did not complete the handshake in time; does it use TLS?";
-                self.refusals.log(self.clock.mono(), &visitor.failure(self.side, why));
+                self.refusals.log(self.clock.mono(), &pending.failure(self.side, why));
                 false
             }
             Stage::Refused(_) => false,
         };
-        self.leave(token, passes);
+        self.finish(token, is_admitted);
     }
 
-    fn leave(&mut self, token: Token, passes: bool) {
-        let Some((Visitor { mut stream, address, dialled, stage }, _)) = self.visitors.remove(&token) else {
+    fn finish(&mut self, token: Token, is_admitted: bool) {
+        let Some((Pending { mut stream, address, dialled, stage }, _)) = self.connections.remove(&token)
+        else {
             return;
         };
-        let passes = self.poll.registry().deregister(&mut stream.socket).is_ok() && passes;
-        let has_failed = !passes && !matches!(stage, Stage::Silent(_));
-        // A loop that is gone needs no connections.
-        let _ = self.passed.send(Passage { stream: passes.then_some(stream), address, dialled, has_failed });
-        self.bell.ring();
+        let is_admitted = self.poll.registry().deregister(&mut stream.socket).is_ok() && is_admitted;
+        let has_failed = !is_admitted && !matches!(stage, Stage::Silent(_));
+        // This fails only if the event loop has ended.
+        let _ = self.results.send(Finished {
+            stream: is_admitted.then_some(stream),
+            address,
+            dialled,
+            has_failed,
+        });
+        self.wakeup.notify();
     }
 }

@@ -1,9 +1,9 @@
 //! TLS for clients, peers and tools. The manual's page "Security" explains how to operate it.
 //!
 //! ```text
-//! settings ─► files ─► credentials ─► Policy ─► doorway ─► Stream ─► event loop
-//!     ▲         ▲       (rustls)                (handshakes)  (a socket, and a Wire)
-//!     └ keeper ─┘ (reloads)
+//! settings ─► files ─► credentials ─► Policy ─► handshakes ─► Stream ─► event loop
+//!     ▲         ▲       (rustls)                (a thread)    (a socket, and a Wire)
+//!     └ reload ─┘
 //! ```
 //!
 //! Only `credentials`, `ca_chain` and `session` know rustls, and only they need the feature `tls`.
@@ -28,8 +28,8 @@ use std::sync::Arc;
 
 pub(crate) use credentials::dialler;
 pub(crate) use files::Files;
-pub(crate) use handshakes::{Doorway, Passage};
-pub(crate) use reload::{Keeper, Loaded};
+pub(crate) use handshakes::{Finished, Handshakes};
+pub(crate) use reload::{Loaded, TlsReloader};
 pub use settings::{AuthClients, PeerTlsMode, TlsFiles, TlsMode, TlsSettings};
 pub(crate) use stream::Stream;
 
@@ -77,7 +77,7 @@ pub(crate) fn refusal(text: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, text.into())
 }
 
-/// Whether `error` is a [`refusal`], which people have to know about.
+/// Whether `error` is a [`refusal`], which is worth a warning.
 pub(crate) fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
@@ -94,14 +94,14 @@ pub(crate) struct Port {
     /// Whether plain text is refused.
     pub(crate) requires_tls: bool,
     /// This node's certificate there.
-    certificate: Option<Standing>,
+    certificate: Option<OwnCertificate>,
     /// What may be unsafe about its CAs.
     warning: Option<String>,
 }
 
 /// What a node knows about a certificate of its own.
 #[derive(Debug, Clone)]
-struct Standing {
+struct OwnCertificate {
     /// The setting that names its file.
     flag: &'static str,
     /// When it expires, in milliseconds of Unix time.

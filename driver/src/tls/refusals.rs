@@ -1,4 +1,4 @@
-//! Logs refused connections. Whoever is refused tries again and again, and must not fill the log.
+//! Logs refused connections at a limited rate, because refused clients and peers keep retrying.
 
 use std::collections::BTreeSet;
 

@@ -5,21 +5,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io, thread};
 
-use super::{AuthClients, Files, Policy, Side, Standing, Tls, TlsSettings, credentials};
+use super::{AuthClients, Files, OwnCertificate, Policy, Side, Tls, TlsSettings, credentials};
 use crate::address::{self, Site};
 use crate::flags::{Choice, Usage};
 use crate::os::clock::unix_ms;
 use crate::os::stderr::{Stderr, timestamp};
 
 /// How often the files are read. Kubernetes and cert-manager replace them, and send no signal.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const DAY_MS: u64 = 86_400_000;
 
-/// From so long before a certificate expires, there is a warning each day.
+/// From this long before a certificate expires, a warning is logged each day.
 const NOTICE_MS: u64 = 14 * DAY_MS;
 
-/// A policy, and what it was made of.
+/// A policy, and the settings and files from which it was built.
 pub(crate) struct Loaded {
     site: Site,
     settings: TlsSettings,
@@ -45,7 +45,7 @@ impl Loaded {
         Ok(Self { site, settings, insecure, files, policy })
     }
 
-    fn certificates(&self) -> impl Iterator<Item = &Standing> {
+    fn certificates(&self) -> impl Iterator<Item = &OwnCertificate> {
         self.policy.clients.certificate.iter().chain(&self.policy.peers.certificate)
     }
 
@@ -54,12 +54,13 @@ impl Loaded {
         let tls = &self.settings;
         let modes =
             format!("tls-mode {}, peer-tls-mode {}", Choice::word(tls.mode()), Choice::word(tls.peer_mode()));
-        let date =
-            |own: &Standing| Some(format!("; {} is valid until {}", own.flag, timestamp(own.not_after?)));
+        let date = |own: &OwnCertificate| {
+            Some(format!("; {} is valid until {}", own.flag, timestamp(own.not_after?)))
+        };
         modes + &self.certificates().filter_map(date).collect::<String>()
     }
 
-    /// What is open to other machines.
+    /// The warning about ports that other machines can use without authentication.
     fn exposure(&self) -> Option<String> {
         let Self { site, settings, policy, .. } = self;
         let auth = settings.auth_clients();
@@ -77,26 +78,26 @@ impl Loaded {
 }
 
 /// The TLS of a running node, for any thread but the event loop's.
-pub(crate) struct Keeper(Mutex<State>);
+pub(crate) struct TlsReloader(Mutex<State>);
 
 struct State {
     loaded: Loaded,
     publish: Box<dyn Fn(Policy) + Send>,
     stderr: Stderr,
-    /// Why the last looks at the files failed, and how many in a row did.
+    /// Why the last checks of the files failed, and how many failed in a row.
     failure: Option<(Usage, u32)>,
     failures: u64,
-    /// When to look at the dates again, in milliseconds of Unix time.
+    /// When to check the expiry dates again, in milliseconds of Unix time.
     next_warning: u64,
 }
 
-impl fmt::Debug for Keeper {
+impl fmt::Debug for TlsReloader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Keeper").finish_non_exhaustive()
+        f.debug_struct("TlsReloader").finish_non_exhaustive()
     }
 }
 
-impl Keeper {
+impl TlsReloader {
     /// Watches the files for as long as the result lives, and gives each new policy to `publish`.
     pub(crate) fn start(
         loaded: Loaded,
@@ -109,16 +110,16 @@ impl Keeper {
         let mut state =
             State { loaded, publish: Box::new(publish), stderr, failure: None, failures: 0, next_warning: 0 };
         state.warn();
-        let keeper = Arc::new(Self(Mutex::new(state)));
-        let weak = Arc::downgrade(&keeper);
+        let tls_reloader = Arc::new(Self(Mutex::new(state)));
+        let weak = Arc::downgrade(&tls_reloader);
         thread::Builder::new().name("certificates".into()).spawn(move || {
             loop {
-                thread::sleep(LOOK);
-                let Some(keeper) = weak.upgrade() else { return };
-                keeper.state().look();
+                thread::sleep(CHECK_INTERVAL);
+                let Some(tls_reloader) = weak.upgrade() else { return };
+                tls_reloader.state().check_files();
             }
         })?;
-        Ok(keeper)
+        Ok(tls_reloader)
     }
 
     /// Changes the settings, and reads their files.
@@ -161,9 +162,10 @@ impl State {
         // A certificate that others will refuse does not replace one that works. One that has failed
         // already does not stand in the way of other changes.
         let has_failed =
-            |old: &Standing| old.flaw.is_some() || old.not_after.is_some_and(|at| at < unix_ms());
-        let worked =
-            |own: &&Standing| !self.loaded.certificates().any(|old| old.flag == own.flag && has_failed(old));
+            |old: &OwnCertificate| old.flaw.is_some() || old.not_after.is_some_and(|at| at < unix_ms());
+        let worked = |own: &&OwnCertificate| {
+            !self.loaded.certificates().any(|old| old.flag == own.flag && has_failed(old))
+        };
         if let Some(flaw) = new.certificates().filter(worked).find_map(|own| own.flaw.clone()) {
             return Err(Usage(flaw));
         }
@@ -174,13 +176,14 @@ impl State {
         Ok(())
     }
 
-    fn look(&mut self) {
+    fn check_files(&mut self) {
         let is_same = read(&self.loaded.settings).is_ok_and(|files| files == self.loaded.files);
         let before = self.failure.take();
         if !is_same && let Err(error) = self.change(|_| ()) {
             let count =
                 before.filter(|(old, _)| *old == error).map_or(1, |(_, count)| count.saturating_add(1));
-            // Not the first time: a certificate and its key are replaced one after the other.
+            // The first failure is not logged, because a certificate and its key are replaced one after the
+            // other.
             if count == 2 {
                 self.failures += 1;
                 self.stderr.error(format_args!("not reloaded, the old certificates stay: {}", error.0));
@@ -195,7 +198,7 @@ impl State {
     fn warn(&mut self) {
         let now = unix_ms();
         self.next_warning = now + DAY_MS;
-        let of_certificate = |own: &Standing| match (&own.flaw, own.not_after) {
+        let of_certificate = |own: &OwnCertificate| match (&own.flaw, own.not_after) {
             (Some(flaw), _) => Some(format!("{flaw}; others will refuse it")),
             (None, Some(at)) if at < now + NOTICE_MS => {
                 Some(format!("--{}: expires at {}; replace it", own.flag, timestamp(at)))

@@ -151,7 +151,7 @@ impl Client {
     /// without it, the session takes up space in the cluster until it expires.
     pub fn finish(mut self) {
         if let Some(session) = self.clerk.session() {
-            // If nobody takes it now, the session expires by itself.
+            // If this fails, the session expires by itself.
             let _ = self.read(&["SESSION", "CLOSE", &session.to_string()]);
         }
     }
@@ -170,7 +170,7 @@ impl Client {
         }
     }
 
-    /// Performs what the clerk asks for, and what it asks for in answer to that.
+    /// Performs the clerk's actions, and those that their results cause.
     fn perform(&mut self) {
         while !self.actions.is_empty() {
             let mut answers = Vec::new();
@@ -186,7 +186,7 @@ impl Client {
                     Action::Close { link } => drop(self.links.remove(&link)),
                     Action::Done { result, .. } => self.done = Some(result),
                     Action::WakeAt(at) => self.wake_at = Some(at),
-                    // A wish that this client does not know is not granted; the call ends at its deadline.
+                    // An unknown action of a newer library is ignored, and the call ends at its deadline.
                     _ => {}
                 }
             }

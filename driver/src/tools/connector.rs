@@ -64,26 +64,26 @@ impl Connector {
         Self { login: Some(Login(command)), ..self }
     }
 
-    /// Connects to the first address of `host:port` that answers. `patience` gives the time for each step.
+    /// Connects to the first address of `host:port` that answers. `timeout` gives the time for each step.
     pub(crate) fn connect(
         &self,
         address: &str,
-        patience: impl Fn() -> io::Result<Duration>,
+        timeout: impl Fn() -> io::Result<Duration>,
     ) -> io::Result<Stream<TcpStream>> {
         let mut last = io::Error::from(ErrorKind::AddrNotAvailable);
         for resolved in address.to_socket_addrs()? {
-            match TcpStream::connect_timeout(&resolved, patience()?) {
-                Ok(socket) => return self.open(socket, address::host(address), patience()?),
+            match TcpStream::connect_timeout(&resolved, timeout()?) {
+                Ok(socket) => return self.open(socket, address::host(address), timeout()?),
                 Err(error) => last = error,
             }
         }
         Err(last)
     }
 
-    fn open(&self, socket: TcpStream, host: &str, patience: Duration) -> io::Result<Stream<TcpStream>> {
+    fn open(&self, socket: TcpStream, host: &str, timeout: Duration) -> io::Result<Stream<TcpStream>> {
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(patience))?;
-        socket.set_write_timeout(Some(patience))?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
         let mut stream = Stream::plain(socket);
         if let Some(tls) = &self.tls {
             stream.secure(tls.open(self.server_name.as_deref().unwrap_or(host))?);

@@ -78,7 +78,7 @@ pub struct Fleet {
     own_flags: BTreeMap<u64, Vec<String>>,
     /// Nodes that run another build.
     own_executables: BTreeMap<u64, PathBuf>,
-    /// Nodes that are no founders, with those whom they are told of; `None` for all others.
+    /// The nodes that join, each with the nodes in its `--join` list. `None` stands for all others.
     joining: BTreeMap<u64, Option<BTreeSet<u64>>>,
     logs: Logs,
     running: BTreeMap<u64, Running>,
@@ -121,8 +121,8 @@ impl Fleet {
         self.add(place, Some(others.iter().copied().collect()));
     }
 
-    fn add(&mut self, place: Place, told: Option<BTreeSet<u64>>) {
-        self.joining.insert(place.id, told);
+    fn add(&mut self, place: Place, known: Option<BTreeSet<u64>>) {
+        self.joining.insert(place.id, known);
         if self.place(place.id).is_none() {
             self.places.push(place);
         }
@@ -157,11 +157,11 @@ impl Fleet {
 
     /// The command that runs node `id`, for a person or for [`start`](Self::start).
     pub fn command(&self, place: &Place) -> Command {
-        let told = self.joining.get(&place.id);
-        let joins = told.is_some();
-        let is_told = |p: &Place| told.and_then(Option::as_ref).is_none_or(|told| told.contains(&p.id));
+        let known = self.joining.get(&place.id);
+        let joins = known.is_some();
+        let is_known = |p: &Place| known.and_then(Option::as_ref).is_none_or(|known| known.contains(&p.id));
         let founds = |p: &&Place| {
-            if joins { p.id != place.id && is_told(p) } else { !self.joining.contains_key(&p.id) }
+            if joins { p.id != place.id && is_known(p) } else { !self.joining.contains_key(&p.id) }
         };
         let member = |p: &Place| format!("{}={}/{}", p.id, p.peer, p.client);
         let cluster: Vec<_> = self.places.iter().filter(founds).map(member).collect();
@@ -186,7 +186,7 @@ impl Fleet {
         let place = self.place(id).ok_or_else(missing)?;
         let mut command = self.command(place);
         command.arg("--exit-with-parent").stdin(Stdio::piped()).stdout(Stdio::piped());
-        // A Ctrl-C at the terminal is for the parent, which stops its nodes in its own way.
+        // Ctrl-C must reach only the parent, which then stops its nodes.
         command.process_group(0);
         if self.logs == Logs::Files {
             let file = self.log_file(id).ok_or_else(missing)?;

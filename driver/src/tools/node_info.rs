@@ -64,33 +64,34 @@ impl NodeInfo {
     }
 }
 
-/// What the nodes of a cluster say of themselves, each with the address at which it was asked: some nodes, in the order in which
-/// they are named, and then those that they name in turn.
+/// Iterates over the nodes of a cluster, with the address and the INFO of each. It asks the given nodes in
+/// order, and then the members that they name.
 #[derive(Debug)]
 pub(crate) struct Crawl<F> {
     connector: Connector,
     to_ask: VecDeque<String>,
     asked: BTreeSet<String>,
-    /// When to give up a node that is asked now.
+    /// Returns the deadline for the next node.
     until: F,
-    /// To the node that answered last, which has not been asked for the members that it knows; and when to give it up.
+    /// The connection to the node that answered last, and its deadline. That node has not been asked for its
+    /// members yet.
     open: Option<(BlockingConnection, Instant)>,
 }
 
 impl<F: FnMut() -> Instant> Crawl<F> {
-    /// Begins with the nodes at these addresses, and gives each node up at what `until` says when its turn comes.
+    /// Begins with the nodes at these addresses. `until` gives each node's deadline when its turn comes.
     pub(crate) fn new(connector: &Connector, addresses: &[String], until: F) -> Self {
         let to_ask = addresses.iter().cloned().collect();
         Self { connector: connector.clone(), to_ask, asked: BTreeSet::new(), until, open: None }
     }
 
-    /// Asks the node that came last, if it answered.
+    /// Sends a command to the last node, if it answered.
     pub(crate) fn ask(&mut self, command: &[&str]) -> io::Result<Value> {
         let (connection, until) = self.open.as_mut().ok_or(io::ErrorKind::NotConnected)?;
         connection.ask(command, *until)
     }
 
-    /// The connection to the node that came last, if it answered.
+    /// The connection to the last node, if it answered.
     pub(crate) fn into_connection(self) -> Option<BlockingConnection> {
         self.open.map(|(connection, _)| connection)
     }
@@ -101,7 +102,7 @@ impl<F: FnMut() -> Instant> Iterator for Crawl<F> {
 
     fn next(&mut self) -> Option<Self::Item> {
         if let Some((mut connection, until)) = self.open.take() {
-            // A node that cannot tell its members has still told what it is doing.
+            // The node's INFO counts even if it cannot list its members.
             self.to_ask.extend(members(&mut connection, until).unwrap_or_default());
         }
         while let Some(address) = self.to_ask.pop_front() {

@@ -20,22 +20,22 @@ use crate::disk::job_lane::run_job;
 use crate::disk::{Disk, SEGMENT_BYTES};
 use crate::os::process;
 
-/// What file systems keep at the top of an empty volume.
+/// The entries that file systems keep at the top of an empty volume.
 const OF_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
 
-/// What is left to do when a directory cannot be used and there is no majority to add its node to again.
-const ANOTHER: &str = "if the cluster has lost its majority, recover it from another node's directory";
+/// The advice when a directory is unusable, and no majority is left to add its node again.
+const TRY_ANOTHER: &str = "if the cluster has lost its majority, recover it from another node's directory";
 
-/// Why nothing could be read or made.
+/// Why a directory could not be read or created.
 #[derive(Debug)]
-pub(crate) enum SurvivorError {
+pub(crate) enum RecoveryError {
     /// The directory cannot be used.
     Directory(String),
     /// A disk failed.
     Disk(String),
 }
 
-impl fmt::Display for SurvivorError {
+impl fmt::Display for RecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Directory(text) | Self::Disk(text) => f.write_str(text),
@@ -43,7 +43,7 @@ impl fmt::Display for SurvivorError {
     }
 }
 
-impl SurvivorError {
+impl RecoveryError {
     fn disk(path: &Path, error: impl fmt::Display) -> Self {
         Self::Disk(format!("data directory {}: {error}", path.display()))
     }
@@ -55,7 +55,7 @@ impl SurvivorError {
     fn open(path: &Path, error: &OpenError) -> Self {
         match error {
             OpenError::Disk(error) => Self::disk(path, error),
-            error => Self::directory(path, format_args!("{error}; {ANOTHER}")),
+            error => Self::directory(path, format_args!("{error}; {TRY_ANOTHER}")),
         }
     }
 
@@ -64,12 +64,12 @@ impl SurvivorError {
             LoadError::Disk(
                 error @ (DiskError::Io(..) | DiskError::NoSpace(_) | DiskError::NotSynced(_)),
             ) => Self::disk(path, error),
-            error => Self::directory(path, format_args!("{error}; {ANOTHER}")),
+            error => Self::directory(path, format_args!("{error}; {TRY_ANOTHER}")),
         }
     }
 }
 
-impl From<LockError> for SurvivorError {
+impl From<LockError> for RecoveryError {
     fn from(error: LockError) -> Self {
         Self::Directory(error.to_string())
     }
@@ -77,7 +77,7 @@ impl From<LockError> for SurvivorError {
 
 /// What a disk holds, with everything in its log applied, committed or not.
 #[derive(Debug)]
-pub(crate) struct Survivor<S: StateMachine> {
+pub(crate) struct SourceDisk<S: StateMachine> {
     pub(crate) identity: Identity,
     /// The highest term that it knows.
     pub(crate) term: Term,
@@ -88,49 +88,50 @@ pub(crate) struct Survivor<S: StateMachine> {
     /// The configuration in force at the end of its log, committed or not.
     pub(crate) configuration: Configuration,
     pub(crate) replay: Replay<S>,
-    /// What a person should know of.
+    /// Warnings for the operator.
     pub(crate) notes: Vec<String>,
     /// Keeps nodes out of the directory, if it has the file that carries the lock.
     _disk: Disk,
 }
 
-impl<S: StateMachine> Survivor<S> {
-    /// Reads a member's directory, and keeps nodes out of it from then on; where that cannot be, a note says so. Writes nothing.
-    pub(crate) fn read(path: &Path) -> Result<Self, SurvivorError> {
+impl<S: StateMachine> SourceDisk<S> {
+    /// Reads a member's directory, and locks nodes out of it. If it cannot be locked, a note says so. Writes
+    /// nothing.
+    pub(crate) fn read(path: &Path) -> Result<Self, RecoveryError> {
         let disk = Disk::open_to_read(path)?;
-        let mut survivor = Self::read_from(&disk, path)?;
+        let mut source = Self::read_from(&disk, path)?;
         if !disk.is_locked() {
-            survivor.notes.push(format!(
+            source.notes.push(format!(
                 "the directory has no file '{}', so nothing prevents a node from starting in it; \
                  do not start one",
                 directory_lock::NAME
             ));
         }
-        Ok(survivor)
+        Ok(source)
     }
 
-    fn read_from(disk: &Disk, path: &Path) -> Result<Self, SurvivorError> {
+    fn read_from(disk: &Disk, path: &Path) -> Result<Self, RecoveryError> {
         let mut recovery = Recovery::inspecting();
         run_job(disk, &mut recovery);
-        let opened = recovery.take().map_err(|error| SurvivorError::open(path, &error))?;
+        let opened = recovery.take().map_err(|error| RecoveryError::open(path, &error))?;
         let Opened::Formed { identity, recovered, notes, .. } = opened else {
-            return Err(SurvivorError::open(path, &OpenError::Unformed));
+            return Err(RecoveryError::open(path, &OpenError::Unformed));
         };
-        // Nothing is made of what a node would refuse: the core judges it, and says what is in force.
+        // The core validates the data as it would at a start, and determines the configuration.
         let refused =
-            |why: &dyn fmt::Display| SurvivorError::directory(path, format_args!("{why}; {ANOTHER}"));
+            |why: &dyn fmt::Display| RecoveryError::directory(path, format_args!("{why}; {TRY_ANOTHER}"));
         let raft = Raft::new(Config::new(identity.node, 0), recovered.clone(), Now::new(0, 0))
             .map_err(|error| refused(&error))?;
         let (configuration, status) = (raft.configuration().clone(), raft.status());
         if configuration.members.is_empty() {
             // It joined, and its leader has sent it nothing yet.
-            return Err(SurvivorError::directory(path, "it contains nothing of its cluster's log"));
+            return Err(RecoveryError::directory(path, "it contains nothing of its cluster's log"));
         }
         let restored = recovered.snapshot.as_ref().map(|meta| {
             let file = FileName::snapshot(meta.id.last);
             let mut load = LoadSnapshot::new(&identity, meta.clone(), file, ReplicaRestorer::new());
             run_job(disk, &mut load);
-            load.take().map_err(|error| SurvivorError::load(path, &error))
+            load.take().map_err(|error| RecoveryError::load(path, &error))
         });
         let mut replay = Replay::new(recovered.snapshot.as_ref(), restored.transpose()?)
             .map_err(|error| refused(&error))?;
@@ -150,9 +151,14 @@ impl<S: StateMachine> Survivor<S> {
         self.last().index.saturating_sub(self.commit)
     }
 
-    /// Makes a new cluster of it, whose one node has `addresses`; its id.
-    pub(crate) fn refound(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
-        Founder { node: self.identity.node, term: self.term, replay: &self.replay }.found(site, addresses)
+    /// Creates a new cluster from this disk, whose one node has `addresses`. Returns the cluster's id.
+    pub(crate) fn refound(
+        &self,
+        destination: &Destination,
+        addresses: &Addresses,
+    ) -> Result<ClusterId, RecoveryError> {
+        Founder { node: self.identity.node, term: self.term, replay: &self.replay }
+            .found(destination, addresses)
     }
 }
 
@@ -166,20 +172,31 @@ pub(crate) struct Founder<'a, S: StateMachine> {
 
 impl<S: StateMachine> Founder<'_, S> {
     /// Returns the id of the cluster. No node opens the directory before it is whole and was read again.
-    pub(crate) fn found(&self, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
-        let disk = site.begin()?;
-        // What cannot be removed is not worth a second error: it stays marked, and the next attempt removes it.
-        let cluster = self.make(&disk, site, addresses).inspect_err(|_| drop(site.abandon(&disk)))?;
-        site.unmark(&disk)?;
+    pub(crate) fn found(
+        &self,
+        destination: &Destination,
+        addresses: &Addresses,
+    ) -> Result<ClusterId, RecoveryError> {
+        let disk = destination.begin()?;
+        // A failed cleanup is not reported: the directory stays marked, and the next attempt clears it.
+        let cluster =
+            self.make(&disk, destination, addresses).inspect_err(|_| drop(destination.abandon(&disk)))?;
+        destination.unmark(&disk)?;
         Ok(cluster)
     }
 
-    fn make(&self, disk: &Disk, site: &Site, addresses: &Addresses) -> Result<ClusterId, SurvivorError> {
-        let path = &site.path;
-        let random = || process::random_u128().map_err(|error| SurvivorError::disk(path, error));
+    fn make(
+        &self,
+        disk: &Disk,
+        destination: &Destination,
+        addresses: &Addresses,
+    ) -> Result<ClusterId, RecoveryError> {
+        let path = &destination.path;
+        let random = || process::random_u128().map_err(|error| RecoveryError::disk(path, error));
         let (cluster, fresh_disk) = (random()?, DiskId(random()?));
         let node = self.node;
-        // No record is written to the log but the first, and a node keeps no spare of another length than its own.
+        // Only the first record is written to the log. A node discards a spare segment of another length than
+        // its own.
         let settings = Settings { node, fresh_disk, segment_bytes: SEGMENT_BYTES, max_record_bytes: 0 };
         let remains = Remains {
             term: self.term,
@@ -191,52 +208,54 @@ impl<S: StateMachine> Founder<'_, S> {
         };
         let mut refounding = Refounding::new(settings, cluster, remains);
         run_job(disk, &mut refounding);
-        refounding.take().map_err(|error| SurvivorError::open(path, &error))?;
+        refounding.take().map_err(|error| RecoveryError::open(path, &error))?;
         if self.replay.version() != Version::FIRST {
-            // Earlier builds are to refuse the directory by name, not its snapshot.
+            // Earlier builds must refuse the directory by its identity, before they fail on its snapshot.
             let mut raise = RaiseIdentity::new();
             run_job(disk, &mut raise);
-            raise.take().map_err(|error| SurvivorError::disk(path, error))?;
+            raise.take().map_err(|error| RecoveryError::disk(path, error))?;
         }
-        let made = Survivor::<S>::read_from(disk, path)?;
+        let made = SourceDisk::<S>::read_from(disk, path)?;
         if made.last() != self.replay.applied() || made.replay.digest() != self.replay.digest() {
-            return Err(SurvivorError::disk(path, "the written data could not be read back"));
+            return Err(RecoveryError::disk(path, "the written data could not be read back"));
         }
         Ok(cluster)
     }
 }
 
-/// Where a new data directory is to be made. It may be a mount point, which cannot be renamed. So it is
-/// filled in place, and has the file [`UNFINISHED`] from before the first write until after the last.
+/// The path of a new data directory. It may be a mount point, which cannot be renamed. So it is filled in
+/// place, and has the file [`UNFINISHED`] from before the first write until after the last.
 #[derive(Debug)]
-pub(crate) struct Site {
+pub(crate) struct Destination {
     path: PathBuf,
     is_new: bool,
 }
 
-impl Site {
-    /// A site for the directory `name`, which is not there or empty, outside of the directory `old`. Makes nothing.
-    pub(crate) fn choose(name: &Path, old: &Path) -> Result<Self, SurvivorError> {
-        let refused = |what: &str| SurvivorError::Directory(format!("{} {what}", name.display()));
-        let site = Self { path: name.to_owned(), is_new: !name.exists() };
+impl Destination {
+    /// Checks that the directory `name` is missing or empty, and outside the directory `old`. Creates
+    /// nothing.
+    pub(crate) fn choose(name: &Path, old: &Path) -> Result<Self, RecoveryError> {
+        let refused = |what: &str| RecoveryError::Directory(format!("{} {what}", name.display()));
+        let destination = Self { path: name.to_owned(), is_new: !name.exists() };
         // A bare name has the parent "".
         let parent = name.parent().filter(|parent| *parent != Path::new("")).unwrap_or(Path::new("."));
-        let found = fs::canonicalize(if site.is_new { parent } else { name }).map_err(|error| {
+        let found = fs::canonicalize(if destination.is_new { parent } else { name }).map_err(|error| {
             refused(&format!("cannot be created: {}: {error}; create that directory first", parent.display()))
         })?;
-        if !site.is_new {
-            site.leftovers()?;
+        if !destination.is_new {
+            destination.leftovers()?;
         }
-        // Where there is none, reading it will say so.
+        // A missing old directory is reported when it is read.
         if fs::canonicalize(old).is_ok_and(|old| found.starts_with(old)) {
             return Err(refused("is inside the old directory, which must not change"));
         }
-        Ok(site)
+        Ok(destination)
     }
 
-    /// The files of an interrupted attempt. Any other file is an error, and so is a node's without the mark.
-    fn leftovers(&self) -> Result<Vec<FileName>, SurvivorError> {
-        let failed = |error: io::Error| SurvivorError::directory(&self.path, error);
+    /// The files of an interrupted attempt. Any other file is an error, and so is a node's file in an
+    /// unmarked directory.
+    fn leftovers(&self) -> Result<Vec<FileName>, RecoveryError> {
+        let failed = |error: io::Error| RecoveryError::directory(&self.path, error);
         let is_marked = fs::exists(self.path.join(UNFINISHED)).map_err(failed)?;
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path).map_err(failed)? {
@@ -246,7 +265,7 @@ impl Site {
                 Some(file) if is_marked => files.push(file),
                 _ if [directory_lock::NAME, UNFINISHED].contains(&&*name) || OF_VOLUME.contains(&&*name) => {}
                 _ => {
-                    return Err(SurvivorError::Directory(format!(
+                    return Err(RecoveryError::Directory(format!(
                         "{} exists already and is not empty: it has {name:?}; choose another directory",
                         self.path.display()
                     )));
@@ -257,46 +276,46 @@ impl Site {
     }
 
     /// Locks, empties and marks the directory.
-    fn begin(&self) -> Result<Disk, SurvivorError> {
+    fn begin(&self) -> Result<Disk, RecoveryError> {
         let disk = Disk::open_to_fill(&self.path)?;
-        // This looks again, under the lock: a node may have run here while the backup was read.
+        // This checks again, under the lock: a node may have run here while the backup was read.
         self.clear(&disk)?;
         let mark = File::create(self.path.join(UNFINISHED)).and_then(|file| file.sync_all());
-        mark.map_err(|error| SurvivorError::disk(&self.path, error))?;
+        mark.map_err(|error| RecoveryError::disk(&self.path, error))?;
         self.sync(&disk)?;
         Ok(disk)
     }
 
-    fn clear(&self, disk: &Disk) -> Result<(), SurvivorError> {
+    fn clear(&self, disk: &Disk) -> Result<(), RecoveryError> {
         for file in self.leftovers()? {
-            disk.perform(&DiskOp::Remove { file }).map_err(|error| SurvivorError::disk(&self.path, error))?;
+            disk.perform(&DiskOp::Remove { file }).map_err(|error| RecoveryError::disk(&self.path, error))?;
         }
         Ok(())
     }
 
-    fn unmark(&self, disk: &Disk) -> Result<(), SurvivorError> {
+    fn unmark(&self, disk: &Disk) -> Result<(), RecoveryError> {
         // No crash may keep this removal and lose an earlier change.
         self.sync(disk)?;
         fs::remove_file(self.path.join(UNFINISHED))
-            .map_err(|error| SurvivorError::disk(&self.path, error))?;
+            .map_err(|error| RecoveryError::disk(&self.path, error))?;
         self.sync(disk)
     }
 
     /// Removes what this attempt has made.
-    fn abandon(&self, disk: &Disk) -> Result<(), SurvivorError> {
+    fn abandon(&self, disk: &Disk) -> Result<(), RecoveryError> {
         self.clear(disk)?;
         // A directory that was there keeps the mark, or a node that waits for it would start empty.
         if self.is_new {
             self.unmark(disk)?;
             fs::remove_file(self.path.join(directory_lock::NAME))
                 .and_then(|()| fs::remove_dir(&self.path))
-                .map_err(|error| SurvivorError::disk(&self.path, error))?;
+                .map_err(|error| RecoveryError::disk(&self.path, error))?;
         }
         Ok(())
     }
 
-    fn sync(&self, disk: &Disk) -> Result<(), SurvivorError> {
-        disk.perform(&DiskOp::SyncDirectory).map(drop).map_err(|error| SurvivorError::disk(&self.path, error))
+    fn sync(&self, disk: &Disk) -> Result<(), RecoveryError> {
+        disk.perform(&DiskOp::SyncDirectory).map(drop).map_err(|error| RecoveryError::disk(&self.path, error))
     }
 }
 
@@ -350,8 +369,8 @@ mod tests {
     }
 
     fn refusal(name: &Path, old: &Path) -> String {
-        match Site::choose(name, old) {
-            Err(SurvivorError::Directory(text)) => text,
+        match Destination::choose(name, old) {
+            Err(RecoveryError::Directory(text)) => text,
             other => panic!("{other:?}"),
         }
     }
@@ -360,16 +379,16 @@ mod tests {
     fn what_is_made_is_a_cluster_of_its_own_and_the_old_directory_stays_as_it_was() {
         let (root, path) = old();
         let before = contents(&path);
-        let survivor = Survivor::<KvStore>::read(&path).unwrap();
-        assert_eq!((survivor.last(), survivor.uncommitted()), (LogId::new(0, 1), 0));
-        assert_eq!(survivor.configuration.members.len(), 2);
+        let source = SourceDisk::<KvStore>::read(&path).unwrap();
+        assert_eq!((source.last(), source.uncommitted()), (LogId::new(0, 1), 0));
+        assert_eq!(source.configuration.members.len(), 2);
         assert!(matches!(Disk::open(&path), Err(LockError::Held { .. })), "no node starts meanwhile");
         let new = root.path().join("new");
-        let site = Site::choose(&new, &path).unwrap();
-        let cluster = survivor.refound(&site, &addresses()).unwrap();
-        drop(survivor);
+        let destination = Destination::choose(&new, &path).unwrap();
+        let cluster = source.refound(&destination, &addresses()).unwrap();
+        drop(source);
         assert_eq!(contents(&path), before);
-        let made = Survivor::<KvStore>::read(&new).unwrap();
+        let made = SourceDisk::<KvStore>::read(&new).unwrap();
         assert_eq!((made.identity.cluster, made.identity.node), (Some(cluster), NodeId(1)));
         assert_ne!(made.identity.disk, DiskId(7));
         assert_ne!(cluster, 0xc1);
@@ -388,55 +407,55 @@ mod tests {
         fs::create_dir_all(volume.join("lost+found")).unwrap();
         std::os::unix::fs::symlink(&volume, &link).unwrap();
         let inode = volume.metadata().unwrap().ino();
-        let site = Site::choose(&link, &path).unwrap();
-        Survivor::<KvStore>::read(&path).unwrap().refound(&site, &addresses()).unwrap();
-        Survivor::<KvStore>::read(&volume).unwrap();
+        let destination = Destination::choose(&link, &path).unwrap();
+        SourceDisk::<KvStore>::read(&path).unwrap().refound(&destination, &addresses()).unwrap();
+        SourceDisk::<KvStore>::read(&volume).unwrap();
         assert!(volume.metadata().unwrap().ino() == inode && volume.join("lost+found").is_dir());
     }
 
     #[test]
     fn an_interrupted_attempt_is_refused_by_nodes_and_replaced_by_the_next() {
         let (root, path) = old();
-        let survivor = Survivor::<KvStore>::read(&path).unwrap();
-        let founder = Founder { node: NodeId(1), term: 0, replay: &survivor.replay };
+        let source = SourceDisk::<KvStore>::read(&path).unwrap();
+        let founder = Founder { node: NodeId(1), term: 0, replay: &source.replay };
         let new = root.path().join("new");
         // It ends before its first write, and after its last.
         for has_written in [false, true] {
-            let site = Site::choose(&new, &path).unwrap();
-            let disk = site.begin().unwrap();
+            let destination = Destination::choose(&new, &path).unwrap();
+            let disk = destination.begin().unwrap();
             if has_written {
-                founder.make(&disk, &site, &addresses()).unwrap();
+                founder.make(&disk, &destination, &addresses()).unwrap();
             }
             drop(disk);
             assert!(matches!(Disk::open(&new), Err(LockError::Unfinished { .. })));
             assert!(
-                Survivor::<KvStore>::read(&new).unwrap_err().to_string().contains("run that command again")
+                SourceDisk::<KvStore>::read(&new).unwrap_err().to_string().contains("run that command again")
             );
         }
-        let site = Site::choose(&new, &path).unwrap();
+        let destination = Destination::choose(&new, &path).unwrap();
         fs::write(new.join("segment-0000000000000009"), "half").unwrap();
         fs::write(new.join("thesis"), "mine").unwrap();
-        let refused = survivor.refound(&site, &addresses()).unwrap_err().to_string();
+        let refused = source.refound(&destination, &addresses()).unwrap_err().to_string();
         assert!(refused.contains("it has \"thesis\""), "{refused}");
         assert!(new.join("identity").exists(), "nothing was removed");
         fs::remove_file(new.join("thesis")).unwrap();
-        let cluster = survivor.refound(&site, &addresses()).unwrap();
+        let cluster = source.refound(&destination, &addresses()).unwrap();
         assert!(!new.join("segment-0000000000000009").exists());
-        survivor.refound(&site, &addresses()).expect_err("a finished directory is not replaced");
-        assert_eq!(Survivor::<KvStore>::read(&new).unwrap().identity.cluster, Some(cluster));
+        source.refound(&destination, &addresses()).expect_err("a finished directory is not replaced");
+        assert_eq!(SourceDisk::<KvStore>::read(&new).unwrap().identity.cluster, Some(cluster));
     }
 
     #[test]
     fn an_attempt_that_fails_leaves_nothing_that_a_node_would_open() {
         let (root, path) = old();
-        let survivor = Survivor::<KvStore>::read(&path).unwrap();
-        let site = Site::choose(&root.path().join("new"), &path).unwrap();
+        let source = SourceDisk::<KvStore>::read(&path).unwrap();
+        let destination = Destination::choose(&root.path().join("new"), &path).unwrap();
         // No configuration takes such an address, so that what was written cannot be read.
         let addresses = Addresses { peer: "p".repeat(1 << 25), client: "c:1".into() };
-        survivor.refound(&site, &addresses).unwrap_err();
+        source.refound(&destination, &addresses).unwrap_err();
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 1);
         let volume = tempfile::tempdir().unwrap();
-        survivor.refound(&Site::choose(volume.path(), &path).unwrap(), &addresses).unwrap_err();
+        source.refound(&Destination::choose(volume.path(), &path).unwrap(), &addresses).unwrap_err();
         assert_eq!(
             contents(volume.path()).into_keys().collect::<Vec<_>>(),
             [directory_lock::NAME, UNFINISHED]
@@ -458,15 +477,15 @@ mod tests {
     #[test]
     fn without_its_lock_a_directory_is_read_and_a_note_says_what_that_means() {
         let (_root, path) = old();
-        assert!(Survivor::<KvStore>::read(&path).unwrap().notes.is_empty());
+        assert!(SourceDisk::<KvStore>::read(&path).unwrap().notes.is_empty());
         fs::remove_file(path.join(directory_lock::NAME)).unwrap();
-        let survivor = Survivor::<KvStore>::read(&path).unwrap();
-        assert!(survivor.notes.iter().any(|note| note.contains("no file 'lock'")), "{:?}", survivor.notes);
+        let source = SourceDisk::<KvStore>::read(&path).unwrap();
+        assert!(source.notes.iter().any(|note| note.contains("no file 'lock'")), "{:?}", source.notes);
         assert!(!path.join(directory_lock::NAME).exists(), "nothing is written");
     }
 
     #[test]
-    fn what_a_node_would_refuse_is_no_survivor() {
+    fn a_disk_that_a_node_would_refuse_is_refused() {
         let entry = |term, kind, data: &[u8]| Entry {
             id: LogId::new(term, 2),
             kind,
@@ -480,29 +499,29 @@ mod tests {
             let (_root, path) = old_with(|founding| {
                 founding.entries = founding.entries.iter().cloned().chain([entry]).collect();
             });
-            let text = match Survivor::<KvStore>::read(&path) {
-                Err(SurvivorError::Directory(text)) => text,
+            let text = match SourceDisk::<KvStore>::read(&path) {
+                Err(RecoveryError::Directory(text)) => text,
                 other => panic!("{other:?}"),
             };
-            assert!(text.contains(expected) && text.ends_with(ANOTHER), "{text}");
+            assert!(text.contains(expected) && text.ends_with(TRY_ANOTHER), "{text}");
         }
     }
 
     #[test]
-    fn a_member_that_was_sent_nothing_is_no_survivor() {
+    fn a_member_that_was_sent_nothing_is_refused() {
         let (_root, path) = old_with(|founding| {
             (founding.entries, founding.commit) = (Entries::empty(), 0);
         });
-        let text = Survivor::<KvStore>::read(&path).unwrap_err().to_string();
+        let text = SourceDisk::<KvStore>::read(&path).unwrap_err().to_string();
         assert!(text.ends_with("it contains nothing of its cluster's log"), "{text}");
     }
 
     #[test]
     fn a_directory_that_no_node_left_is_refused() {
         let root = tempfile::tempdir().unwrap();
-        let error = Survivor::<KvStore>::read(root.path()).unwrap_err();
-        assert!(matches!(&error, SurvivorError::Directory(text) if text.contains("belongs to no cluster")));
-        assert!(Survivor::<KvStore>::read(&root.path().join("missing")).is_err());
+        let error = SourceDisk::<KvStore>::read(root.path()).unwrap_err();
+        assert!(matches!(&error, RecoveryError::Directory(text) if text.contains("belongs to no cluster")));
+        assert!(SourceDisk::<KvStore>::read(&root.path().join("missing")).is_err());
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0, "nothing was created");
     }
 }

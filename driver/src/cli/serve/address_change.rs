@@ -17,33 +17,33 @@ use crate::cli::connect_flags::Credentials;
 use crate::cli::{Failure, member};
 use crate::handle::Handle;
 use crate::os::stderr::Stderr;
-use crate::tls::Keeper;
+use crate::tls::TlsReloader;
 use crate::tools::connector::Connector;
 
 /// The file with `PEER/CLIENT` of the last start.
 const NAME: &str = "addresses";
 
-/// How long to wait before the cluster is told again.
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A node is elsewhere than it was.
+/// A node's new addresses, which the cluster may not know yet.
 #[derive(Debug)]
-pub(super) struct Relocation {
+pub(super) struct AddressChange {
     file: PathBuf,
     here: Addresses,
 }
 
-impl Relocation {
-    /// Compares where a node is by its settings with what they said when `directory` was last in use.
+impl AddressChange {
+    /// Compares the node's addresses with those of the last start in `directory`.
     pub(super) fn find(directory: &Path, here: &Addresses) -> Option<Self> {
-        let relocation = Self { file: directory.join(NAME), here: here.clone() };
-        let before = fs::read_to_string(&relocation.file).unwrap_or_default();
+        let change = Self { file: directory.join(NAME), here: here.clone() };
+        let before = fs::read_to_string(&change.file).unwrap_or_default();
         match before.trim() {
             "" => {
-                relocation.remember();
+                change.remember();
                 None
             }
-            before => (before != relocation.text()).then_some(relocation),
+            before => (before != change.text()).then_some(change),
         }
     }
 
@@ -51,41 +51,44 @@ impl Relocation {
         format!("{}/{}", self.here.peer, self.here.client)
     }
 
-    /// A disk that is full keeps the old file, and the next start finds the cluster told already.
+    /// Stores the addresses. On a full disk the old file stays, and the next start finds the cluster updated
+    /// already.
     fn remember(&self) {
         let new = self.file.with_extension("new");
         let _ = fs::write(&new, self.text() + "\n").and_then(|()| fs::rename(&new, &self.file));
     }
 
-    /// Tells the cluster of node `id`, beside all else that the process does. `nodes` are client addresses.
-    pub(super) fn tell(
+    /// Changes the addresses of node `id` in the cluster, on a thread of its own. `nodes` are client
+    /// addresses.
+    pub(super) fn apply(
         self,
         id: NodeId,
         own: Handle,
         nodes: Vec<String>,
-        keeper: Weak<Keeper>,
+        tls_reloader: Weak<TlsReloader>,
         stderr: Stderr,
     ) {
-        let tell = move || {
-            let mut complaint = String::new();
+        let apply = move || {
+            let mut last_error = String::new();
             loop {
-                // A copy of a directory is elsewhere too. It is refused, and never hears of a leader.
+                // A copy of a directory has new addresses too. It must change nothing, and it never hears of
+                // a leader.
                 if own
                     .status()
                     .wait()
                     .is_ok_and(|facts| facts.node.raft.is_some_and(|raft| raft.leader.is_some()))
                 {
-                    let tls = keeper.upgrade().and_then(|keeper| keeper.dialler());
+                    let tls = tls_reloader.upgrade().and_then(|tls_reloader| tls_reloader.dialler());
                     let login = Credentials::default().connector().unwrap_or_default();
                     match member::relocate(id, &self.here, &nodes, Connector { tls, ..login }) {
                         Ok(()) => break,
-                        Err(Failure::Failed { text, .. }) if text != complaint => {
+                        Err(Failure::Failed { text, .. }) if text != last_error => {
                             stderr.warn(format_args!(
                                 "could not change this node's address in the cluster to {}: {text}; \
                                  'quorate member move' can do it",
                                 self.text()
                             ));
-                            complaint = text;
+                            last_error = text;
                         }
                         Err(_) => {}
                     }
@@ -95,8 +98,8 @@ impl Relocation {
             self.remember();
             stderr.note(format_args!("changed this node's address in the cluster to {}", self.text()));
         };
-        // Without a thread the next start does it, or a person, whom the log tells how.
-        let _ = thread::Builder::new().name("relocation".into()).spawn(tell);
+        // If the thread cannot start, the next start tries again.
+        let _ = thread::Builder::new().name("relocation".into()).spawn(apply);
     }
 }
 
@@ -109,7 +112,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let find = |peer: &str| {
             let here = Addresses { peer: peer.into(), client: "h:2".into() };
-            Relocation::find(directory.path(), &here)
+            AddressChange::find(directory.path(), &here)
         };
         assert!(find("h:1").is_none(), "a first start is no move");
         assert!(find("h:1").is_none());

@@ -11,7 +11,7 @@ use quorate::gateway::Service;
 use quorate::node::Fault;
 use quorate::raft::NodeId;
 
-use self::address_change::Relocation;
+use self::address_change::AddressChange;
 use self::reload::Reloader;
 use super::{Failure, NOT_DONE};
 use crate::address::{self, Site};
@@ -71,7 +71,7 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     }
 }
 
-/// Reads the command line; `None` if it asks for help. Touches nothing but names of hosts.
+/// Reads the command line and the settings, and resolves host names. `None` if it asks for help.
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     let (mut given, mut config, mut exit_with_parent) = (Vec::<Given>::new(), None, false);
@@ -186,26 +186,26 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     ignored_variables().for_each(|text| stderr.warn(text));
     let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
     let here = site.members.get(&site.id).filter(|_| founds);
-    let moved = here.and_then(|here| Relocation::find(&site.directory, here));
+    let moved = here.and_then(|here| AddressChange::find(&site.directory, here));
     let mut server = prepared.open::<S>(&chosen.settings, stop, stderr.clone(), notifier.clone())?;
-    let keeper = server.keeper();
+    let tls_reloader = server.tls_reloader();
     if let Some(moved) = moved {
         let others = site.members.values().map(|at| at.client.clone());
         let nodes = [site.listen_client.to_string()].into_iter().chain(others).collect();
-        moved.tell(site.id, server.handle(), nodes, keeper.clone(), stderr.clone());
+        moved.apply(site.id, server.handle(), nodes, tls_reloader.clone(), stderr.clone());
     }
     let mut reloader = Reloader {
         sources,
         first: chosen.clone(),
         last: chosen,
         commands: S::commands(),
-        keeper,
+        tls_reloader,
         mailbox: server.mailbox(),
         notifier: notifier.clone(),
         stderr: stderr.clone(),
     };
     signals::on_hangup(move || reloader.run()).map_err(ServerError::System)?;
-    // Not when a leader is known: the first of three nodes would never be up.
+    // Readiness does not wait for a leader, or the first of three nodes would never be ready.
     let ready = || {
         announce(site);
         notifier.send("READY=1");
@@ -219,7 +219,7 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     }
 }
 
-/// Why the node stopped. It knows its files by their names; a person with several nodes also needs to know where they are.
+/// Why the node halted. A fault names only a file, so this adds the directory.
 fn halted(fault: &Fault, site: &Site) -> String {
     match fault {
         Fault::Directory(_) | Fault::Disk(_) => {
@@ -291,7 +291,7 @@ mod tests {
         let clients = allowed.trim().parse().map_or(0, |allowed: usize| allowed.min(300));
         let listener = bind("listen-client", "127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        // Nobody takes them. One that the queue has no room for is answered only when it has.
+        // Nothing accepts them, and a connection beyond the backlog would time out.
         let patience = std::time::Duration::from_secs(5);
         let connect = |_| std::net::TcpStream::connect_timeout(&address, patience);
         let waiting: Result<Vec<_>, _> = (0..clients).map(connect).collect();

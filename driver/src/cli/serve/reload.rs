@@ -4,21 +4,21 @@ use std::sync::Weak;
 
 use quorate::gateway::Commands;
 
-use crate::event_loop::mailbox::{Letter, Mailbox};
+use crate::event_loop::mailbox::{Mailbox, Message};
 use crate::flags::Usage;
 use crate::monitor::Notifier;
 use crate::os::stderr::Stderr;
 use crate::settings::sources::Sources;
 use crate::settings::{Changes, Chosen};
-use crate::tls::Keeper;
+use crate::tls::TlsReloader;
 
 pub(super) struct Reloader {
     pub(super) sources: Sources,
-    /// What they said at the start, and at the last reload.
+    /// The settings of the start, and of the last reload.
     pub(super) first: Chosen,
     pub(super) last: Chosen,
     pub(super) commands: &'static Commands,
-    pub(super) keeper: Weak<Keeper>,
+    pub(super) tls_reloader: Weak<TlsReloader>,
     pub(super) mailbox: Mailbox,
     pub(super) notifier: Notifier,
     pub(super) stderr: Stderr,
@@ -34,21 +34,21 @@ impl Reloader {
     }
 
     fn reload(&mut self) -> Result<(), Usage> {
-        let Some(keeper) = self.keeper.upgrade() else { return Ok(()) };
+        let Some(tls_reloader) = self.tls_reloader.upgrade() else { return Ok(()) };
         let new = self.sources.gather()?;
-        let users = Letter::users(new.settings.aclfile.as_deref(), self.commands)?;
+        let users = Message::users(new.settings.aclfile.as_deref(), self.commands)?;
         let fixed: Vec<_> =
             new.differences(&self.first, Changes::Start).into_iter().map(|(name, _)| name).collect();
         if !fixed.is_empty() {
             self.stderr.warn(format_args!("only a restart changes {}", fixed.join(", ")));
         }
-        keeper.change(|tls| tls.clone_from(&new.settings.tls))?;
+        tls_reloader.change(|tls| tls.clone_from(&new.settings.tls))?;
         if new.settings.aclfile.is_some() || self.last.settings.aclfile.is_some() {
             self.stderr.audit("audit: SIGHUP reloaded the users of the aclfile");
             self.mailbox.post(users);
         }
         // What CONFIG SET has changed stays, unless the file says something new.
-        self.mailbox.post(Letter::Settings(new.differences(&self.last, Changes::Set)));
+        self.mailbox.post(Message::Settings(new.differences(&self.last, Changes::Set)));
         self.last = new;
         Ok(())
     }

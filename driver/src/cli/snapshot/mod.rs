@@ -18,15 +18,15 @@ use quorate::storage::{BackupError, BackupMeta, BackupReader};
 
 pub(super) use output::Output;
 
-use super::arguments::Line;
-use super::connect_flags::{Reach, print_help};
+use super::arguments::Arguments;
+use super::connect_flags::{ConnectFlags, print_help};
 use super::nodes::Nodes;
 use super::{Failure, complain, named, recover, say};
 use crate::event_loop::backups::PIECE;
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::os::json::quoted;
 use crate::os::stderr::timestamp;
-use crate::tools::recovery::{Founder, Site};
+use crate::tools::recovery::{Destination, Founder};
 
 const HELP: &str = "\
 usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]
@@ -62,16 +62,15 @@ pub(super) struct Contents {
 pub(super) type Inspect = fn(&mut dyn Read) -> io::Result<Contents>;
 
 pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<(), Failure> {
-    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
+    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
     let done = match parser.value().unwrap_or_default().to_str() {
-        Some("save") => Line::parse("snapshot save", parser, &["stale"], Some(&mut reach))?
-            .map(|line| save(&line, &reach, inspect)),
-        Some("status") => {
-            Line::parse("snapshot status", parser, &["json"], None)?.map(|line| status(&line, inspect))
-        }
+        Some("save") => Arguments::parse("snapshot save", parser, &["stale"], Some(&mut target))?
+            .map(|arguments| save(&arguments, &target, inspect)),
+        Some("status") => Arguments::parse("snapshot status", parser, &["json"], None)?
+            .map(|arguments| status(&arguments, inspect)),
         Some("restore") => {
-            Line::parse("snapshot restore", parser, &["into=", "id=", "peer=", "client=", "yes"], None)?
-                .map(|line| restore::<S::Machine>(&line))
+            Arguments::parse("snapshot restore", parser, &["into=", "id=", "peer=", "client=", "yes"], None)?
+                .map(|arguments| restore::<S::Machine>(&arguments))
         }
         Some("--help" | "-h") => None,
         _ => {
@@ -87,35 +86,36 @@ pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<()
     })
 }
 
-fn save(line: &Line, reach: &Reach, inspect: Inspect) -> Result<(), Failure> {
-    let ([file], nodes) = (line.exactly(["FILE"])?, Nodes::new(reach)?);
+fn save(arguments: &Arguments, target: &ConnectFlags, inspect: Inspect) -> Result<(), Failure> {
+    let ([file], nodes) = (arguments.exactly(["FILE"])?, Nodes::new(target)?);
     let mut output = Output::create(file.as_ref(), true)?;
-    let (address, contents) = save::save(&nodes, line.flag("stale").is_some(), inspect, &mut output)?;
+    let (address, contents) = save::save(&nodes, arguments.flag("stale").is_some(), inspect, &mut output)?;
     let report = if output.is_file() { say } else { complain };
     output.commit()?;
     report(format!("saved {} from {address}\n{}", file.display(), contents.table()));
     Ok(())
 }
 
-fn status(line: &Line, inspect: Inspect) -> Result<(), Failure> {
-    let [file] = line.exactly(["FILE"])?;
+fn status(arguments: &Arguments, inspect: Inspect) -> Result<(), Failure> {
+    let [file] = arguments.exactly(["FILE"])?;
     let contents = with_file(file, inspect)?;
-    say(if line.flag("json").is_some() { contents.json() } else { contents.table() });
+    say(if arguments.flag("json").is_some() { contents.json() } else { contents.table() });
     Ok(())
 }
 
-fn restore<S: StateMachine>(line: &Line) -> Result<(), Failure> {
-    let ([file], into) = (line.exactly(["FILE"])?, line.required("into")?);
-    let node = NodeId(flags::number("id", &line.required("id")?, 1..=u64::MAX)?);
-    let address = |flag| recover::reachable(flag, line.required(flag)?);
+fn restore<S: StateMachine>(arguments: &Arguments) -> Result<(), Failure> {
+    let ([file], into) = (arguments.exactly(["FILE"])?, arguments.required("into")?);
+    let node = NodeId(flags::number("id", &arguments.required("id")?, 1..=u64::MAX)?);
+    let address = |flag| recover::reachable(flag, arguments.required(flag)?);
     let addresses = Addresses { peer: address("peer")?, client: address("client")? };
     if addresses.peer == addresses.client {
         return Err(Usage::flag("peer", "is also the address for clients; use two different ones").into());
     }
-    let site = Site::choose(into.as_ref(), file.as_ref()).map_err(|error| recover::failure("into", error))?;
+    let destination =
+        Destination::choose(into.as_ref(), file.as_ref()).map_err(|error| recover::failure("into", error))?;
     let (contents, restored) = with_file(file, load::<S>)?;
     let founder = Founder { node, term: contents.meta.point.last.term, replay: &restored.into() };
-    let cluster = founder.found(&site, &addresses).map_err(|error| recover::failure("into", error))?;
+    let cluster = founder.found(&destination, &addresses).map_err(|error| recover::failure("into", error))?;
     say(format_args!(
         "{}\n\ndone: cluster {cluster:032x} of node {node}, in {}\n",
         contents.table(),

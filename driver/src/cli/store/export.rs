@@ -5,7 +5,7 @@ use std::fs;
 use lexopt::Parser;
 
 use super::dump::{self, json, rdb};
-use crate::cli::arguments::Line;
+use crate::cli::arguments::Arguments;
 use crate::cli::snapshot::{Output, with_file};
 use crate::cli::{Failure, complain, print, say};
 use crate::flags::{Choice, Usage};
@@ -31,12 +31,12 @@ impl Choice for Format {
 }
 
 pub(super) fn run(parser: Parser) -> Result<(), Failure> {
-    let Some(line) = Line::parse("export", parser, &["format="], None)? else {
+    let Some(arguments) = Arguments::parse("export", parser, &["format="], None)? else {
         print(HELP);
         return Ok(());
     };
-    let [from, to] = line.exactly(["SNAPSHOT", "FILE"])?;
-    let format = Format::parse("format", &line.required("format")?)?;
+    let [from, to] = arguments.exactly(["SNAPSHOT", "FILE"])?;
+    let format = Format::parse("format", &arguments.required("format")?)?;
     if matches!([from, to].map(fs::canonicalize), [Ok(from), Ok(to)] if from == to) {
         return Err(Usage(format!("{} is the backup itself: name another file", to.display())).into());
     }

@@ -9,8 +9,8 @@ use quorate::codec::resp::{Value, write};
 use quorate::kv::{Item, MAX_KEY, MAX_VALUE};
 
 use super::dump::{Dump, Entry};
-use crate::cli::arguments::Line;
-use crate::cli::connect_flags::{Reach, print_help};
+use crate::cli::arguments::Arguments;
+use crate::cli::connect_flags::{ConnectFlags, print_help};
 use crate::cli::nodes::{Nodes, accepted};
 use crate::cli::{Failure, say};
 use crate::flags::{self, Choice, LOCAL_NODES, Usage};
@@ -49,23 +49,27 @@ impl Choice for Existing {
 }
 
 pub(super) fn run(parser: Parser) -> Result<(), Failure> {
-    let mut reach = Reach::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
-    let Some(line) =
-        Line::parse("import", parser, &["existing=", "strings-only", "db=", "dry-run"], Some(&mut reach))?
+    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
+    let Some(arguments) = Arguments::parse(
+        "import",
+        parser,
+        &["existing=", "strings-only", "db=", "dry-run"],
+        Some(&mut target),
+    )?
     else {
         print_help(HELP);
         return Ok(());
     };
-    let [file] = line.exactly(["FILE"])?;
+    let [file] = arguments.exactly(["FILE"])?;
     let existing =
-        line.flag("existing").map_or(Ok(Existing::Replace), |word| Choice::parse("existing", word))?;
-    let db = line.flag("db").map_or(Ok(0), |number| flags::number("db", number, 0..=u32::MAX.into()))?;
+        arguments.flag("existing").map_or(Ok(Existing::Replace), |word| Choice::parse("existing", word))?;
+    let db = arguments.flag("db").map_or(Ok(0), |number| flags::number("db", number, 0..=u32::MAX.into()))?;
     let (name, mut census) = (file.display(), Census { db, now: unix_ms(), ..Census::default() });
     let unusable = |error: io::Error| Usage(format!("{name}: {error}; nothing was written"));
     let mut dump = Dump::open(file.as_ref(), census.now).map_err(unusable)?;
     dump.each(&mut |entry| census.count(entry)).map_err(unusable)?;
     if !census.left_out.is_empty() {
-        if line.flag("strings-only").is_none() {
+        if arguments.flag("strings-only").is_none() {
             let why = "Quorate keeps strings only, in one database: --strings-only leaves them out";
             return Err(
                 Usage(format!("{name} has {}, and {why}; nothing was written", census.describe())).into()
@@ -76,7 +80,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     if census.expired > 0 {
         say(format_args!("left out: {} keys that have expired", census.expired));
     }
-    if line.flag("dry-run").is_some() {
+    if arguments.flag("dry-run").is_some() {
         say(format_args!(
             "{} keys can come in, which count {} bytes for maxmemory",
             census.keys, census.bytes
@@ -85,7 +89,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     }
     let batch = Batch { existing, ..Batch::EMPTY };
     let mut sender = Sender {
-        nodes: Nodes::new(&reach)?,
+        nodes: Nodes::new(&target)?,
         connection: None,
         needed: census.bytes,
         batch,

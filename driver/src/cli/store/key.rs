@@ -9,7 +9,7 @@ use lexopt::{Arg, Parser};
 use quorate::codec::resp::Value;
 
 use crate::cli::call::failure;
-use crate::cli::connect_flags::{Reach, print_help};
+use crate::cli::connect_flags::{ConnectFlags, print_help};
 use crate::cli::{Failure, NO_SUCH_KEY};
 use crate::flags::{LOCAL_NODES, Usage};
 
@@ -71,7 +71,7 @@ was done.
 
 struct Options {
     words: Vec<OsString>,
-    reach: Reach,
+    target: ConnectFlags,
 }
 
 pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
@@ -81,12 +81,12 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
     };
     let mut command = vec![verb.redis().as_bytes().to_vec()];
     command.extend(options.words.into_iter().map(OsStringExt::into_vec));
-    let mut client = options.reach.client()?;
+    let mut client = options.target.client()?;
     let reply = match verb {
         Verb::Get => client.read(&command),
         _ => client.write(&command),
     };
-    let reply = reply.map_err(|error| failure(&error, &client, &options.reach))?;
+    let reply = reply.map_err(|error| failure(&error, &client, &options.target))?;
     let shown = show(verb, reply);
     client.finish();
     shown
@@ -94,14 +94,15 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
 
 fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
-    let (mut words, mut reach) = (Vec::new(), Reach::new(&LOCAL_NODES, Duration::from_secs(10), 3_600_000));
+    let (mut words, mut target) =
+        (Vec::new(), ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(10), 3_600_000));
     let wanted = 1 + usize::from(verb.takes_value());
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
-            Arg::Long(flag) if Reach::takes(flag) => {
+            Arg::Long(flag) if ConnectFlags::takes(flag) => {
                 let flag = flag.to_owned();
-                reach.take(verb.name(), &flag, &mut parser)?;
+                target.take(verb.name(), &flag, &mut parser)?;
             }
             Arg::Value(word) if words.len() < wanted => words.push(word),
             other => return Err(refused(other.unexpected())),
@@ -110,7 +111,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let missing = match words.len() {
         0 => "KEY",
         n if n < wanted => "VALUE",
-        _ => return Ok(Some(Options { words, reach })),
+        _ => return Ok(Some(Options { words, target })),
     };
     let name = verb.name();
     Err(Usage(format!("{name}: {missing} is missing; see 'quorate {name} --help'")))

@@ -1,7 +1,7 @@
 //! Reads or writes many sockets with one system call (`io_uring`).
 //!
-//! A client with one request in flight costs one read and one write. With the kernel's defences against
-//! speculative execution, entering and leaving it takes a microsecond each time. The performance page has
+//! A client with one request in flight costs one read and one write. With the mitigations of speculative
+//! execution, each system call takes a microsecond to enter and leave the kernel. The page "Performance" says
 //! what the ring saves.
 //!
 //! Nothing here is asynchronous. No transfer waits for its socket, and all have ended when a function

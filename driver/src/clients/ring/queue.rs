@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(statuses.map(is_unfiltered), [true, true, false]);
     }
 
-    /// The tests of the ring end early without one, so a fault in `new` would silence them all.
+    /// The tests of the ring return early without one, so a bug in `new` would disable them all.
     #[test]
     fn a_ring_is_missing_only_if_the_system_denies_it() {
         let is_allowed = fs::read_to_string("/proc/self/status").is_ok_and(|status| is_unfiltered(&status));

@@ -18,24 +18,24 @@ use quorate::storage::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileNa
 
 use self::pacer::Pacer;
 use crate::disk::Disk;
-use crate::disk::page_cache::Trail;
-use crate::os::wakeup::Bell;
+use crate::disk::page_cache::CachedRange;
+use crate::os::wakeup::Wakeup;
 
-/// What is no longer needed is dropped for so long at a time.
-const DROP: Duration = Duration::from_micros(500);
+/// Garbage is freed for this long between two rests.
+const DROP_TIME: Duration = Duration::from_micros(500);
 
-/// Zeros that nobody waits for are written and made durable by so many.
+/// Background zeros are written and synced in pieces of this size.
 const ZEROS: u64 = 256 << 10;
 
-/// What a lane is given.
+/// One item in a lane's queue.
 enum Work<S: StateMachine> {
     Job(Box<Job<S>>),
     Drop(Garbage<S>),
 }
 
 impl<S: StateMachine> Work<S> {
-    /// Whether what is done before it should make way: what is itself done at leisure can wait.
-    fn presses(&self) -> bool {
+    /// Whether the work ahead of this item should hurry. Background jobs can wait.
+    fn is_urgent(&self) -> bool {
         match self {
             Self::Job(job) => !matches!(job.pace(), Pace::Ahead | Pace::Leisure),
             Self::Drop(_) => true,
@@ -48,20 +48,21 @@ impl<S: StateMachine> Work<S> {
 pub struct JobLanes<S: StateMachine> {
     short: JobLane<S>,
     long: JobLane<S>,
-    /// How often somebody was seen being served: where nobody is, nobody is disturbed.
+    /// Counts the turns in which the loop served a client or a leader. Background jobs rest only while it
+    /// grows.
     served: Arc<AtomicU64>,
 }
 
 impl<S: StateMachine> JobLanes<S> {
-    /// Starts the threads. Each finished job rings `bell`.
-    pub fn start(disk: &Disk, bell: &Arc<Bell>) -> io::Result<Self>
+    /// Starts the threads. They notify `wakeup` after each job.
+    pub fn start(disk: &Disk, wakeup: &Arc<Wakeup>) -> io::Result<Self>
     where
         Job<S>: Send,
         Garbage<S>: Send,
     {
         let served = Arc::default();
         let disk = disk.reclaimed_by(reclaim::start(&served)?);
-        let start = |name| JobLane::start(name, disk.clone(), &served, Arc::clone(bell));
+        let start = |name| JobLane::start(name, disk.clone(), &served, Arc::clone(wakeup));
         Ok(Self { short: start("jobs")?, long: start("snapshots")?, served })
     }
 
@@ -81,14 +82,14 @@ impl<S: StateMachine> JobLanes<S> {
     /// Whether jobs that run [ahead](quorate::node::Pace::Ahead) of time or at
     /// [leisure](quorate::node::Pace::Leisure) have become urgent.
     pub fn press(&self, ahead: bool, leisure: bool) {
-        self.short.news.pressed.store(ahead, Relaxed);
-        self.long.news.pressed.store(leisure, Relaxed);
+        self.short.shared.urgent.store(ahead, Relaxed);
+        self.long.shared.urgent.store(leisure, Relaxed);
     }
 
     /// Records bytes for the log, with which an urgent snapshot [keeps pace](Job::keep_pace).
     pub(crate) fn logged(&self, bytes: usize) {
-        if self.long.news.pressed.load(Relaxed) {
-            self.long.news.logged.fetch_add(bytes as u64, Relaxed);
+        if self.long.shared.urgent.load(Relaxed) {
+            self.long.shared.logged.fetch_add(bytes as u64, Relaxed);
         }
     }
 
@@ -110,7 +111,7 @@ impl<S: StateMachine> JobLanes<S> {
 
     /// Whether the node cannot start because the disk has no free space.
     pub fn wait_for_room(&self) -> bool {
-        self.short.news.waits_for_room.load(Relaxed) || self.long.news.waits_for_room.load(Relaxed)
+        self.short.shared.waits_for_room.load(Relaxed) || self.long.shared.waits_for_room.load(Relaxed)
     }
 
     /// Whether the threads run.
@@ -123,20 +124,20 @@ impl<S: StateMachine> JobLanes<S> {
 #[derive(Debug)]
 pub(crate) struct Report<S: StateMachine> {
     pub(crate) job: Box<Job<S>>,
-    /// Of the disk. The lane asks for them, because a file system may take long to answer.
+    /// The free bytes of the disk. The lane reads them, because a file system may take long to answer.
     pub(crate) free_bytes: Option<u64>,
 }
 
-/// What the event loop lets a lane know besides its work.
+/// The state that the event loop and a lane share.
 #[derive(Debug, Default)]
-struct News {
-    /// How much was handed over that should not wait, and is not begun.
+struct Shared {
+    /// The number of urgent items that are queued and not started.
     waiting: AtomicUsize,
-    /// Whether a job that nobody waited for has become urgent.
-    pressed: AtomicBool,
+    /// Whether a background job has become urgent.
+    urgent: AtomicBool,
     /// Bytes that were added to the log while a job was urgent, since the last sync of a job at leisure.
     logged: AtomicU64,
-    /// Whether the node cannot begin before there is room on the disk.
+    /// Whether the node cannot start until the disk has free space.
     waits_for_room: AtomicBool,
 }
 
@@ -144,23 +145,24 @@ struct News {
 #[derive(Debug)]
 struct JobLane<S: StateMachine> {
     submit: Option<Sender<Work<S>>>,
-    news: Arc<News>,
+    shared: Arc<Shared>,
     finished: Receiver<Report<S>>,
     thread: JoinHandle<()>,
 }
 
 impl<S: StateMachine> JobLane<S> {
-    fn start(name: &str, disk: Disk, served: &Arc<AtomicU64>, bell: Arc<Bell>) -> io::Result<Self>
+    fn start(name: &str, disk: Disk, served: &Arc<AtomicU64>, wakeup: Arc<Wakeup>) -> io::Result<Self>
     where
         Job<S>: Send,
         Garbage<S>: Send,
     {
         let (submit, work) = channel();
         let (report, finished) = channel();
-        let news = Arc::new(News::default());
-        let lane = Lane { disk, work, news: Arc::clone(&news), served: Arc::clone(served), report, bell };
+        let shared = Arc::new(Shared::default());
+        let lane =
+            Lane { disk, work, shared: Arc::clone(&shared), served: Arc::clone(served), report, wakeup };
         let thread = thread::Builder::new().name(name.into()).spawn(move || lane.run())?;
-        Ok(Self { submit: Some(submit), news, finished, thread })
+        Ok(Self { submit: Some(submit), shared, finished, thread })
     }
 
     fn submit(&self, job: Job<S>) {
@@ -173,8 +175,8 @@ impl<S: StateMachine> JobLane<S> {
 
     fn send(&self, work: Work<S>) {
         if let Some(submit) = &self.submit {
-            self.news.waiting.fetch_add(usize::from(work.presses()), Relaxed);
-            // The thread ends only when this sender is dropped, or by a panic; `is_alive` tells.
+            self.shared.waiting.fetch_add(usize::from(work.is_urgent()), Relaxed);
+            // This fails only after a panic of the thread, which `is_alive` detects.
             let _ = submit.send(work);
         }
     }
@@ -182,64 +184,64 @@ impl<S: StateMachine> JobLane<S> {
 
 impl<S: StateMachine> Drop for JobLane<S> {
     fn drop(&mut self) {
-        // Not waited for: saving a snapshot may take long, and an unfinished one is worth nothing and does no harm.
+        // The thread is not joined: saving a snapshot may take long, and an unfinished one is harmless.
         self.submit = None;
     }
 }
 
 /// How long to wait for room on a full disk before the next try.
-const ROOM: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A lane's thread.
 struct Lane<S: StateMachine> {
     disk: Disk,
     work: Receiver<Work<S>>,
-    news: Arc<News>,
+    shared: Arc<Shared>,
     served: Arc<AtomicU64>,
     report: Sender<Report<S>>,
-    bell: Arc<Bell>,
+    wakeup: Arc<Wakeup>,
 }
 
 impl<S: StateMachine> Lane<S> {
     fn run(self) {
         for work in &self.work {
-            self.news.waiting.fetch_sub(usize::from(work.presses()), Relaxed);
+            self.shared.waiting.fetch_sub(usize::from(work.is_urgent()), Relaxed);
             match work {
                 Work::Job(mut job) => {
                     match job.pace() {
                         Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
-                        // Without these no node begins, and all that they write is there already: only file systems that copy on
-                        // write need more room for it.
+                        // A node cannot start without these jobs. They only overwrite, which needs free space
+                        // only on copy-on-write file systems.
                         _ if matches!(job.name(), "recovery" | "mending") => {
                             let perform = |op: &DiskOp| self.disk.perform(op);
-                            run_patiently(perform, &mut *job, &self.news.waits_for_room);
+                            run_waiting_for_space(perform, &mut *job, &self.shared.waits_for_room);
                         }
                         _ => run_job(&self.disk, &mut *job),
                     }
-                    // A loop that is gone needs no report.
+                    // This fails only if the event loop has ended.
                     let _ = self.report.send(Report { job, free_bytes: self.disk.free_bytes() });
-                    self.bell.ring();
+                    self.wakeup.notify();
                 }
                 Work::Drop(garbage) => self.drop_at_leisure(garbage),
             }
         }
     }
 
-    /// Runs a job that nobody waits for, with rests while others are served.
+    /// Runs a background job, with rests while the loop serves requests.
     fn run_at_leisure(&self, job: &mut Job<S>) {
         let mut last = None;
         let mut pacer = Pacer::new(&self.served);
-        let mut trail = Trail::default();
+        let mut cached = CachedRange::default();
         while let Some(op) = job.next(last) {
             if matches!(op, DiskOp::Sync { .. }) {
-                job.keep_pace(self.news.logged.swap(0, Relaxed));
+                job.keep_pace(self.shared.logged.swap(0, Relaxed));
             }
             let mut rest = || pacer.rest(|| self.is_in_a_hurry());
             let mut perform = |op: &DiskOp| {
                 let result = self.disk.perform(op);
-                trail.follow(op);
+                cached.follow(op);
                 if matches!(op, DiskOp::Sync { .. }) {
-                    trail.synced(&self.disk);
+                    cached.synced(&self.disk);
                     rest();
                 }
                 result
@@ -255,24 +257,24 @@ impl<S: StateMachine> Lane<S> {
         }
     }
 
-    /// Drops what is no job, with rests while others are served.
+    /// Frees garbage, with rests while the loop serves requests.
     fn drop_at_leisure(&self, mut garbage: Garbage<S>) {
         let mut pacer = Pacer::new(&self.served);
         while garbage.drop_some() {
-            if pacer.worked() >= DROP {
+            if pacer.worked() >= DROP_TIME {
                 pacer.rest(|| self.is_in_a_hurry());
             }
         }
     }
 
-    /// Whether somebody waits for what is being done, or for what comes after it.
+    /// Whether the current work is urgent, or urgent work is queued behind it.
     fn is_in_a_hurry(&self) -> bool {
-        self.news.waiting.load(Relaxed) > 0 || self.news.pressed.load(Relaxed)
+        self.shared.waiting.load(Relaxed) > 0 || self.shared.urgent.load(Relaxed)
     }
 }
 
-/// Writes zeros, with a sync after each piece. What is left when there is a hurry is only reserved: where a log of long entries
-/// waits for its next segment, the disk has no time to write it twice.
+/// Writes zeros, with a sync after each piece. Once the job is urgent, the rest is only reserved: a log of
+/// long entries that waits for its next segment leaves the disk no time to write it twice.
 fn zero(
     file: FileName,
     mut offset: u64,
@@ -294,23 +296,27 @@ fn zero(
     Ok(DiskReply::Done)
 }
 
-/// Performs a job's operations, and those again that overwrite a file of the node for which a full disk had no room. `waits` tells of
-/// that meanwhile.
-fn run_patiently(perform: impl Fn(&DiskOp) -> DiskResult, job: &mut impl DiskJob, waits: &AtomicBool) {
+/// Performs a job's operations, and retries an overwrite of the node's files while the disk is full. Sets
+/// `waits` meanwhile.
+fn run_waiting_for_space(
+    perform: impl Fn(&DiskOp) -> DiskResult,
+    job: &mut impl DiskJob,
+    waits: &AtomicBool,
+) {
     let overwritten = |op: &DiskOp| match op {
         DiskOp::WriteAt { file, .. } | DiskOp::Sync { file } => {
             matches!(file, FileName::Identity | FileName::Vote | FileName::Segment(_))
         }
         _ => false,
     };
-    // What a sync that finds no room may lose (fsync(2)).
+    // The writes that a sync on a full disk may lose (fsync(2)).
     let mut unsynced: Vec<DiskOp> = Vec::new();
     let mut last = None;
     while let Some(op) = job.next(last) {
         let mut result = perform(&op);
         while overwritten(&op) && result.as_ref().is_err_and(DiskError::is_full) {
             waits.store(true, Relaxed);
-            thread::sleep(ROOM);
+            thread::sleep(RETRY_PAUSE);
             result =
                 unsynced.iter().try_fold(DiskReply::Done, |_, op| perform(op)).and_then(|_| perform(&op));
         }
@@ -355,13 +361,13 @@ mod tests {
     #[test]
     fn a_lane_hurries_when_it_is_pressed_or_other_work_waits() {
         let dir = tempfile::tempdir().unwrap();
-        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
+        let wakeup = Arc::new(Wakeup::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
         let (disk, work, report) = (Disk::open(dir.path()).unwrap(), channel().1, channel().0);
         let lane: Lane<quorate::kv::KvStore> =
-            Lane { disk, work, news: Arc::default(), served: Arc::default(), report, bell };
-        let hurries = [(false, 0), (true, 0), (false, 1)].map(|(pressed, waiting)| {
-            lane.news.pressed.store(pressed, Relaxed);
-            lane.news.waiting.store(waiting, Relaxed);
+            Lane { disk, work, shared: Arc::default(), served: Arc::default(), report, wakeup };
+        let hurries = [(false, 0), (true, 0), (false, 1)].map(|(urgent, waiting)| {
+            lane.shared.urgent.store(urgent, Relaxed);
+            lane.shared.waiting.store(waiting, Relaxed);
             lane.is_in_a_hurry()
         });
         assert_eq!(hurries, [false, true, true]);
@@ -370,16 +376,16 @@ mod tests {
     #[test]
     fn only_an_urgent_snapshot_is_told_how_much_the_log_has_grown() {
         let dir = tempfile::tempdir().unwrap();
-        let bell = Arc::new(Bell::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
+        let wakeup = Arc::new(Wakeup::new(&mio::Poll::new().unwrap(), mio::Token(0)).unwrap());
         let lanes: JobLanes<quorate::kv::KvStore> =
-            JobLanes::start(&Disk::open(dir.path()).unwrap(), &bell).unwrap();
+            JobLanes::start(&Disk::open(dir.path()).unwrap(), &wakeup).unwrap();
         for (ahead, leisure, bytes) in
             [(false, false, 1), (true, false, 20), (false, true, 300), (true, true, 4_000)]
         {
             lanes.press(ahead, leisure);
             lanes.logged(bytes);
         }
-        assert_eq!(lanes.long.news.logged.load(Relaxed), 4_300);
+        assert_eq!(lanes.long.shared.logged.load(Relaxed), 4_300);
     }
 
     #[test]
@@ -439,7 +445,7 @@ mod tests {
             done.borrow_mut().push(op.clone());
             Ok(DiskReply::Done)
         };
-        run_patiently(perform, &mut Overwrite(0), &waits);
+        run_waiting_for_space(perform, &mut Overwrite(0), &waits);
         assert_eq!(done.borrow().len(), 3, "what the syncs may have lost is written again");
         assert!(!waits.load(Relaxed));
     }

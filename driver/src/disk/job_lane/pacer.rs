@@ -1,4 +1,4 @@
-//! Slows down work that nobody waits for, so that it leaves the disk and the processors to clients.
+//! Slows down background work, so that it leaves the disk and the processors to clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -15,18 +15,20 @@ const MAX_REST: Duration = Duration::from_millis(200);
 /// A rest consists of naps, so that it ends soon when the work becomes urgent.
 const NAP: Duration = Duration::from_millis(5);
 
-/// After so much rest in which nobody was served, the work goes on without. It is much longer than a busy
-/// disk lets clients wait: nodes that share a disk must not take each other's stalls for idleness.
-const PEACE: Duration = Duration::from_secs(1);
+/// After this much rest with no request served, the node counts as idle and the work stops resting. It is
+/// much longer than a busy disk delays clients, so nodes that share a disk do not mistake each other's stalls
+/// for idleness.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The pace of one piece of work.
 #[derive(Debug)]
 pub(super) struct Pacer {
     /// Grows whenever the event loop serves a client or a leader.
     served: Arc<AtomicU64>,
-    /// Its value at the last look.
+    /// Its value at the last check.
     seen: u64,
-    /// The rest since it last grew. Work does not count: meanwhile clients may wait for the disk.
+    /// The time rested since it last grew. Working time does not count, because clients may wait for the disk
+    /// then.
     quiet: Duration,
     /// The end of the last rest.
     resumed: Instant,
@@ -42,7 +44,7 @@ impl Pacer {
         self.resumed.elapsed()
     }
 
-    /// Rests in proportion to the work since the last rest, unless the work `is_urgent` or disturbs nobody.
+    /// Rests in proportion to the work since the last rest, unless the work `is_urgent` or the node is idle.
     pub(super) fn rest(&mut self, is_urgent: impl Fn() -> bool) {
         self.rest_for((self.worked() * REST).min(MAX_REST), is_urgent);
         self.resumed = Instant::now();
@@ -66,7 +68,7 @@ impl Pacer {
         if served != self.seen {
             (self.seen, self.quiet) = (served, Duration::ZERO);
         }
-        self.quiet >= PEACE
+        self.quiet >= IDLE_AFTER
     }
 }
 
@@ -77,9 +79,9 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn work_that_disturbs_nobody_does_not_rest() {
+    fn work_on_an_idle_node_does_not_rest() {
         let served = Arc::default();
-        let mut pacer = Pacer { quiet: PEACE - NAP, ..Pacer::new(&served) };
+        let mut pacer = Pacer { quiet: IDLE_AFTER - NAP, ..Pacer::new(&served) };
         pacer.rest_for(HOUR, || false);
         assert!(pacer.is_quiet());
         served.fetch_add(1, Relaxed);

@@ -1,4 +1,4 @@
-//! The thread that gives the space of removed files back, at leisure.
+//! The thread that frees the space of removed files in the background.
 //!
 //! With `discard`, a disk is busy for about a second for each GiB that is freed. After a burst of writes,
 //! several GiB of old segments may go at once, and every sync of the log would wait behind them. So a file
@@ -13,7 +13,8 @@ use std::thread;
 use super::pacer::Pacer;
 use crate::disk::space::{self, PLENTY, Reclaimer};
 
-/// The most files that wait. Each holds a descriptor. Whoever removes another one frees it at once.
+/// The most files that wait, each with a descriptor. Further files are freed at once by the thread that
+/// removes them.
 const MAX_WAITING: usize = 64;
 
 /// Starts the thread. It ends after the last clone of the result.

@@ -323,9 +323,9 @@ mod tests {
         let (mut output, mut socket, mut sent) = (Output::default(), Narrow::default(), Vec::new());
         output.bytes.extend_from_slice(b"0123456789");
         sent.extend_from_slice(b"0123456789");
-        for letter in (b'a'..=b'z').cycle().take(1000) {
-            output.bytes.extend_from_slice(&[letter; 3]);
-            sent.extend_from_slice(&[letter; 3]);
+        for message in (b'a'..=b'z').cycle().take(1000) {
+            output.bytes.extend_from_slice(&[message; 3]);
+            sent.extend_from_slice(&[message; 3]);
             output.write_to(&mut socket).unwrap();
             assert!(output.bytes.len() <= 40, "{}", output.bytes.len());
         }

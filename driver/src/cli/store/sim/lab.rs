@@ -121,13 +121,13 @@ fn over_sockets(test: &LabTest) -> Option<String> {
         return Some("progress_in_majority_no_progress_in_minority_completion_after_heal_3a".into());
     }
     let (mut name, mut last) = (String::new(), ' ');
-    for letter in test.title.chars() {
-        let begins_word = letter.is_ascii_uppercase() && last.is_ascii_lowercase();
-        if (begins_word || !letter.is_ascii_alphanumeric()) && !name.ends_with('_') {
+    for message in test.title.chars() {
+        let begins_word = message.is_ascii_uppercase() && last.is_ascii_lowercase();
+        if (begins_word || !message.is_ascii_alphanumeric()) && !name.ends_with('_') {
             name.push('_');
         }
-        name.extend(letter.is_ascii_alphanumeric().then(|| letter.to_ascii_lowercase()));
-        last = letter;
+        name.extend(message.is_ascii_alphanumeric().then(|| message.to_ascii_lowercase()));
+        last = message;
     }
     Some(format!("{name}_{}", test.part.to_lowercase()))
 }

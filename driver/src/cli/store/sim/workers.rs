@@ -5,8 +5,8 @@ use std::sync::mpsc;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// Does the jobs `0..count` on `threads` threads and hands each result to `take`, as it comes. When `take` says no, no more
-/// jobs are begun.
+/// Runs the jobs `0..count` on `threads` threads, and passes each result to `take` as it arrives. Once `take`
+/// returns false, no more jobs start.
 pub(super) fn work<T: Send>(
     threads: usize,
     count: u64,
