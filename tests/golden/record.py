@@ -27,7 +27,7 @@ CLUSTERS = {
     "snapshot": (1, 1, ["--snapshot-log-bytes=16KiB", "--trailing-log-bytes=1KiB"]),
     "member": (3, 2, ["--snapshot-log-bytes=none"]),
 }
-SHIM = Path(__file__).parent.parent.parent / "driver/tests/clocks/shim.c"
+SHIM = Path(__file__).parent.parent.parent / "driver/tests/cluster/clocks/shim.c"
 KEYS = [f"key:{n}" for n in range(12)] + ["a", "{tag}b", "\x01\xff"]
 
 

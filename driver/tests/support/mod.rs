@@ -1,6 +1,6 @@
 //! A cluster of real processes for the tests of this directory.
 
-#![allow(dead_code, reason = "each test file uses its part")]
+#![allow(dead_code, reason = "each test program uses its part")]
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -19,8 +19,13 @@ use tempfile::TempDir;
 /// How long anything may take that a test waits for: reached only when the test fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Clusters run one after the other: the tests share one machine.
+/// Tests run one after the other. They share the processors, and a child process briefly holds all files of its parent:
+/// another test's ports, its directory locks, and scripts that it is about to run.
 static GATE: Mutex<()> = Mutex::new(());
+
+fn take_turn() -> MutexGuard<'static, ()> {
+    GATE.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Ports below those that systems give to outgoing connections.
 static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
@@ -38,8 +43,7 @@ pub(crate) fn places(directory: &Path, nodes: u64) -> Vec<Place> {
 /// Shell commands that give a node a disk of so many MiB, which ends with it. They come first in a script
 /// that starts the node. `None` if this user may not mount one. Call this before a cluster is planned.
 pub(crate) fn small_disk(mib: u64) -> Option<String> {
-    // A new process holds this one's sockets for a moment, also those with which another test looks for ports.
-    let _turn = GATE.lock().unwrap_or_else(PoisonError::into_inner);
+    let _turn = take_turn();
     let spaces = ["--user", "--map-root-user", "--mount"];
     if !Command::new("unshare").args(spaces).arg("true").status().is_ok_and(|status| status.success()) {
         eprintln!("not tested: this user may not mount small disks (unshare --user --mount)");
@@ -53,6 +57,23 @@ mkdir -p "$data" && mount -t tmpfs -o size={mib}m tmpfs "$data" || exit 99"#
     ))
 }
 
+/// A temporary directory for a test without a [`Cluster`]. No other test runs while it exists, so a test that has both
+/// waits for ever.
+pub(crate) struct Alone {
+    directory: TempDir,
+    _turn: MutexGuard<'static, ()>,
+}
+
+impl Alone {
+    pub(crate) fn new() -> Self {
+        Self { _turn: take_turn(), directory: tempfile::tempdir().unwrap() }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        self.directory.path()
+    }
+}
+
 /// A cluster in a temporary directory. Its processes end with it.
 pub(crate) struct Cluster {
     pub(crate) fleet: Fleet,
@@ -63,7 +84,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Nodes that are not started yet.
     pub(crate) fn planned(nodes: u64, flags: &[&str]) -> Self {
-        let turn = GATE.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = take_turn();
         let directory = tempfile::tempdir().unwrap();
         let places = places(directory.path(), nodes);
         let mut all = vec!["--segment-bytes=1MiB".to_owned()];

@@ -75,7 +75,7 @@ fn a_node_that_has_moved_enters_its_address_with_its_own_certificate() {
     let mut nodes = Secured::planned(3, &[]).start();
     nodes.office();
     nodes.cluster.fleet.kill(3);
-    let mut place = support::places(nodes.cluster.directory.path(), 3).remove(2);
+    let mut place = crate::support::places(nodes.cluster.directory.path(), 3).remove(2);
     place.directory = nodes.cluster.data(3);
     nodes.cluster.fleet.relocate(place);
     nodes.cluster.restart(3);

@@ -8,8 +8,6 @@
 //!
 //! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of the few that everyone runs.
 
-mod support;
-
 use std::cell::Cell;
 
 use quorate::client::{CallKind, ClerkError};
@@ -18,7 +16,8 @@ use quorate::raft::NodeId;
 use quorate::replica::{Amendment, Catalog, Outcome, Request};
 use quorate::rng::Rng;
 use quorate::sim::{Answer, Checked, Cluster, Crash, Settings, Weather};
-use support::{
+
+use crate::support::{
     SECOND, appenders, ask, check_end, equal_states, formed, read, total, value, with_seeds, work, write,
 };
 
@@ -226,7 +225,7 @@ fn a_partitioned_leader_acknowledges_nothing() {
 }
 
 /// Changes a record through `node`, by what that node knows.
-fn amendment(sim: &support::Sim, node: NodeId, name: &[u8], value: &str) -> Option<Request> {
+fn amendment(sim: &crate::support::Sim, node: NodeId, name: &[u8], value: &str) -> Option<Request> {
     let mut amendment = Amendment::default();
     amendment.set(sim.replica(node)?.catalog(), name, value.as_bytes());
     Some(amendment.into_request())

@@ -1,7 +1,5 @@
 //! What somebody meets who runs a cluster: odd clients, signals, limits, and whether writes are accepted.
 
-mod support;
-
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
@@ -9,7 +7,8 @@ use std::time::Instant;
 
 use quorate::codec::resp::Value;
 use rustix::process::Signal;
-use support::{Cluster, PATIENCE, QUORATE, ask, done};
+
+use crate::support::{Alone, Cluster, PATIENCE, QUORATE, ask, done};
 
 /// Counterexample: the server closed while the client was still sending, which then saw a broken pipe and no reason.
 #[test]
@@ -74,6 +73,7 @@ fn a_hangup_ends_nobody() {
 /// As in `quorate help | head -1`: a reader that has gone away ends a command, and makes it panic no more.
 #[test]
 fn a_reader_that_has_gone_away_is_no_fault() {
+    let _alone = Alone::new();
     for words in
         [&["help"][..], &["version"], &["serve", "--help"], &["status", "--help"], &["sim", "--help"]]
     {

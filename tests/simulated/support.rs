@@ -3,8 +3,6 @@
 //! A failure names its seed. `QUORATE_SEED=17` runs that one alone, with the last lines of what happened;
 //! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of the few that everyone runs.
 
-#![allow(dead_code, reason = "each test file uses its part")]
-
 use std::collections::BTreeMap;
 use std::panic::{self, AssertUnwindSafe};
 

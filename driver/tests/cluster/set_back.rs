@@ -1,8 +1,6 @@
 //! Data directories that were set back to an earlier state or copied: who has forgotten something is refused, with the cure, and the
 //! others go on and lose nothing. `QUORATE_RUNS=20` runs each test so often.
 
-mod support;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +11,8 @@ use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use quorate_driver::fleet::{Fleet, Logs, Place};
 use rustix::process::Signal;
-use support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
+
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
 
 /// The exit code of a node that the cluster refuses.
 const REFUSED: Option<i32> = Some(4);

@@ -1,7 +1,5 @@
 //! Members that come and go under load, by the command line.
 
-mod support;
-
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use quorate_driver::blocking_client::Client;
 use quorate_driver::fleet::{Place, local_places};
-use support::{Cluster, PATIENCE, at, done, get, lead};
+
+use crate::support::{Cluster, PATIENCE, at, done, get, lead};
 
 /// Writers that append numbers to diaries of their own, exactly once each.
 struct Writers {
@@ -271,7 +270,7 @@ fn leadership_goes_where_it_is_told_to() {
 }
 
 /// How long the writes of a client pause when the leader stops in good order, and when it is killed: a measurement, which
-/// decides nothing (`cargo test --release -p quorate-driver --test membership -- --ignored --nocapture`).
+/// decides nothing (`cargo test --release -p quorate-driver --test cluster membership:: -- --ignored --nocapture`).
 #[test]
 #[ignore = "measures"]
 fn pauses_of_writes_when_the_leader_stops_and_when_it_is_killed() {

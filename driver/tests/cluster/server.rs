@@ -1,7 +1,5 @@
 //! Nodes within this process: [`Server`], [`Running`] and [`Handle`].
 
-mod support;
-
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -9,7 +7,8 @@ use quorate::codec::resp::Value;
 use quorate::kv::KvStore;
 use quorate_driver::fleet::Place;
 use quorate_driver::{CallError, Handle, Running, Server, ServerError};
-use support::{PATIENCE, places};
+
+use crate::support::{Alone, PATIENCE, places};
 
 const STOP: Duration = Duration::from_secs(10);
 
@@ -32,7 +31,7 @@ fn call(handle: &Handle, command: &str) -> Result<Value, CallError> {
 
 #[test]
 fn a_cluster_in_one_process_goes_on_without_its_leader() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let places = places(directory.path(), 3);
     let members = members(&places);
     let mut nodes: Vec<Running> =
@@ -56,14 +55,14 @@ fn a_cluster_in_one_process_goes_on_without_its_leader() {
 
 #[test]
 fn a_node_is_started_again_on_its_directory_and_not_twice_at_once() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let places = places(directory.path(), 1);
     let members = members(&places);
     let node = server(&places[0], &members).start().unwrap();
     assert_eq!(call(&node.handle(), "SET greeting hello"), Ok(Value::from(())));
 
     // Elsewhere, but with the same directory.
-    let free = support::places(directory.path(), 1).remove(0);
+    let free = crate::support::places(directory.path(), 1).remove(0);
     let second = server(&places[0], &members).set(|settings| {
         settings.listen_client = Some(free.client);
         settings.listen_peer = Some(free.peer);
@@ -81,7 +80,7 @@ fn a_node_is_started_again_on_its_directory_and_not_twice_at_once() {
 
 #[test]
 fn a_call_says_what_became_of_the_command() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let places = places(directory.path(), 1);
     let (line, lines) = channel();
     let server = server(&places[0], &members(&places)).log(move |note| drop(line.send(note.0.to_string())));
@@ -101,7 +100,7 @@ fn a_call_says_what_became_of_the_command() {
 
 #[test]
 fn a_setting_that_cannot_be_used_is_named_before_anything_is_made() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let data = directory.path().join("data");
     let said = |server: Server<KvStore>| match server.start() {
         Err(error @ ServerError::Setting(_)) => error.to_string(),

@@ -1,5 +1,4 @@
 //! TLS with real processes: what is refused, and what changes while a cluster serves.
-#![cfg(feature = "tls")]
 
 mod changes;
 mod clients;
@@ -7,8 +6,6 @@ mod lineage;
 mod peers;
 mod pki;
 mod settings;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -20,7 +17,8 @@ use quorate_driver::TlsFiles;
 use quorate_driver::blocking_client::{BlockingConnection, Client, Connector};
 use quorate_driver::node_info::NodeInfo;
 use rustix::process::Signal;
-use support::{Cluster, PATIENCE};
+
+use crate::support::{Cluster, PATIENCE};
 
 /// A cluster with a CA for clients and one for peers, and a configuration file for each node.
 struct Secured {

@@ -1,7 +1,5 @@
 //! Clusters of real processes: what they survive.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{Read, Write};
@@ -17,7 +15,8 @@ use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
 use redis::Commands;
 use rustix::process::Signal;
-use support::{Cluster, PATIENCE, QUORATE, ask, get, small_disk};
+
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, get, small_disk};
 
 /// The segments of a node's log, oldest first.
 fn segments(directory: &PathBuf) -> Vec<PathBuf> {
@@ -308,7 +307,7 @@ fn row_18_a_foreign_directory_is_refused_by_name() {
 fn row_17_a_second_process_on_one_directory_is_refused() {
     let cluster = Cluster::start(1, &[]);
     let data = cluster.data(1);
-    let output = std::process::Command::new(support::QUORATE)
+    let output = std::process::Command::new(crate::support::QUORATE)
         .args(["serve", "--id=1", "--cluster=1=127.0.0.1:19998/127.0.0.1:19999", "--data-dir"])
         .arg(&data)
         .output()

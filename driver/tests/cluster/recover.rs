@@ -1,7 +1,5 @@
 //! A cluster that lost its majority for good goes on from what one disk holds.
 
-mod support;
-
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -10,7 +8,8 @@ use std::process::{Command, Output, Stdio};
 
 use quorate::codec::resp::Value;
 use quorate_driver::fleet::{Fleet, Logs, Place};
-use support::{Cluster, PATIENCE, QUORATE, ask, at, done, get};
+
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, at, done, get};
 
 fn recover(old: &Path, new: &Path, flags: &[&str]) -> Output {
     let mut command = Command::new(QUORATE);
@@ -130,7 +129,7 @@ fn agree(cluster: &Cluster) {
 
 #[test]
 fn a_restore_and_a_recovery_fill_mounted_volumes() {
-    if support::small_disk(1).is_none() {
+    if crate::support::small_disk(1).is_none() {
         return;
     }
     let script = r#"

@@ -6,6 +6,8 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
+use crate::support::Alone;
+
 const CLUSTER: &str = "1=127.0.0.1:27201/127.0.0.1:27101,2=127.0.0.1:27202/127.0.0.1:27102";
 
 fn quorate(directory: &Path, line: &str) -> Output {
@@ -27,7 +29,7 @@ fn refused(directory: &Path, line: &str, expected: &[&str]) {
 
 #[test]
 fn every_bad_flag_of_serve_is_named_with_its_cure() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let table: &[(&str, &[&str])] = &[
         ("serve", &["--id is missing", "serve --help"]),
         ("serve --id", &["--id", "serve --help"]),
@@ -82,7 +84,7 @@ fn every_bad_flag_of_serve_is_named_with_its_cure() {
 
 #[test]
 fn every_bad_flag_of_the_other_commands_is_named_with_its_cure() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let table: &[(&str, &[&str])] = &[
         ("frobnicate", &["'frobnicate'", "quorate help"]),
         ("dev --nodes 0", &["--nodes", "from 1"]),
@@ -131,7 +133,7 @@ fn every_bad_flag_of_the_other_commands_is_named_with_its_cure() {
 
 #[test]
 fn an_address_in_use_is_refused_before_anything_is_created() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     let line = format!("serve --id 1 --data-dir d --cluster CLUSTER --listen-client {address}");
@@ -141,7 +143,7 @@ fn an_address_in_use_is_refused_before_anything_is_created() {
 
 #[test]
 fn a_cluster_that_does_not_answer_is_named_with_its_addresses() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     // A port that was free just now, and on which nothing listens.
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     for command in ["get k", "put k v"] {
@@ -160,7 +162,7 @@ fn a_cluster_that_does_not_answer_is_named_with_its_addresses() {
 
 #[test]
 fn a_file_in_the_place_of_the_data_directory_is_named_with_the_cure() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     fs::write(directory.path().join("d"), "mine").unwrap();
     let line = "serve --id 1 --data-dir d --cluster 1=127.0.0.1:27303/127.0.0.1:27304";
     refused(directory.path(), line, &["data directory d is a file", "name a directory"]);
@@ -169,7 +171,7 @@ fn a_file_in_the_place_of_the_data_directory_is_named_with_the_cure() {
 
 #[test]
 fn the_directory_of_another_node_is_named_with_its_path() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let serve = |id: u64| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         let cluster = "1=127.0.0.1:27305/127.0.0.1:27306,2=127.0.0.1:27307/127.0.0.1:27308";
@@ -197,7 +199,7 @@ fn the_directory_of_another_node_is_named_with_its_path() {
 
 #[test]
 fn status_tells_a_cluster_that_was_never_formed_from_one_without_a_majority() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let mut first = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .current_dir(directory.path())
         .args(["serve", "--id=1", "--data-dir=d", "--exit-with-parent", "--cluster"])
@@ -225,7 +227,7 @@ fn status_tells_a_cluster_that_was_never_formed_from_one_without_a_majority() {
 
 #[test]
 fn row_17_a_directory_in_use_is_refused_by_name() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let _held = quorate_driver::disk::Disk::open(&directory.path().join("d")).unwrap();
     let process = format!("process {}", std::process::id());
     // Ports of its own, as tests run beside each other.
@@ -235,7 +237,7 @@ fn row_17_a_directory_in_use_is_refused_by_name() {
 
 #[test]
 fn every_command_explains_itself() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let commands = [
         "serve", "dev", "demo", "get", "put", "append", "del", "status", "health", "member", "transfer",
         "upgrade", "recover", "bench",
@@ -257,7 +259,7 @@ fn every_command_explains_itself() {
 
 #[test]
 fn a_variable_that_is_no_setting_is_named_without_its_value() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let place = quorate_driver::fleet::free_base(1, 28_400).unwrap();
     let place = quorate_driver::fleet::local_places(directory.path(), 1, place).remove(0);
     let ignored = ["REQUIREPASS", "MAXMEMORY", "MAXMEMORY_POLICY", "NOTIFY_KEYSPACE_EVENTS", "ACL_FILE"];
@@ -265,7 +267,7 @@ fn a_variable_that_is_no_setting_is_named_without_its_value() {
     // Without a standard input, the second ends as soon as it has started.
     for flag in ["--check", "--exit-with-parent"] {
         let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
-            .current_dir(&directory)
+            .current_dir(directory.path())
             .args([
                 "serve",
                 "--id=1",

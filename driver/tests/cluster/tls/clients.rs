@@ -10,8 +10,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 
-use super::support::{QUORATE, ask, get};
 use super::*;
+use crate::support::{QUORATE, ask, get};
 
 /// A client of rustls itself, without a certificate.
 pub(super) fn config(ca: &Ca, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {

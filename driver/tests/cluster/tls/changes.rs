@@ -10,8 +10,8 @@ use quorate::kv::KvStore;
 use quorate_driver::{Server, TlsMode};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::support::{ask, get};
 use super::*;
+use crate::support::{ask, get};
 
 /// A shared machine may stand still for longer than the default timeout. `.ci/release` sets the default.
 fn election_timeout() -> String {
@@ -164,7 +164,7 @@ fn wrong_files_and_settings_leave_the_old_ones_in_force() {
 fn a_server_within_a_program_changes_its_tls() {
     let nodes = Secured::planned(1, &[]);
     let place = nodes.cluster.fleet.place(1).unwrap();
-    let server = Server::<KvStore>::new(1, &place.directory, &support::at(place)).log(|_| ());
+    let server = Server::<KvStore>::new(1, &place.directory, &crate::support::at(place)).log(|_| ());
     let server = server.set(|to| (to.tls.clients, to.segment_bytes) = (nodes.server.clone(), 1 << 20));
     let running = server.start().unwrap();
     assert!(nodes.info(1, &nodes.app).is_ok() && nodes.cluster.info(1).is_none());

@@ -1,9 +1,6 @@
 //! Keys live as long as was asked, whatever wall clocks do and whoever leads: real processes with wall
 //! clocks of their own. The simulator does the same with many more faults: `quorate sim --lifetimes`.
 
-#[path = "../support/mod.rs"]
-mod support;
-
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -13,7 +10,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use quorate::codec::resp::Value;
 use quorate_driver::blocking_client::BlockingConnection;
-use support::{Cluster, PATIENCE, QUORATE, ask, small_disk};
+
+use crate::support::{Cluster, PATIENCE, QUORATE, ask, small_disk};
 
 const HOUR: i64 = 3600;
 
@@ -28,7 +26,7 @@ impl WallClock {
     fn new(directory: &Path, id: u64, prelude: &str) -> Self {
         let path = |what: &str| directory.join(format!("{what}-{id}"));
         let (shim, command, file) = (path("shim"), path("quorate"), path("ahead"));
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clocks/shim.c");
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clocks/shim.c");
         let status =
             Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&shim).arg(source).status().unwrap();
         assert!(status.success(), "cc: {status}");

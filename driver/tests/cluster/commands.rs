@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use quorate_driver::node_info::NodeInfo;
 use rustix::process::{Pid, Signal, kill_process};
 
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+use crate::support::{Alone, QUORATE};
 
 #[test]
 fn the_demo_shows_that_nothing_is_lost() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let output = Command::new(QUORATE).arg("demo").env("TMPDIR", directory.path()).output().unwrap();
     let (said, failed) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{said}{failed}");
@@ -25,7 +25,7 @@ fn the_demo_shows_that_nothing_is_lost() {
 
 #[test]
 fn an_interrupted_demo_leaves_nothing_behind() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let mut demo = Command::new(QUORATE)
         .arg("demo")
         .env("TMPDIR", directory.path())
@@ -42,7 +42,7 @@ fn an_interrupted_demo_leaves_nothing_behind() {
 
 #[test]
 fn dev_stays_up_until_it_is_told_to_stop_and_leaves_nothing_behind() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let mut dev = Command::new(QUORATE)
         .args(["dev", "--nodes=3", "--base-port=18501"])
         .env("TMPDIR", directory.path())
@@ -64,7 +64,7 @@ fn dev_stays_up_until_it_is_told_to_stop_and_leaves_nothing_behind() {
 
 #[test]
 fn the_nodes_of_dev_end_with_it_even_when_it_is_killed() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let mut dev = Command::new(QUORATE)
         .args(["dev", "--nodes=1", "--base-port=18601", "--data-dir"])
         .arg(directory.path())

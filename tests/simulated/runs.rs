@@ -1,14 +1,14 @@
 //! A few random runs of the simulator, as `quorate sim` makes them by the thousand, and their hashes: another build, another
 //! process and another machine must do the same, to the byte.
 //!
-//! When a change of the code changes what it does, `QUORATE_UPDATE=1 cargo test --test runs` writes the new hashes.
+//! When a change of the code changes what it does, `QUORATE_UPDATE=1 cargo test --test simulated runs::` writes the new hashes.
 
 use std::fmt::Write;
 use std::{env, fs};
 
 use quorate::sim::{KvWorkload, Plan, run, run_recorded};
 
-/// Beside this file, so that a release build of the command can be held against it, too.
+/// A file, so that a release build of the command can be held against it, too.
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runs.txt");
 
 const SECONDS: u64 = 20;

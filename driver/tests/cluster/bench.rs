@@ -1,7 +1,5 @@
 //! `quorate bench` against real nodes, and against servers that misbehave. What is asserted are counts, never times.
 
-mod support;
-
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
@@ -9,7 +7,8 @@ use std::process::{Command, Output};
 use std::thread;
 
 use quorate::codec::resp::Value;
-use support::{Cluster, PATIENCE, QUORATE, ask};
+
+use crate::support::{Alone, Cluster, PATIENCE, QUORATE, ask};
 
 /// Runs `quorate bench` with the words of `line` against `address`, in `directory`.
 fn bench(directory: &Path, address: &str, line: &str) -> Output {
@@ -102,7 +101,7 @@ fn misbehaving(reply: &'static str) -> String {
 
 #[test]
 fn servers_that_are_not_there_or_misbehave_are_named_with_what_they_did() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     // A port that was free just now, and on which nothing listens.
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let table = [
@@ -129,7 +128,7 @@ fn servers_that_are_not_there_or_misbehave_are_named_with_what_they_did() {
 
 #[test]
 fn a_run_of_nothing_but_errors_says_so() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     let refusing = misbehaving("-NOAUTH Authentication required.\r\n");
     let output = bench(directory.path(), &refusing, "--connections 1 --requests 1");
     assert_eq!(output.status.code(), Some(3));
@@ -141,7 +140,7 @@ fn a_run_of_nothing_but_errors_says_so() {
 
 #[test]
 fn a_write_with_a_wait_is_done_when_both_are_answered_and_fails_if_either_does() {
-    let directory = tempfile::tempdir().unwrap();
+    let directory = Alone::new();
     // Two writes and their waits. What comes after a connection's last reply is never read.
     let table = [
         ("+OK\r\n:1\r\n+OK\r\n:1\r\n", 0, 2, r#""errors":[]"#),

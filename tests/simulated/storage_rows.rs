@@ -4,10 +4,8 @@
 //! A failure names its seed. To run that one alone, with the last lines of what happened:
 //!
 //! ```text
-//! QUORATE_SEED=17 cargo test --test storage_rows <name of the test> -- --nocapture
+//! QUORATE_SEED=17 cargo test --test simulated <name of the test> -- --nocapture
 //! ```
-
-mod support;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -22,7 +20,10 @@ use quorate::sim::{
 };
 use quorate::storage::survey::raise_version;
 use quorate::storage::{DiskOp, FileName};
-use support::{Appender, SECOND, Sim, ask, check_end, formed, read, total, value, with_seeds, work, write};
+
+use crate::support::{
+    Appender, SECOND, Sim, ask, check_end, formed, read, total, value, with_seeds, work, write,
+};
 
 /// A cluster of three in which halts are part of the scenario.
 fn tolerant(seed: u64) -> Settings {
@@ -671,7 +672,7 @@ fn row_16_a_lost_vote_is_refused_and_never_term_zero() {
 
 // Row 17, a second process on the same directory, is the driver's: a simulated directory has no lock. See
 // `row_17_a_second_holder_is_refused_and_told_who_holds_it` (driver/src/disk/directory_lock.rs) and
-// `row_17_a_second_process_on_one_directory_is_refused` (driver/tests/cluster.rs).
+// `row_17_a_second_process_on_one_directory_is_refused` (driver/tests/cluster/faults.rs).
 
 #[test]
 fn row_18_the_directory_of_another_node_is_refused_by_name() {
@@ -921,7 +922,7 @@ fn whatever_befalls_one_disk_is_met_as_the_table_says() {
 /// The table in the docs names every scenario of this file, and none that is not there.
 #[test]
 fn the_table_names_every_scenario() {
-    let (docs, here) = (include_str!("../src/docs/storage_rows.md"), include_str!("storage_rows.rs"));
+    let (docs, here) = (include_str!("../../src/docs/storage_rows.md"), include_str!("storage_rows.rs"));
     let named = |text: &'static str, before: &str| -> BTreeSet<&str> {
         let starts = text.match_indices(before).map(|(at, _)| &text[at + before.len() - "row_".len()..]);
         starts.map(|rest| rest.split(['(', '`']).next().unwrap_or(rest)).collect()

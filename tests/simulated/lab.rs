@@ -4,7 +4,7 @@
 //! A failure names its seed. To run that one alone:
 //!
 //! ```text
-//! QUORATE_SEED=17 cargo test --test lab <name of the test>
+//! QUORATE_SEED=17 cargo test --test simulated lab::<name of the test>
 //! ```
 //!
 //! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of three; `--nocapture` shows what each came to.
@@ -27,7 +27,7 @@ fn run(name: &str) {
         match test.run(seed) {
             Ok(report) => sum.add(&report),
             Err(violation) => {
-                panic!("{violation}\nto replay: QUORATE_SEED={seed} cargo test --test lab {name}")
+                panic!("{violation}\nto replay: QUORATE_SEED={seed} cargo test --test simulated lab::{name}")
             }
         }
     }

@@ -1,0 +1,7 @@
+//! Whole clusters on the simulator. All these tests are one program, so that they are linked once.
+
+mod clusters;
+mod lab;
+mod runs;
+mod storage_rows;
+mod support;
