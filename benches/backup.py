@@ -52,7 +52,7 @@ class Quorate:
             tool = subprocess.Popen(self.tool(f"{directory}/b"), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
             while tool.poll() is None:
                 yield [*self.pids, tool.pid]
-            assert tool.returncode == 0, tool.stderr.read()
+            assert tool.returncode == 0, tool.communicate()[1]
 
 
 class Bgsave(Quorate):
@@ -119,12 +119,14 @@ def write(server: Quorate, keys: int, stop: threading.Event) -> list[tuple[float
 
     with selectors.DefaultSelector() as selector:
         for _ in range(16):
-            send(selector.register(socket.create_connection(("127.0.0.1", server.port)), selectors.EVENT_READ).fileobj)
+            connection = socket.create_connection(("127.0.0.1", server.port))
+            selector.register(connection, selectors.EVENT_READ, connection)
+            send(connection)
         while not stop.is_set():
             for ready, _ in selector.select(1):
-                server.reply(ready.fileobj)
-                writes.append((began[ready.fileobj], time.monotonic()))
-                send(ready.fileobj)
+                server.reply(ready.data)
+                writes.append((began[ready.data], time.monotonic()))
+                send(ready.data)
     return writes
 
 
@@ -178,7 +180,7 @@ def main() -> None:
                 for first in range(0, options.keys, 1000):
                     connection.sendall(server.request(range(first, min(first + 1000, options.keys))))
                     server.reply(connection)
-        cells = {name: [] for name in servers}
+        cells: dict[str, list[list[float]]] = {name: [] for name in servers}
         for number in range(options.rounds):
             for name in measure.order(list(servers), number):
                 cells[name].append(cell(servers[name], options.keys))

@@ -14,7 +14,9 @@ import measure
 from measure import Cluster, Redis, Spread, command
 from servers import settle
 
-CELLS = {f"limiter, {count} connections": ("limit", count, None) for count in (1, 64, 256)}
+CELLS: dict[str, tuple[str, int, int | None]] = {
+    f"limiter, {count} connections": ("limit", count, None) for count in (1, 64, 256)
+}
 CELLS |= {f"1,000 subscribers, {batch} at a time": ("publish", 1000, batch) for batch in (1, 64)}
 
 
@@ -44,10 +46,10 @@ def main() -> None:
     options = measure.parsed(parser)
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with contextlib.ExitStack() as stack:
-        servers = {"quorate": Cluster(3), "redis 1": Redis(), "redis 3": Redis(2)}
+        servers: dict[str, Cluster | Redis] = {"quorate": Cluster(3), "redis 1": Redis(), "redis 3": Redis(2)}
         for server in servers.values():
             settle(stack.enter_context(server))
-        found = {title: {name: [] for name in servers} for title in CELLS}
+        found: dict[str, dict[str, list[list[float]]]] = {title: {name: [] for name in servers} for title in CELLS}
         for number in range(options.rounds):
             for title, load in CELLS.items():
                 for name in measure.order(list(servers), number):

@@ -146,7 +146,7 @@ def record(quorate: str, name: str, into: Path) -> None:
             assert process.stdout and process.stdout.readline().startswith("ready ")
         write(Connection(clients[kept - 1]), random.Random(name), 40, put)
         if name == "snapshot":
-            save = [quorate, "snapshot", "save", into / "backup.qs", f"--connect=127.0.0.1:{clients[0]}"]
+            save = [quorate, "snapshot", "save", f"{into}/backup.qs", f"--connect=127.0.0.1:{clients[0]}"]
             subprocess.run(save, check=True, stdout=subprocess.DEVNULL)
         if nodes > 1:
             at = f"127.0.0.1:{clients[0]}"
