@@ -1,61 +1,122 @@
-"""Writes the test that the public items of a released build still compile. See `tests/old_paths.rs`.
+"""Writes `tests/old_paths.rs` and `driver/tests/old_paths.rs`: the public items of all releases must still compile.
 
-old_paths.py JSON > TEST, where JSON is what rustdoc writes for that build:
-
-    RUSTC_BOOTSTRAP=1 cargo rustdoc -p quorate --features sim --lib -- -Z unstable-options --output-format json
+usage: python3 .ci/old_paths.py      after a new release has been added to RELEASES
 """
 
 import json
-import sys
+import os
+import subprocess
+import tempfile
+import textwrap
+from collections import defaultdict
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 Item = dict[str, Any]
 
-HEAD = """\
-//! What was public in the first release still is, and its values can still be written and matched. Made from
-//! rustdoc's JSON of 0a5451e by `.ci/old_paths.py`.
+ROOT = Path(__file__).resolve().parent.parent
+RELEASES = ["0a5451e", "4e3138e"]
+TESTS = {"quorate": "tests/old_paths.rs", "quorate_driver": "driver/tests/old_paths.rs"}
+
+HEAD = f"""\
+//! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
+//! writes this file from rustdoc's JSON of {" and ".join(RELEASES)}.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
-#![allow(unused_imports, clippy::duplicated_attributes)]
 """
 
-LITERAL = """
-/// A value of each kind that users can write, taken apart and put together again. A new field or variant breaks this.
-macro_rules! written {
-    ($type:ty { $($pattern:pat => $value:expr,)* }) => {
-        const _: fn($type) -> $type = |value| match value { $($pattern => $value,)* };
+MACROS = """\
+#![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
+
+use quorate::app::App;
+use quorate::kv::{KvRestorer as R, KvStore as S, KvView as V};
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct A;
+
+impl App for A {
+    const COMMANDS: &'static [quorate::app::Command<Self>] = &[];
+}
+
+/// Takes a struct apart and puts it together again. A new field breaks this.
+macro_rules! literal {
+    ($name:ident $(<$of:ty>)?: $($fields:tt)?) => {
+        const _: fn($name $(<$of>)?) = |$name $($fields)?| drop::<$name $(<$of>)?>($name $($fields)?);
+    };
+}
+
+/// The same for each variant of an enum. A new variant breaks this too, unless the enum is open (`; _`).
+macro_rules! variants {
+    ($name:ident $(<$of:ty>)?: $($variant:ident $(($($at:ident),*))? $({$($field:ident),*})?),* $(; $rest:pat)?) => {
+        const _: fn($name $(<$of>)?) = |value| drop::<$name $(<$of>)?>(match value {
+            $($name::$variant $(($($at),*))? $({$($field),*})? => $name::$variant $(($($at),*))? $({$($field),*})?,)*
+            $($rest => return,)?
+        });
+    };
+}
+
+/// Reads the public fields of a struct that users cannot write.
+macro_rules! fields {
+    ($type:ty: $($field:tt),*) => {
+        const _: fn(&$type) = |value| { $(let _ = &value.$field;)* };
+    };
+}
+
+/// Names methods and associated constants.
+macro_rules! members {
+    ($type:ty: $($member:ident),*) => {
+        const _: fn() = || { $(let _ = <$type>::$member;)* };
+    };
+}
+
+/// Names the methods and constants of a trait, and then its types.
+macro_rules! trait_items {
+    ($trait:path: $($member:ident),*; $($type:ident),*) => {
+        const _: () = {
+            fn of<T: $trait>($(_: &T::$type),*) { $(let _ = T::$member;)* }
+        };
     };
 }
 """
 
 # Of the simulator only what a test of one's own state machine uses is stable.
+CONFORMANCE = {"check_disk", "check_machine", "hunt", "lines", "requests"}
 OF_SIM = {
-    "sim": {"run", "run_recorded", "shrink", "Shrunk", "Plan", "Requests", "Report", "Violation", "Workload"},
+    "sim": {"run", "run_recorded", "shrink", "Shrunk", "Plan", "Requests", "Report", "Violation", "Workload"}
+    | CONFORMANCE,
     "sim::check": {"Model"},
+    "sim::conformance": CONFORMANCE,
     "sim::trace": {"timeline", "render_html"},
 }
 
-# What stands for the type parameters of a published type.
-PARAMETERS = {"S": "quorate::kv::KvStore", "'a": "'_"}
+# What stands for the type parameters of a published type. A type with another parameter is only imported.
+PARAMETERS = {"A": "A", "R": "R", "S": "S", "V": "V", "T": "()"}
+
+
+def type_parameters(generics: Item) -> list[str]:
+    return [parameter["name"] for parameter in generics["params"] if "lifetime" not in parameter["kind"]]
+
+
+def can_be_named(member: Item) -> bool:
+    """Whether this is a constant, or a function whose path needs no type arguments."""
+    inner = member.get("inner", {})
+    return "assoc_const" in inner or ("function" in inner and not type_parameters(inner["function"]["generics"]))
 
 
 class Crate:
-    """The public items of a crate."""
+    """The public items of one release of a crate."""
 
-    def __init__(self, path: str) -> None:
-        with open(path, encoding="utf-8") as file:
-            read = json.load(file)
+    def __init__(self, path: Path) -> None:
+        read = json.loads(path.read_text(encoding="utf-8"))
         self.index: dict[str, Item] = read["index"]
         self.root: int = read["root"]
-        self.name: str = self.item(self.root)["name"]
 
-    def item(self, name: int) -> Item:
-        return self.index.get(str(name), {})
+    def item(self, number: int | None) -> Item:
+        return self.index.get(str(number), {})
 
-    def modules(self, module: int, path: str = "") -> Iterator[tuple[str, list[tuple[str, Item]]]]:
-        """Each module's path, and its items by name."""
-        items = []
+    def exports(self, module: int, path: str = "") -> Iterator[tuple[str, str, Item]]:
+        """Each item with the path of its module and its name there."""
         for member in map(self.item, self.item(module)["inner"]["module"]["items"]):
             if not member or member["visibility"] != "public":
                 continue
@@ -63,64 +124,117 @@ class Crate:
             if use := member["inner"].get("use"):
                 name, member = use["name"], self.item(use["id"])
             if "module" in member.get("inner", {}):
-                yield from self.modules(member["id"], f"{path}::{name}".removeprefix("::"))
-            elif path not in OF_SIM or name in OF_SIM[path]:
-                items.append((name, member))
-        if items and (not path.startswith("sim") or path in OF_SIM):
-            yield path, sorted(items, key=lambda item: item[0])
+                yield from self.exports(member["id"], f"{path}::{name}".removeprefix("::"))
+            elif not path.startswith("sim") or name in OF_SIM.get(path, ()):
+                yield path, name, member
 
-    def value(self, path: str, kind: str | Item) -> str | None:
-        """A struct or a variant with all its fields. None if users cannot write it."""
+    def fields(self, kind: str | Item) -> tuple[list[str], str | None]:
+        """The public fields of a struct or variant, and a pattern of all fields if none is private."""
         if isinstance(kind, str):
-            return path
-        fields = kind.get("plain") or kind.get("struct")
-        if fields:
-            names = [self.item(field).get("name") for field in fields["fields"]]
-            hidden = fields["has_stripped_fields"] or None in names
-            return None if hidden else f"{path} {{ {', '.join(names)} }}"
-        fields = kind["tuple"]
-        if not all(field and self.item(field).get("visibility") in ("public", "default") for field in fields):
-            return None
-        return f"{path}({', '.join(f'f{number}' for number in range(len(fields)))})"
+            return [], ""
+        if named := kind.get("plain") or kind.get("struct"):
+            names = [self.item(field)["name"] for field in named["fields"]]
+            return names, None if named["has_stripped_fields"] else f" {{ {', '.join(names)} }}"
+        places = [str(place) for place, field in enumerate(kind["tuple"]) if self.item(field)]
+        return places, f"({', '.join(f'f{place}' for place in places)})" if len(places) == len(kind["tuple"]) else None
 
-    def written(self, path: str, item: Item) -> str | None:
-        """The check of a type's literals."""
-        inner = item.get("inner", {})
-        kind = next((kind for kind in ("struct", "enum") if kind in inner), None)
-        is_open = "non_exhaustive" in item.get("attrs", [])
-        if kind is None or (is_open and kind == "struct"):
-            return None
-        parameters = [PARAMETERS.get(parameter["name"]) for parameter in inner[kind]["generics"]["params"]]
-        if None in parameters:
-            return None
+    def members(self, implementations: list[int]) -> Iterator[str]:
+        """The names in a type's own `impl` blocks, except those for particular type arguments."""
+        for block in (self.item(number)["inner"]["impl"] for number in implementations):
+            if block["trait"] is None:
+                arguments = (block["for"]["resolved_path"]["args"] or {}).get("angle_bracketed", {}).get("args", [])
+                if all("lifetime" in argument or "generic" in argument["type"] for argument in arguments):
+                    yield from (member["name"] for member in map(self.item, block["items"]) if can_be_named(member))
+
+    def checks(self, name: str, item: Item) -> Iterator[tuple[str, list[str]]]:
+        """The checks of a type or trait: a macro call with `@` for a list of names, and those names."""
+        kind = next((kind for kind in ("struct", "enum", "trait") if kind in item.get("inner", {})), None)
+        if kind is None:
+            return
+        inner, is_open = item["inner"][kind], "non_exhaustive" in item["attrs"]
+        for parameter in type_parameters(inner["generics"]):
+            if parameter not in PARAMETERS:
+                return
+            name += f"<{PARAMETERS[parameter]}>"
+        if kind == "trait":
+            items = [self.item(member) for member in inner["items"]]
+            types = ", ".join(member["name"] for member in items if "assoc_type" in member.get("inner", {}))
+            yield f"trait_items! {{ {name}: @; {types} }}", [each["name"] for each in items if can_be_named(each)]
+            return
         if kind == "struct":
-            values = [self.value(path, inner["struct"]["kind"])]
+            public, pattern = self.fields(inner["kind"])
+            if pattern is None or is_open:
+                yield f"fields! {{ {name}: @ }}", public
+            else:
+                yield f"literal! {{ {name}: {pattern.strip()} }}", []
         else:
-            variants = [self.item(variant) for variant in inner["enum"]["variants"]]
-            closed = [variant for variant in variants if "non_exhaustive" not in variant["attrs"]]
-            values = [self.value(f"{path}::{v['name']}", v["inner"]["variant"]["kind"]) for v in closed]
-        arms = [f"    {value} => {value}," for value in values if value]
-        if not arms:
-            return None
-        if is_open:
-            arms.append("    other => other,")
-        of = f"<{', '.join(map(str, parameters))}>" if parameters else ""
-        return "\n".join([f"written!({path}{of} {{", *arms, "});"])
+            closed = [each for each in map(self.item, inner["variants"]) if "non_exhaustive" not in each["attrs"]]
+            arms = [f"{each['name']}{self.fields(each['inner']['variant']['kind'])[1]}" for each in closed]
+            rest = "; _" if is_open or len(closed) < len(inner["variants"]) else ""
+            yield f"variants! {{ {name}: @{rest} }}", arms
+        yield f"members! {{ {name}: @ }}", list(self.members(inner["impls"]))
 
 
-def main(path: str) -> None:
-    crate = Crate(path)
-    print(HEAD + LITERAL)
-    literals: dict[int, str] = {}
-    for module, items in crate.modules(crate.root):
-        full = f"{crate.name}::{module}" if module else crate.name
-        names = ", ".join(name for name, _ in items)
-        print(f"mod {module.replace('::', '_') or 'root'} {{\n    use {full}::{{{names}}};\n}}")
-        for name, item in items:
-            if written := crate.written(f"{full}::{name}", item):
-                literals.setdefault(item["id"], written)
-    print("\n" + "\n".join(literals.values()))
+def document(release: str) -> dict[str, Crate]:
+    """Runs rustdoc on a release, with the dependencies that this checkout has built."""
+    with tempfile.TemporaryDirectory() as tree:
+        archive = subprocess.check_output(["git", "archive", release], cwd=ROOT)
+        subprocess.run(["tar", "-xm"], input=archive, cwd=tree, check=True)
+        # JSON needs RUSTC_BOOTSTRAP. If cargo saw that variable, it would build the dependencies again.
+        rustdoc = Path(tree, "rustdoc")
+        rustdoc.write_text('#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@"\n', encoding="utf-8")
+        rustdoc.chmod(0o755)
+        variables = {"RUSTDOC": str(rustdoc), "RUSTDOCFLAGS": "-Z unstable-options --output-format json"}
+        variables |= {"CARGO_BUILD_BUILD_DIR": str(ROOT / "target"), "CARGO_TARGET_DIR": f"{tree}/target"}
+        line = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--locked", "--features", "quorate/sim"]
+        # A setting of its own keeps cargo from taking a release's library for this checkout's.
+        line += ["--config", "profile.dev.package.quorate.codegen-units=1"]
+        subprocess.run(line, cwd=tree, env=os.environ | variables, check=True)
+        return {name: Crate(Path(tree, "target/doc", f"{name}.json")) for name in TESTS}
+
+
+def wrapped(call: str) -> str:
+    """A macro call as lines of a module: rustfmt does not break them."""
+    if len(call) <= 106:
+        return f"    {call}\n"
+    macro, _, body = call.removesuffix(" }").partition(" { ")
+    return f"    {macro} {{\n{textwrap.indent(textwrap.fill(body, 102), ' ' * 8)}\n    }}\n"
+
+
+def test(crate_name: str, releases: list[Crate]) -> str:
+    """The union of all releases. A type with several paths is checked at one of them."""
+    imports: dict[str, set[str]] = defaultdict(set)
+    checks: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for crate in releases:
+        checked = set()
+        # Paths of earlier releases come first, so that a type stays at the path that has its checks.
+        for module, name, item in sorted(crate.exports(crate.root), key=lambda it: it[1] not in imports[it[0]]):
+            imports[module].add(name)
+            if item and item["id"] not in checked:
+                checked.add(item["id"])
+                for call, names in crate.checks(name, item):
+                    checks[module][call] += names
+    text = HEAD + MACROS
+    for module, exported in sorted(imports.items()):
+        path = f"{crate_name}::{module}".removesuffix("::")
+        text += f"\nmod {module.replace('::', '_') or 'root'} {{\n    use {path}::{{{', '.join(exported)}}};\n"
+        calls = [
+            call.replace("@", ", ".join(dict.fromkeys(names))).replace("  ", " ")
+            for call, names in sorted(checks[module].items(), key=lambda check: check[0].split()[2::-2])
+            if names or "@" not in call
+        ]
+        if any("<" in call for call in calls):
+            text += "    use super::{A, R, S, V};\n"
+        text += "".join(map(wrapped, calls)) + "}\n"
+    return text
+
+
+def main() -> None:
+    releases = [document(release) for release in RELEASES]
+    for name, file in TESTS.items():
+        (ROOT / file).write_text(test(name, [crates[name] for crates in releases]), encoding="utf-8")
+        subprocess.run(["rustfmt", ROOT / file], check=True)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main()

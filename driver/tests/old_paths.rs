@@ -1,89 +1,166 @@
-//! What was public in the first release still is, and its values can still be written and matched. Made from
-//! rustdoc's JSON of 0a5451e by `.ci/old_paths.py`.
+//! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
+//! writes this file from rustdoc's JSON of 0a5451e and 4e3138e.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
-#![allow(unused_imports, clippy::duplicated_attributes)]
+#![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
 
-/// A value of each kind that users can write, taken apart and put together again. A new field or variant breaks this.
-macro_rules! written {
-    ($type:ty { $($pattern:pat => $value:expr,)* }) => {
-        const _: fn($type) -> $type = |value| match value { $($pattern => $value,)* };
+use quorate::app::App;
+use quorate::kv::{KvRestorer as R, KvStore as S, KvView as V};
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct A;
+
+impl App for A {
+    const COMMANDS: &'static [quorate::app::Command<Self>] = &[];
+}
+
+/// Takes a struct apart and puts it together again. A new field breaks this.
+macro_rules! literal {
+    ($name:ident $(<$of:ty>)?: $($fields:tt)?) => {
+        const _: fn($name $(<$of>)?) = |$name $($fields)?| drop::<$name $(<$of>)?>($name $($fields)?);
     };
 }
 
-mod blocking_client {
-    use quorate_driver::blocking_client::{BlockingConnection, Client};
-}
-mod cli {
-    use quorate_driver::cli::run;
-}
-mod directory_lock {
-    use quorate_driver::directory_lock::{DirectoryLock, LockError};
-}
-mod disk {
-    use quorate_driver::disk::Disk;
-}
-mod event_loop {
-    use quorate_driver::event_loop::{End, EventLoop, Setup, StartError};
-}
-mod fleet {
-    use quorate_driver::fleet::{Fleet, FleetError, Logs, Place, free_base, local_places};
-}
-mod job_lane {
-    use quorate_driver::job_lane::{JobLanes, run_job};
-}
-mod log_lane {
-    use quorate_driver::log_lane::{Completion, LogLane, SyncTimes};
-}
-mod node_info {
-    use quorate_driver::node_info::NodeInfo;
-}
-mod peer {
-    use quorate_driver::peer::PeerLimits;
-}
-mod signals {
-    use quorate_driver::signals::StopSignal;
-}
-mod stderr {
-    use quorate_driver::stderr::{Stderr, Writer};
-}
-mod timed {
-    use quorate_driver::timed::{Timed, TimedRestorer};
+/// The same for each variant of an enum. A new variant breaks this too, unless the enum is open (`; _`).
+macro_rules! variants {
+    ($name:ident $(<$of:ty>)?: $($variant:ident $(($($at:ident),*))? $({$($field:ident),*})?),* $(; $rest:pat)?) => {
+        const _: fn($name $(<$of>)?) = |value| drop::<$name $(<$of>)?>(match value {
+            $($name::$variant $(($($at),*))? $({$($field),*})? => $name::$variant $(($($at),*))? $({$($field),*})?,)*
+            $($rest => return,)?
+        });
+    };
 }
 
-written!(quorate_driver::directory_lock::LockError {
-    quorate_driver::directory_lock::LockError::Directory { path, error } => quorate_driver::directory_lock::LockError::Directory { path, error },
-    quorate_driver::directory_lock::LockError::Held { path, holder } => quorate_driver::directory_lock::LockError::Held { path, holder },
-    other => other,
-});
-written!(quorate_driver::event_loop::End {
-    quorate_driver::event_loop::End::Stopped => quorate_driver::event_loop::End::Stopped,
-    quorate_driver::event_loop::End::Halted(f0) => quorate_driver::event_loop::End::Halted(f0),
-});
-written!(quorate_driver::event_loop::Setup {
-    quorate_driver::event_loop::Setup { node, gateway, peers, max_clients, disk, client_listener, peer_listener, stderr, stop } => quorate_driver::event_loop::Setup { node, gateway, peers, max_clients, disk, client_listener, peer_listener, stderr, stop },
-});
-written!(quorate_driver::event_loop::StartError {
-    quorate_driver::event_loop::StartError::Config(f0) => quorate_driver::event_loop::StartError::Config(f0),
-    quorate_driver::event_loop::StartError::System(f0) => quorate_driver::event_loop::StartError::System(f0),
-    other => other,
-});
-written!(quorate_driver::fleet::FleetError {
-    quorate_driver::fleet::FleetError::Spawn(f0) => quorate_driver::fleet::FleetError::Spawn(f0),
-    quorate_driver::fleet::FleetError::Ended(f0, f1) => quorate_driver::fleet::FleetError::Ended(f0, f1),
-    quorate_driver::fleet::FleetError::Late(f0) => quorate_driver::fleet::FleetError::Late(f0),
-    other => other,
-});
-written!(quorate_driver::fleet::Logs {
-    quorate_driver::fleet::Logs::Inherit => quorate_driver::fleet::Logs::Inherit,
-    quorate_driver::fleet::Logs::Files => quorate_driver::fleet::Logs::Files,
-});
-written!(quorate_driver::fleet::Place {
-    quorate_driver::fleet::Place { id, client, peer, directory } => quorate_driver::fleet::Place { id, client, peer, directory },
-});
-written!(quorate_driver::log_lane::Completion {
-    quorate_driver::log_lane::Completion { batch, result } => quorate_driver::log_lane::Completion { batch, result },
-});
-written!(quorate_driver::peer::PeerLimits {
-    quorate_driver::peer::PeerLimits { max_frame, max_links, max_output, dial_timeout, greeting_timeout, closing_timeout } => quorate_driver::peer::PeerLimits { max_frame, max_links, max_output, dial_timeout, greeting_timeout, closing_timeout },
-});
+/// Reads the public fields of a struct that users cannot write.
+macro_rules! fields {
+    ($type:ty: $($field:tt),*) => {
+        const _: fn(&$type) = |value| { $(let _ = &value.$field;)* };
+    };
+}
+
+/// Names methods and associated constants.
+macro_rules! members {
+    ($type:ty: $($member:ident),*) => {
+        const _: fn() = || { $(let _ = <$type>::$member;)* };
+    };
+}
+
+/// Names the methods and constants of a trait, and then its types.
+macro_rules! trait_items {
+    ($trait:path: $($member:ident),*; $($type:ident),*) => {
+        const _: () = {
+            fn of<T: $trait>($(_: &T::$type),*) { $(let _ = T::$member;)* }
+        };
+    };
+}
+
+mod root {
+    use super::{A, R, S, V};
+    use quorate_driver::{
+        Answer, App, AuthClients, Call, CallError, Command, Facts, Handle, LogFormat, LogLevel, PeerTlsMode,
+        Pending, Refusal, Running, Server, ServerError, Settings, Timer, TlsFiles, TlsMode, TlsSettings,
+        main, packed, quorate,
+    };
+    variants! { AuthClients: Yes, Optional, No; _ }
+    variants! { CallError: NotDone(f0), Refused(f0), NotKnown; _ }
+    fields! { Facts: node, process }
+    members! { Handle: request, status }
+    variants! { PeerTlsMode: Accept, Dial, Require; _ }
+    members! { Pending<()>: wait }
+    members! { Running: handle, stop, wait }
+    members! { Server<S>: start }
+    variants! { ServerError: Setting(f0), System(f0), Halted(f0), Late; _ }
+    fields! {
+        Settings: listen_client, listen_peer, insecure, forward, election_timeout, heartbeat, lease,
+        request_timeout, snapshot_log_bytes, snapshot_growth_percent, trailing_log_bytes, segment_bytes,
+        max_clients, tls, aclfile, listen_http, timeout, tcp_keepalive, thrifty, busy_poll, slowlog_threshold,
+        slowlog_max_len, log_level, log_format
+    }
+    literal! { TlsFiles: { certificate, key, ca } }
+    variants! { TlsMode: Accept, Require; _ }
+    fields! { TlsSettings: clients, auth_clients, mode, peers, peer_mode, peer_names }
+}
+
+mod blocking_client {
+    use quorate_driver::blocking_client::{BlockingConnection, Client, Connector};
+    members! { BlockingConnection: connect, send, reply, connect_with }
+    members! { Client: new, finish, with_connector, tls_error }
+    members! { Connector: tls }
+}
+
+mod cli {
+    use quorate_driver::cli::{main, run};
+}
+
+mod directory_lock {
+    use quorate_driver::directory_lock::{DirectoryLock, LockError};
+    members! { DirectoryLock: take, share }
+    variants! { LockError: Directory { path, error }, Held { path, holder }; _ }
+}
+
+mod disk {
+    use quorate_driver::disk::Disk;
+    members! { Disk: open, open_to_read, is_locked, perform }
+}
+
+mod event_loop {
+    use quorate_driver::event_loop::{End, EventLoop, Setup, StartError};
+    variants! { End: Stopped, Halted(f0) }
+    literal! {
+        Setup: { node, gateway, peers, max_clients, disk, client_listener, peer_listener, stderr, stop }
+    }
+    variants! { StartError: Config(f0), System(f0); _ }
+}
+
+mod fleet {
+    use quorate_driver::fleet::{Fleet, FleetError, Logs, Place, free_base, local_places};
+    members! {
+        Fleet: new, set_flags, join, join_by, relocate, places, place, clients, log_file, command, start,
+        wait_ready, start_all, kill, stop, signal, wait, ended, pid, stop_all, set_executable
+    }
+    variants! { FleetError: Spawn(f0), Ended(f0, f1), Late(f0); _ }
+    variants! { Logs: Inherit, Files }
+    literal! { Place: { id, client, peer, directory } }
+}
+
+mod job_lane {
+    use super::{A, R, S, V};
+    use quorate_driver::job_lane::{JobLanes, run_job};
+    members! { JobLanes<S>: start, submit, discard, press, served, try_next, are_alive }
+}
+
+mod log_lane {
+    use quorate_driver::log_lane::{Completion, LogLane, SyncTimes};
+    literal! { Completion: { batch, result } }
+    members! { LogLane: start, submit, try_next, is_quick, perform_here, is_alive, times }
+    members! { SyncTimes: count, total_us, max_us, take_recent_max_us, are_quick }
+}
+
+mod node_info {
+    use quorate_driver::node_info::NodeInfo;
+    members! { NodeInfo: fetch, ask, text, number, leads, leader, state, iter }
+}
+
+mod peer {
+    use quorate_driver::peer::PeerLimits;
+    literal! {
+        PeerLimits: { max_frame, max_links, max_output, dial_timeout, greeting_timeout, closing_timeout }
+    }
+    members! { PeerLimits: new }
+}
+
+mod signals {
+    use quorate_driver::signals::StopSignal;
+    members! { StopSignal: install, watch_stdin }
+}
+
+mod stderr {
+    use quorate_driver::stderr::{Stderr, Writer};
+    members! { Stderr: start, finish }
+}
+
+mod timed {
+    use super::{A, R, S, V};
+    use quorate_driver::timed::{Timed, TimedRestorer};
+    members! { Timed<S>: take_slow }
+}
