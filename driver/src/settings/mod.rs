@@ -68,7 +68,7 @@ pub struct Settings {
     /// The kernel probes a client's connection after so much silence, in whole seconds.
     pub tcp_keepalive: Option<Duration>,
     /// Send quick sequential writes to a majority at once, and to the other nodes in batches: see
-    /// [`raft::Raft::set_thrifty`].
+    /// [`raft::Raft::set_thrifty`]. Off by default: it helps only where nodes share a machine.
     pub thrifty: bool,
     /// While events follow each other within this time, a leader polls for the next one instead of
     /// sleeping. Zero for never.
@@ -104,7 +104,7 @@ impl Default for Settings {
             listen_http: None,
             timeout: None,
             tcp_keepalive: Some(crate::net::listener::KEEPALIVE),
-            thrifty: true,
+            thrifty: false,
             busy_poll: Duration::from_micros(50),
             slowlog_threshold: Some(Duration::from_micros(gateway::SlowLog::THRESHOLD)),
             slowlog_max_len: gateway::SlowLog::MAX,

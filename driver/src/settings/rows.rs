@@ -287,7 +287,8 @@ pub(crate) const ROWS: &[Row] = &[
             set(&mut to.settings.thrifty, Ok(thrifty))
         },
         |of| Shown::Text(if of.thrifty { "thrifty" } else { "eager" }),
-        "thrifty: quick sequential writes go to a majority at once, and to other nodes in batches; eager: to all at once",
+        "eager: writes go to all nodes at once; thrifty: quick sequential ones go to a majority at once \
+         and to the others in batches, which helps if nodes share a machine",
     )
     .by(Changes::Set),
     setting(

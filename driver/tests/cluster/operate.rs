@@ -98,3 +98,26 @@ fn health_says_whether_writes_are_taken() {
     assert_eq!(output.status.code(), Some(3), "{said}");
     assert!(said.starts_with("quorate: writes are not accepted: "), "{said}");
 }
+
+/// The value of a setting on node 1.
+fn setting(cluster: &Cluster, name: &str) -> Value {
+    match ask(&mut cluster.connection(1), &["CONFIG", "GET", name]) {
+        Value::Array(mut pair) if pair.len() == 2 => pair.remove(1),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn replication_is_eager_unless_thrifty_is_chosen() {
+    for (flags, expected) in [(&[][..], "eager"), (&["--replication=thrifty"], "thrifty")] {
+        let cluster = Cluster::start(3, flags);
+        assert_eq!(setting(&cluster, "replication"), Value::from(expected));
+        let mut client = cluster.client();
+        for _ in 0..50 {
+            client.write(&["INCR", "n"]).unwrap();
+        }
+        for id in 1..=3 {
+            assert_eq!(ask(&mut cluster.connection(id), &["GET", "n"]), Value::from("50"));
+        }
+    }
+}
