@@ -303,7 +303,7 @@ impl Prepared {
             stderr,
             stop,
         };
-        let mut server = EventLoop::serving(setup, S::commands())?;
+        let mut server = EventLoop::serving(setup, S::commands(), settings)?;
         server.equip(settings.clone(), self.checked.tls, self.checked.users).map_err(ServerError::System)?;
         server.report(self.site.directory, self.http_listener, notifier).map_err(ServerError::System)?;
         Ok(server)

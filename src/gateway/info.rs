@@ -247,6 +247,8 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         write!(to, "data_bytes:{bytes}\r\ndata_limit:{}\r\n", process.access.catalog().memory_limit().bytes)?;
     }
     let counters = &node.counters;
+    write!(to, "io_uring_active:{}\r\n", u8::from(process.io_uring))?;
+    write!(to, "direct_io_active:{}\r\n", u8::from(process.direct_io))?;
     write!(to, "log_syncs:{}\r\nlog_sync_us:{}\r\n", process.log_syncs, process.log_sync_us)?;
     write!(to, "log_sync_max_us:{}\r\nlog_batches:{}\r\n", process.log_sync_max_us, counters.log_batches)?;
     write!(to, "log_entries:{}\r\nlog_bytes:{}\r\n", counters.log_entries, counters.log_bytes)?;

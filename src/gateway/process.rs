@@ -41,6 +41,10 @@ pub struct Process {
     pub log_sync_us: u64,
     /// Time of the longest of these calls, in microseconds.
     pub log_sync_max_us: u64,
+    /// Whether the driver serves clients through `io_uring`.
+    pub io_uring: bool,
+    /// Whether the driver's last write to the log bypassed the page cache.
+    pub direct_io: bool,
     /// Commands that took the state machine long. The driver adds them.
     pub slow_log: SlowLog,
     /// Statistics of the commands. Connections update them.

@@ -95,6 +95,7 @@ impl Clients {
         max_clients: usize,
         first_token: usize,
         handshakes: Handshakes,
+        io_uring: bool,
     ) -> Self {
         Self {
             registry,
@@ -115,7 +116,7 @@ impl Clients {
             timers: BTreeSet::new(),
             actions: gateway::Actions::new(),
             spares: Vec::new(),
-            ring: Ring::new(),
+            ring: io_uring.then(Ring::new).flatten(),
             chosen: Vec::new(),
             orders: Vec::new(),
             reserve: BTreeSet::new(),
@@ -149,6 +150,7 @@ impl Clients {
         (process.clients, process.connections_received) = (self.clients.len() as u64, self.received);
         (process.bytes_in, process.bytes_out) = (self.bytes_in, self.bytes_out);
         process.slow_subscribers = self.slow_subscribers;
+        process.io_uring = self.ring.as_ref().is_some_and(Ring::works) && !self.handshakes.port.requires_tls;
         process.connections_refused = self.refused.full + self.refused.denied;
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Direct {
     len: usize,
     /// The offset up to which the file has to be written, or 0 if nothing waits.
     due: u64,
+    /// Whether the last write was refused, and went through the page cache instead.
+    pub(super) fell_back: bool,
 }
 
 impl Direct {
@@ -49,7 +51,17 @@ impl Direct {
         // This is only advice, so an error is ignored.
         #[cfg(target_os = "linux")]
         let _ = buffer.advise(memmap2::Advice::HugePage);
-        Some(Self { disk: disk.clone(), name, file, page, buffer, start: 0, len: 0, due: 0 })
+        Some(Self {
+            disk: disk.clone(),
+            name,
+            file,
+            page,
+            buffer,
+            start: 0,
+            len: 0,
+            due: 0,
+            fell_back: false,
+        })
     }
 
     /// A writer whose every write fails with a full disk.
@@ -114,9 +126,11 @@ impl Direct {
         }
         let pages = &mut self.buffer[..(self.due - self.start) as usize];
         pages[self.len..].fill(0);
+        self.fell_back = false;
         match self.file.write_all_at(pages, self.start) {
             // The device has larger blocks, or a short write has ended within one.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                self.fell_back = true;
                 let data = [Bytes::copy_from_slice(pages)].into_iter().collect();
                 self.disk.perform(&DiskOp::WriteAt { file: self.name, offset: self.start, data })?;
             }

@@ -24,6 +24,8 @@ const LONG_RECORD: u64 = 32 << 10;
 #[derive(Debug)]
 pub(crate) struct LogDisk {
     disk: Disk,
+    /// Whether `O_DIRECT` may be used.
+    direct_io: bool,
     /// For the segment that is written, while its records fit into its whole pages and nothing fails.
     direct: RefCell<Option<Direct>>,
     cached: Cell<CachedRange>,
@@ -34,9 +36,10 @@ pub(crate) struct LogDisk {
 }
 
 impl LogDisk {
-    pub(crate) fn new(disk: Disk) -> Self {
+    pub(crate) fn new(disk: Disk, direct_io: bool) -> Self {
         Self {
             disk,
+            direct_io,
             direct: RefCell::default(),
             cached: Cell::default(),
             length: Cell::new(0),
@@ -68,6 +71,11 @@ impl LogDisk {
     /// Hands all writes to the system.
     pub(crate) fn flush(&self) -> Result<(), DiskError> {
         self.with_direct(Direct::flush).unwrap_or(Ok(()))
+    }
+
+    /// Whether writes to the current segment bypass the page cache.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.direct.borrow().as_ref().is_some_and(|direct| !direct.fell_back)
     }
 
     /// After an error, the rest of the segment goes through the page cache.
@@ -104,7 +112,8 @@ impl LogDisk {
             self.written.set(self.disk.written(file)?);
             self.direct.replace(match self.direct.take() {
                 Some(direct) => direct.reopen(file),
-                None => Direct::open(&self.disk, file),
+                None if self.direct_io => Direct::open(&self.disk, file),
+                None => None,
             });
         }
         cached.follow(write);
@@ -137,7 +146,7 @@ mod tests {
         disk.perform(&DiskOp::Create { file: FILE }).unwrap();
         let old = [Bytes::from(vec![b'x'; file_len as usize])].into_iter().collect();
         disk.perform(&DiskOp::WriteAt { file: FILE, offset: 0, data: old }).unwrap();
-        let log = LogDisk::new(disk.clone());
+        let log = LogDisk::new(disk.clone(), true);
         let data = [Bytes::from_static(b"record")].into_iter().collect();
         log.perform(&DiskOp::WriteAt { file: FILE, offset, data }).unwrap();
         log.perform(&DiskOp::Sync { file: FILE }).unwrap();
@@ -172,7 +181,7 @@ mod tests {
         disk.perform(&DiskOp::Create { file: FILE }).unwrap();
         let half = ZERO_PIECE as u64 / 2;
         disk.reserve(FILE, 0, 5 * half).unwrap();
-        let log = LogDisk::new(disk.clone());
+        let log = LogDisk::new(disk.clone(), true);
         let ends: Vec<_> = [0, half, 2 * half, 4 * half]
             .into_iter()
             .map(|offset| {
@@ -194,7 +203,7 @@ mod tests {
         for file in [FILE, next, spare] {
             std::fs::write(disk.path(file), vec![0; page]).unwrap();
         }
-        let log = LogDisk::new(disk.clone());
+        let log = LogDisk::new(disk.clone(), true);
         let write = |file, offset, record: &[u8]| {
             let data = [Bytes::copy_from_slice(record)].into_iter().collect();
             log.perform(&DiskOp::WriteAt { file, offset, data }).unwrap();
@@ -215,7 +224,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (disk, page) = (Disk::open(dir.path()).unwrap(), rustix::param::page_size());
         std::fs::write(disk.path(FILE), vec![0; page]).unwrap();
-        let log = LogDisk::new(disk.clone());
+        let log = LogDisk::new(disk.clone(), true);
         let commit = |offset, record: &'static [u8]| {
             let data = [Bytes::from_static(record)].into_iter().collect();
             log.perform(&DiskOp::WriteAt { file: FILE, offset, data })?;
@@ -223,8 +232,10 @@ mod tests {
         };
         commit(0, b"first").unwrap();
         log.direct.replace(Some(Direct::without_space(&disk, FILE)));
+        assert!(log.is_direct());
         assert_eq!(commit(5, b"second"), Err(DiskError::NoSpace(FILE)));
         assert_eq!(commit(5, b"second"), Ok(()));
+        assert!(!log.is_direct());
         assert!(std::fs::read(disk.path(FILE)).unwrap().starts_with(b"firstsecond\0"));
     }
 }

@@ -56,12 +56,17 @@ pub struct LogLane {
 impl LogLane {
     /// Starts the thread. It notifies `wakeup` after each group.
     pub fn start(disk: Disk, wakeup: Arc<Wakeup>) -> io::Result<Self> {
+        Self::start_with(disk, wakeup, true)
+    }
+
+    /// The same, with `O_DIRECT` only if `direct_io` allows it.
+    pub(crate) fn start_with(disk: Disk, wakeup: Arc<Wakeup>, direct_io: bool) -> io::Result<Self> {
         let (submit, batches) = channel();
         let (report, completions) = channel();
         let times = Arc::new(SyncTimes::default());
         let full = Arc::new(AtomicBool::new(false));
         let writer = Writer {
-            disk: LogDisk::new(disk),
+            disk: LogDisk::new(disk, direct_io),
             times: Arc::clone(&times),
             full: Arc::clone(&full),
             failed: None,
@@ -178,6 +183,11 @@ trait Perform {
     fn flush(&self) -> Result<(), DiskError> {
         Ok(())
     }
+
+    /// Whether writes to the current segment bypass the page cache.
+    fn is_direct(&self) -> bool {
+        false
+    }
 }
 
 impl Perform for LogDisk {
@@ -187,6 +197,10 @@ impl Perform for LogDisk {
 
     fn flush(&self) -> Result<(), DiskError> {
         Self::flush(self)
+    }
+
+    fn is_direct(&self) -> bool {
+        Self::is_direct(self)
     }
 }
 
@@ -224,7 +238,7 @@ impl<D: Perform> Writer<D> {
         if self.failed.is_none() {
             self.times.begin();
             let result = self.write_and_sync(group, &mut durable);
-            self.times.end();
+            self.times.end(self.disk.is_direct());
             let is_full = result.as_ref().is_err_and(DiskError::is_full);
             self.full.store(is_full, Ordering::Relaxed);
             if !is_full {
@@ -321,7 +335,15 @@ mod tests {
         for file in [LOG, FileName::Vote] {
             disk.perform(&DiskOp::Create { file }).unwrap();
         }
-        (dir, Writer { disk: LogDisk::new(disk), times: Arc::default(), full: Arc::default(), failed: None })
+        (
+            dir,
+            Writer {
+                disk: LogDisk::new(disk, true),
+                times: Arc::default(),
+                full: Arc::default(),
+                failed: None,
+            },
+        )
     }
 
     fn perform(writer: &mut Writer, group: &[DiskBatch]) -> Vec<Result<(), DiskError>> {

@@ -1,6 +1,6 @@
 //! Measures the syncs of the log, for INFO, the metrics, and the choice of the thread that syncs.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate::gateway::Totals;
@@ -29,6 +29,7 @@ pub struct SyncTimes {
     clock: Clock,
     /// When the current group began, or 0.
     began: AtomicU64,
+    was_direct: AtomicBool,
 }
 
 impl Default for SyncTimes {
@@ -44,6 +45,7 @@ impl Default for SyncTimes {
             buckets: Default::default(),
             clock: Clock::start(),
             began: zero(),
+            was_direct: AtomicBool::new(false),
         }
     }
 }
@@ -90,13 +92,19 @@ impl SyncTimes {
         (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))
     }
 
+    /// Whether the last write to a segment bypassed the page cache.
+    pub(crate) fn was_direct(&self) -> bool {
+        self.was_direct.load(Ordering::Relaxed)
+    }
+
     /// Marks the start of a group.
     pub(super) fn begin(&self) {
         self.began.store(self.clock.mono().max(1), Ordering::Relaxed);
     }
 
     /// Marks the end of a group.
-    pub(super) fn end(&self) {
+    pub(super) fn end(&self, was_direct: bool) {
+        self.was_direct.store(was_direct, Ordering::Relaxed);
         self.began.store(0, Ordering::Relaxed);
     }
 

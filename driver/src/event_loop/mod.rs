@@ -538,6 +538,7 @@ fn count(
     syncs: &SyncTimes,
 ) {
     clients.count(process);
+    process.direct_io = syncs.was_direct();
     (process.log_syncs, process.log_sync_us, process.log_sync_max_us) =
         (syncs.count(), syncs.total_us(), syncs.max_us());
     if measured.is_none_or(|at| now.saturating_sub(at) >= MEMORY_AGE) {

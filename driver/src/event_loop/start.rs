@@ -102,12 +102,16 @@ where
     /// key-value store.
     #[cold]
     pub fn start(setup: Setup) -> Result<Self, StartError> {
-        Self::serving(setup, &Commands::KEY_VALUE)
+        Self::serving(setup, &Commands::KEY_VALUE, &crate::Settings::default())
     }
 
-    /// The same with other commands.
+    /// The same with other commands. `settings` say whether `io_uring` and `O_DIRECT` may be used.
     #[cold]
-    pub(crate) fn serving(setup: Setup, commands: &'static Commands) -> Result<Self, StartError> {
+    pub(crate) fn serving(
+        setup: Setup,
+        commands: &'static Commands,
+        settings: &crate::Settings,
+    ) -> Result<Self, StartError> {
         let poll = Poll::new()?;
         let wakeup = Arc::new(Wakeup::new(&poll, WAKEUP)?);
         let clock = Clock::start();
@@ -124,7 +128,7 @@ where
         if log_bytes == crate::Settings::default().snapshot_log_bytes {
             node.measure_log_by_restart(ENTRY_COST);
         }
-        let log = LogLane::start(setup.disk.clone(), Arc::clone(&wakeup))?;
+        let log = LogLane::start_with(setup.disk.clone(), Arc::clone(&wakeup), settings.direct_io)?;
         let jobs = JobLanes::start(&setup.disk, &wakeup)?;
         let registry = || poll.registry().try_clone();
         let handshakes = |side| Handshakes::new(side, Arc::clone(&wakeup), setup.stderr.clone());
@@ -137,6 +141,7 @@ where
             setup.max_clients,
             FIRST_CLIENT,
             handshakes(Side::Clients),
+            settings.io_uring,
         );
         let calls = Calls::new(Arc::clone(&wakeup));
         let (mailbox, messages) = Mailbox::new(Arc::clone(&wakeup));

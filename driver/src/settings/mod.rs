@@ -55,6 +55,10 @@ pub struct Settings {
     pub trailing_log_bytes: u64,
     /// The size of a log file, in bytes.
     pub segment_bytes: u64,
+    /// Read and write many client sockets with one system call, where the system allows `io_uring`.
+    pub io_uring: bool,
+    /// Write the log with `O_DIRECT`, on ext4 and XFS.
+    pub direct_io: bool,
     /// The most client connections.
     pub max_clients: usize,
     /// Certificates, and who needs one.
@@ -98,6 +102,8 @@ impl Default for Settings {
             snapshot_growth_percent: 50,
             trailing_log_bytes: 4 << 20,
             segment_bytes: crate::disk::SEGMENT_BYTES,
+            io_uring: true,
+            direct_io: true,
             max_clients: 10_000,
             tls: TlsSettings::default(),
             aclfile: None,

@@ -63,6 +63,10 @@ fn millis(of: Duration) -> Shown {
     Shown::Number(u64::try_from(of.as_millis()).unwrap_or(u64::MAX))
 }
 
+fn switch(is_on: bool) -> Shown {
+    Shown::Text(if is_on { "yes" } else { "no" })
+}
+
 /// A row that is shown nowhere but in the help.
 const fn about(
     name: &'static str,
@@ -148,14 +152,9 @@ pub(crate) const ROWS: &[Row] = &[
     about(
         "insecure",
         "",
+        // As a flag it has no value.
         |to, flag, value| {
-            let is_on = match &*value.to_string_lossy().to_ascii_lowercase() {
-                // The flag has no value.
-                "" | "yes" | "true" | "1" => true,
-                "no" | "false" | "0" => false,
-                other => return Err(Usage::flag(flag, format_args!("'{other}' must be yes or no"))),
-            };
-            set(&mut to.settings.insecure, Ok(is_on))
+            set(&mut to.settings.insecure, if value.is_empty() { Ok(true) } else { yes_or_no(flag, &value) })
         },
         "allow addresses that other machines can reach without TLS, and their clients without a password",
     ),
@@ -247,6 +246,21 @@ pub(crate) const ROWS: &[Row] = &[
         |to, flag, value| set(&mut to.settings.segment_bytes, flags::bytes(flag, &value, 1 << 16..=1 << 32)),
         |of| Shown::Bytes(of.segment_bytes),
         "size of a log file",
+    ),
+    setting(
+        "io-uring",
+        "yes|no",
+        |to, flag, value| set(&mut to.settings.io_uring, yes_or_no(flag, &value)),
+        |of| switch(of.io_uring),
+        "yes: read and write many client sockets with one system call, where the system allows it; no: \
+         never use io_uring",
+    ),
+    setting(
+        "direct-io",
+        "yes|no",
+        |to, flag, value| set(&mut to.settings.direct_io, yes_or_no(flag, &value)),
+        |of| switch(of.direct_io),
+        "yes: write the log with O_DIRECT, on ext4 and XFS; no: write it through the page cache",
     ),
     setting(
         "max-clients",
@@ -430,6 +444,14 @@ fn set<T>(to: &mut T, value: Result<T, Usage>) -> Result<(), Usage> {
 
 fn time(flag: &str, value: &OsStr, least: u64, most: u64) -> Result<Duration, Usage> {
     flags::number(flag, value, least..=most).map(Duration::from_millis)
+}
+
+fn yes_or_no(flag: &str, value: &OsStr) -> Result<bool, Usage> {
+    match &*value.to_string_lossy().to_ascii_lowercase() {
+        "yes" | "true" | "1" => Ok(true),
+        "no" | "false" | "0" => Ok(false),
+        other => Err(Usage::flag(flag, format_args!("'{other}' must be yes or no"))),
+    }
 }
 
 /// `None` for 0.

@@ -203,7 +203,7 @@ mod tests {
                 row.set(&mut Chosen::default(), value.into()).is_ok()
                     && row.default().as_deref() != Some(value)
             };
-            let value = ["17", "70000", "yes", "moved", "debug", "json", "accept", "thrifty"]
+            let value = ["17", "70000", "yes", "no", "moved", "debug", "json", "accept", "thrifty"]
                 .into_iter()
                 .find(takes)
                 .unwrap();

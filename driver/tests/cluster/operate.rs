@@ -121,3 +121,39 @@ fn replication_is_eager_unless_thrifty_is_chosen() {
         }
     }
 }
+
+/// Whether node 1 uses `io_uring` and `O_DIRECT`. INFO must agree with the kernel's list of its open files.
+#[cfg(target_os = "linux")]
+fn io_in_use(cluster: &Cluster) -> [bool; 2] {
+    use std::fs;
+
+    cluster.client().write(&["SET", "k", "v"]).unwrap();
+    let process = std::path::PathBuf::from(format!("/proc/{}", cluster.fleet.pid(1).unwrap()));
+    let mut open = [false; 2];
+    for file in fs::read_dir(process.join("fd")).unwrap().map(Result::unwrap) {
+        let details = fs::read_to_string(process.join("fdinfo").join(file.file_name()));
+        // A socket may have been closed meanwhile.
+        let (Ok(name), Ok(details)) = (fs::read_link(file.path()), details) else { continue };
+        let flags = details.lines().find_map(|line| line.strip_prefix("flags:")).unwrap();
+        open[0] |= name.as_os_str() == "anon_inode:[io_uring]";
+        open[1] |= u32::from_str_radix(flags.trim(), 8).unwrap() & rustix::fs::OFlags::DIRECT.bits() != 0;
+    }
+    let info = cluster.info(1).unwrap();
+    assert_eq!(
+        ["io_uring_active", "direct_io_active"].map(|name| info.number(name)),
+        open.map(|is| Some(is.into()))
+    );
+    open
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn io_uring_and_direct_io_can_be_switched_off_and_info_says_what_is_in_use() {
+    // The system decides what is used by default.
+    let [ring, direct] = io_in_use(&Cluster::start(1, &[]));
+    for (name, expected) in [("io-uring", [false, direct]), ("direct-io", [ring, false])] {
+        let cluster = Cluster::start(1, &[&format!("--{name}=no")]);
+        assert_eq!(setting(&cluster, name), Value::from("no"));
+        assert_eq!(io_in_use(&cluster), expected, "{name}");
+    }
+}

@@ -47,6 +47,11 @@ impl Ring {
         Some(Self { queue: Queue::new()?, input: vec![0; BATCH * SPACE], results: Vec::new() })
     }
 
+    /// Whether the kernel still accepts transfers.
+    pub(crate) fn works(&self) -> bool {
+        self.queue.works()
+    }
+
     /// Reads from the first [`BATCH`] sockets. No bytes mean the end of the input.
     pub(crate) fn receive<'r>(
         &'r mut self,

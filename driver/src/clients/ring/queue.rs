@@ -13,7 +13,7 @@ pub(super) struct Queue(Option<IoUring>);
 
 impl fmt::Debug for Queue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Queue").field("works", &self.0.is_some()).finish()
+        f.debug_struct("Queue").field("works", &self.works()).finish()
     }
 }
 
@@ -24,6 +24,11 @@ impl Queue {
         }
         // Kernels before 5.18 refuse this flag. The oldest of them would also wait for a socket.
         Some(Self(Some(IoUring::builder().setup_submit_all().build(BATCH as u32).ok()?)))
+    }
+
+    /// False once the kernel has refused a call.
+    pub(super) fn works(&self) -> bool {
+        self.0.is_some()
     }
 
     /// Performs the first [`BATCH`] transfers, and replaces `results` by theirs.

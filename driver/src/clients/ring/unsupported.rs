@@ -13,6 +13,10 @@ impl Queue {
         None
     }
 
+    pub(super) fn works(&self) -> bool {
+        match *self {}
+    }
+
     pub(super) fn run<'s, 'b>(
         &mut self,
         _: impl Iterator<Item = (BorrowedFd<'s>, Transfer<'b>)>,
