@@ -13,8 +13,8 @@ use crate::flags::{LOCAL_NODES, Usage};
 const HELP: &str = "\
 usage: quorate config [maxmemory=SIZE] [maxmemory-policy=noeviction|volatile-ttl] [FLAGS]
 
-Sets the limit of the data on all nodes, and prints it. It can be repeated. Half of a node's memory is
-a good SIZE, such as 4gb; 0 removes the limit.
+Sets the limit of the data on all nodes, and prints it. It can be repeated. Each node needs memory for
+twice SIZE, and 256 MiB more. Write a SIZE such as 4gb; 0 removes the limit.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (10000)

@@ -1,4 +1,4 @@
-//! `quorate health`: tests whether the cluster accepts writes, for probes and scripts.
+//! `quorate health`: tests whether the cluster commits a write, for probes and scripts.
 
 use std::time::Duration;
 
@@ -13,12 +13,14 @@ const COMMAND: &str = "health";
 const HELP: &str = "\
 usage: quorate health [--connect HOST:PORT,…] [--timeout-ms N]
 
-Tests whether the cluster accepts writes: it closes a session that does not exist.
+Tests whether the cluster commits a write to its log: it closes a session that does not exist. That
+write adds no data, so it also succeeds at maxmemory, where SET is refused. A node of --connect that
+hangs can use up the timeout, although the others accept writes.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (2000)
 
-Exit codes: 0 writes are accepted; 2 a flag is invalid; 3 writes are not accepted, for the printed reason.
+Exit codes: 0 the write was committed; 2 a flag is invalid; 3 it was not confirmed, for the printed reason.
 ";
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {

@@ -29,7 +29,10 @@ usage: quorate member list                       [FLAGS]
 Changes the members of a running cluster, one node at a time. To add a node, start it with
 'quorate serve --join', then run 'add' and 'promote'. 'add' waits until the node is connected. The node
 then receives the log, but has no vote. 'promote' waits until it has caught up, and gives it a vote. A
-removed node stops by itself. A command is done when a majority has stored the change.
+command is done when a majority has stored the change.
+
+A removed node stops once it learns of its removal. One that was removed before it had received the log
+keeps waiting to be added: stop it yourself.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (30000)

@@ -52,7 +52,7 @@ usage: quorate COMMAND [FLAGS]
   serve     run one node of a cluster
   call      send a command to the cluster
   status    show the state of each node
-  health    test whether the cluster accepts writes
+  health    test whether the cluster commits a write to its log
   member    add, promote or remove a node
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it

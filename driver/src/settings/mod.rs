@@ -44,6 +44,7 @@ pub struct Settings {
     /// Answer reads without asking a majority for so long: see `serve --help`. `None` to ask always.
     pub lease: Option<Duration>,
     /// A command that is not finished by then gets an error, which says whether it may still take effect.
+    /// But a follower whose disk hangs may answer nothing until its sync returns.
     pub request_timeout: Duration,
     /// Save a snapshot when the log has grown by this many bytes. `None` for never. With the default, long
     /// values count less, because a restart reads them faster: then the log may grow to 512 MiB, if the disk

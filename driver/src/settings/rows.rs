@@ -205,7 +205,8 @@ pub(crate) const ROWS: &[Row] = &[
         "N",
         |to, flag, value| set(&mut to.settings.request_timeout, time(flag, &value, 1, 3_600_000)),
         |of| millis(of.request_timeout),
-        "a command that is not finished by then gets an error, which says whether it may still take effect",
+        "a command that is not finished by then gets an error, which says whether it may still take effect; but a \
+         follower whose disk hangs may answer nothing until its sync returns",
     ),
     setting(
         "snapshot-log-bytes",
@@ -385,7 +386,7 @@ pub(crate) const ROWS: &[Row] = &[
         "WORD",
         |to, flag, value| set(&mut to.settings.tls.auth_clients, Choice::parse(flag, &value).map(Some)),
         |of| Shown::Text(Choice::word(Some(of.tls.auth_clients()))),
-        "whether clients need a certificate: yes, optional or no. A CA file makes yes the default",
+        "whether clients need a certificate: yes, optional or no; with --tls-ca-cert-file the default is yes",
     )
     .by(Changes::Reload),
     setting(

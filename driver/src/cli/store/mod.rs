@@ -29,7 +29,7 @@ usage: quorate COMMAND [FLAGS]
   append    append to a value      quorate append KEY VALUE
   del       delete a key           quorate del KEY
   status    show the state of each node
-  health    test whether the cluster accepts writes
+  health    test whether the cluster commits a write to its log
   member    add, promote or remove a node
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it
