@@ -41,38 +41,36 @@
 //! of that connection wait for them.
 //!
 //! After a refused write, all later writes of the same connection and epoch are refused too, here
-//! and at the leader (`refusals.rs`). This holds within one batch as well: if the core might refuse
+//! and at the leader (`requests/refusals.rs`). This holds within one batch as well: if the core might refuse
 //! some of it, the events are stepped one by one.
 
 mod action;
 mod catalog;
-mod chunks;
-mod contest;
 mod digest;
 mod disk;
+mod duplicates;
 mod event;
 mod fault;
 mod formation;
 mod forward;
 mod handshake;
 mod job;
-mod life;
 mod links;
+mod notices;
 mod packing;
 mod peers;
-mod presence;
 mod promises;
-mod refusals;
 mod requests;
-mod room;
+mod space;
+mod startup;
 mod status;
 mod step;
 mod stop;
 mod subscriptions;
-mod tags;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod transfers;
 mod upgrade;
 
 pub use crate::replica::Garbage;
@@ -96,9 +94,9 @@ use crate::replica::{self, Replica, ReplicaRestorer, Restored, Saves, StateMachi
 use crate::rng::Rng;
 use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, Mend, ReadPromises, Recovery, Settings};
 use crate::time::{Micros, Now};
-use contest::Contests;
 use digest::Digests;
 use disk::Lane;
+use duplicates::Contests;
 use formation::Founding;
 use job::Work;
 use links::Links;
@@ -312,7 +310,7 @@ pub struct Node<S: StateMachine> {
     roster: Arc<Roster>,
     /// Rejections that were logged already.
     complaints: VecDeque<String>,
-    presence: presence::Presence,
+    presence: notices::Presence,
     /// The number of missing founders that was logged last.
     awaited: Option<usize>,
     /// The newest change of the catalog that the recovered log or a peer has named.
@@ -329,7 +327,7 @@ pub struct Node<S: StateMachine> {
     /// The snapshot whose file is being verified.
     checking: Option<SnapshotId>,
     /// The snapshot that a leader sends, and how many were begun.
-    receiving: Option<chunks::Receiving<S>>,
+    receiving: Option<transfers::Receiving<S>>,
     receptions: u64,
     role: Role,
     term: Term,
@@ -402,7 +400,7 @@ impl<S: StateMachine> Node<S> {
             removed_since: None,
             roster: Arc::default(),
             complaints: VecDeque::new(),
-            presence: presence::Presence::default(),
+            presence: notices::Presence::default(),
             awaited: None,
             awaited_amendment: None,
             requests: Requests::default(),

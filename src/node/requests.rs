@@ -1,13 +1,15 @@
 //! Requests from their arrival to their single answer.
 
 mod reads;
+mod refusals;
+mod tags;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use self::reads::Asking;
-use super::refusals::Refusals;
-use super::tags::Tagged;
+use self::refusals::Refusals;
+use self::tags::Tagged;
 use super::{Action, Actions, LinkId, Node, Phase, RequestId};
 use crate::codec::forward::{Answered, payload};
 use crate::raft::{self, NodeId, Role, Term};
