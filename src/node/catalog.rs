@@ -1,16 +1,17 @@
-//! Keeps a node from serving by outdated users.
+//! Keeps a node from serving clients with an outdated list of users.
 //!
-//! A node forwards writes long before it has applied the log. After a restart, a partition or a join, its
-//! catalog may lack a password that was set, and anybody could write through it. So each handshake names
-//! the newest amendment that its sender knows of. A node that learns of one that it has not applied, from a
-//! peer or from its own log, refuses requests until it has.
+//! A node forwards writes long before it has applied the log. After a restart, a partition or a
+//! join, its catalog may lack a password that was set, and any client could write through it. So
+//! each handshake names the newest amendment that its sender knows of. A node can learn of an
+//! amendment from a peer or from its own log. It refuses requests until it has applied it.
 
 use super::Node;
 use crate::raft::LogId;
 use crate::replica::StateMachine;
 use crate::storage::ClusterId;
 
-/// Orders entries as a log applies them. One that never commits is passed by the next term.
+/// Orders entries as a log applies them. An entry that never commits ranks below those of the next
+/// term.
 fn rank(id: &LogId) -> (u64, u64) {
     (id.term, id.index)
 }
@@ -29,19 +30,19 @@ impl<S: StateMachine> Node<S> {
     /// have users that it does not know.
     #[inline]
     pub(crate) fn lacks_catalog(&self) -> bool {
-        self.founding.joins() && self.replica().is_none_or(|replica| replica.applied().index == 0)
+        self.founding.is_joining() && self.replica().is_none_or(|replica| replica.applied().index == 0)
     }
 
     pub(super) fn await_amendment(&mut self, id: Option<LogId>) {
         self.awaited_amendment = self.awaited_amendment.into_iter().chain(id).max_by_key(rank);
     }
 
-    /// This node has become a member of `cluster`. Positions in the log of another cluster, which it
-    /// may have met while it was empty, mean nothing here.
+    /// This node has become a member of `cluster`. Forgets the log positions of other clusters,
+    /// which it may have heard of while it was empty.
     pub(super) fn await_amendments_of(&mut self, cluster: ClusterId) {
         planted!("amendment-of-another-cluster-is-awaited" => return);
         let members = self.links.peers().filter(|peer| self.founding.cluster_of(*peer) == Some(cluster));
-        let named = members.filter_map(|peer| self.links.speaker(peer)?.said.amendment);
+        let named = members.filter_map(|peer| self.links.incarnation(peer)?.announcement.amendment);
         self.awaited_amendment = named.max_by_key(rank);
     }
 

@@ -10,16 +10,16 @@ use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::raft::{Configuration, LogIndex, NodeId};
 
-/// Own samples kept: enough for an announcement to find its index.
+/// The number of this node's samples that are kept: enough for an announcement to find its index.
 const SAMPLES: usize = 256;
 
-/// Indexes of which announcements are kept.
+/// The number of indexes for which announcements are kept.
 const CLAIMS: usize = 8;
 
-/// The leader announces when it has applied so many entries since it last did ...
-pub(super) const EVERY: LogIndex = 4096;
+/// The leader announces a digest after this many applied entries.
+pub(super) const ANNOUNCE_INTERVAL: LogIndex = 4096;
 
-/// Own samples, and what was announced.
+/// This node's samples, and the digests that nodes have announced.
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     samples: VecDeque<(LogIndex, u128)>,
@@ -28,11 +28,12 @@ pub(super) struct Digests {
 }
 
 impl Digests {
-    /// The digest at `index`, which was just reached. What is returned is to be announced: others have claimed this index.
+    /// Records the digest at `index`, which was just applied. Returns it for announcement if
+    /// another node has announced this index.
     pub(super) fn sample(&mut self, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
         match self.samples.back() {
             Some((last, _)) if *last == index => return None,
-            // A snapshot can only take a state forwards, a restart begins anew.
+            // A snapshot only moves the state forwards. A lower index means a restart.
             Some((last, _)) if *last > index => self.samples.clear(),
             _ => {}
         }
@@ -48,19 +49,21 @@ impl Digests {
         self.samples.back().map_or(0, |(index, _)| *index)
     }
 
-    /// A leader's next announcement, if it is time: [`EVERY`] entries after the last one, or at rest (`quiet`).
+    /// A leader's next announcement, if one is due: [`ANNOUNCE_INTERVAL`] entries after the last one, or when
+    /// the node is idle (`quiet`).
     pub(super) fn due(&mut self, quiet: bool) -> Option<(LogIndex, u128)> {
         let (index, digest) = *self.samples.back()?;
         let passed = index.saturating_sub(self.announced);
-        let due = passed >= EVERY || (quiet && passed > 0);
+        let due = passed >= ANNOUNCE_INTERVAL || (quiet && passed > 0);
         due.then(|| {
             self.announced = index;
             (index, digest)
         })
     }
 
-    /// `node`, perhaps this one, has `digest` at `index`. What is returned is this node's own digest there, to be announced
-    /// when it was not yet. An index before those that are kept is nobody's concern any more.
+    /// Records that `node`, which may be this one, has `digest` at `index`. For the first claim of
+    /// an index, returns this node's own digest there for announcement. Ignores an index before
+    /// those that are kept.
     pub(super) fn claim(&mut self, node: NodeId, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
         let first = !self.claims.contains_key(&index);
         let oldest = self.claims.first_key_value().map(|(&oldest, _)| oldest);
@@ -98,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn row_21_who_differs_from_a_majority_at_the_same_index_has_diverged() {
+    fn row_21_a_node_that_differs_from_a_majority_has_diverged() {
         let mut digests = Digests::default();
         digests.sample(10, 7);
         assert_eq!(digests.claim(NodeId(1), 10, 8), Some((10, 7)));
@@ -125,12 +128,13 @@ mod tests {
         assert_eq!(digests.due(false), None);
         assert_eq!(digests.due(true), Some((5, 1)));
         assert_eq!(digests.due(true), None);
-        digests.sample(5 + EVERY, 2);
-        assert_eq!(digests.due(false), Some((5 + EVERY, 2)));
+        digests.sample(5 + ANNOUNCE_INTERVAL, 2);
+        assert_eq!(digests.due(false), Some((5 + ANNOUNCE_INTERVAL, 2)));
     }
 
-    /// Counterexample: such a claim was forgotten as soon as it was taken in, so that each seemed to be the first of its index
-    /// and was answered to everybody, who answered alike. Three nodes that had just been restarted said nothing else.
+    /// Counterexample: such a claim was dropped as soon as it was recorded. So each one seemed to
+    /// be the first of its index and was answered by a broadcast, which the peers answered in turn.
+    /// Three restarted nodes sent nothing else.
     #[test]
     fn a_claim_of_an_index_before_those_kept_is_not_answered() {
         let mut digests = Digests::default();

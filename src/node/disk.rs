@@ -10,27 +10,27 @@ use crate::raft::{LogId, Persist, PersistId};
 use crate::replica::{self, StateMachine};
 use crate::storage::{BatchId, DiskBatch, DiskError};
 
-/// What is under way at the disk.
+/// The log writes and the upkeep in progress.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    /// Batches that were not reported done, with the write of the core that each is.
+    /// Batches that were not reported as done, each with the write of the core that it contains.
     in_flight: VecDeque<(BatchId, Option<PersistId>)>,
-    /// Whether a batch went out since the last look.
+    /// Whether a batch was submitted since the last housekeeping.
     busy: bool,
-    upkeep: Upkeeping,
+    upkeep: UpkeepState,
     /// The durable snapshot when the last upkeep began.
-    upkept_at: Option<LogId>,
-    /// The driver waits for room.
+    upkeep_snapshot: Option<LogId>,
+    /// Whether the driver waits for disk space.
     pub(super) waits: bool,
-    /// What the replica was told about room for the log.
+    /// Whether the replica was last notified that the log is full.
     pub(super) full: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Upkeeping {
+enum UpkeepState {
     #[default]
     Idle,
-    UnderWay,
+    InProgress,
     /// The disk was full. Tried again at the next housekeeping, or when a newer snapshot frees space.
     Failed,
 }
@@ -60,8 +60,8 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Log(batch));
     }
 
-    /// A batch of the log lane is done. A failed one is never tried again (`storage_rows` 4): what waited on it is not
-    /// acknowledged.
+    /// A batch of the log lane is done. A failed batch is never retried, and nothing that waited
+    /// for it is acknowledged (`storage_rows` 4).
     pub(super) fn disk_done(&mut self, batch: BatchId, result: Result<(), DiskError>) {
         if let Err(error) = result
             && !planted!("failed-sync-is-ignored")
@@ -82,24 +82,25 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Starts the next upkeep, if one is due.
-    pub(super) fn tend(&mut self, out: &mut Actions<S>) {
+    pub(super) fn start_upkeep(&mut self, out: &mut Actions<S>) {
         let Some(Member { log, .. }) = &mut self.member else { return };
         let may_begin = match self.lane.upkeep {
-            Upkeeping::Idle => true,
-            Upkeeping::UnderWay => false,
-            Upkeeping::Failed => log.durable_snapshot() != self.lane.upkept_at,
+            UpkeepState::Idle => true,
+            UpkeepState::InProgress => false,
+            UpkeepState::Failed => log.durable_snapshot() != self.lane.upkeep_snapshot,
         };
         let Some(upkeep) = may_begin.then(|| log.upkeep()).flatten() else { return };
-        (self.lane.upkeep, self.lane.upkept_at) = (Upkeeping::UnderWay, log.durable_snapshot());
+        (self.lane.upkeep, self.lane.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
         out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 
-    /// A quiet tail is marked as synced (`storage_rows` 3); what failed for want of space is tried again.
+    /// Marks an idle tail of the log as synced (`storage_rows` 3), and lets an upkeep that found
+    /// the disk full run again.
     pub(super) fn housekeep_disk(&mut self, out: &mut Actions<S>) {
-        if self.lane.upkeep == Upkeeping::Failed {
-            self.lane.upkeep = Upkeeping::Idle;
+        if self.lane.upkeep == UpkeepState::Failed {
+            self.lane.upkeep = UpkeepState::Idle;
         }
-        self.look_at_room();
+        self.refresh_space();
         let quiet = !core::mem::take(&mut self.lane.busy) && self.lane.is_quiet();
         let Some(Member { replica, log }) = self.member.as_mut().filter(|_| quiet) else { return };
         log.note_commit(replica.raft().promise().held);
@@ -109,7 +110,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A job came to its end.
+    /// Handles the result of a job.
     #[cold]
     pub(super) fn job_done(&mut self, job: Job<S>, out: &mut Actions<S>) {
         match *job.work {
@@ -119,8 +120,8 @@ impl<S: StateMachine> Node<S> {
             Work::WritePromises(write) => self.promises_written(write.take(), out),
             Work::Form(formation) => self.formed(formation.take(), out),
             Work::Load(load) => self.loaded(load.take(), out),
-            Work::Mend(mend) => self.mended(mend.take(), out),
-            Work::LoadOn { reception, load } => self.loaded_on(reception, load, out),
+            Work::Mend(mend) => self.repaired(mend.take(), out),
+            Work::LoadWritten { reception, load } => self.written_loaded(reception, load, out),
             Work::Install { snapshot, load, raise } => match raise.take() {
                 Ok(()) => self.installed(snapshot, load.take(), out),
                 Err(error) => self.fault = Some(Fault::Disk(error)),
@@ -138,7 +139,7 @@ impl<S: StateMachine> Node<S> {
                     if error.is_full() {
                         self.unpin_older();
                     }
-                    self.disk_trouble("could not save a snapshot", error, out);
+                    self.job_failed("could not save a snapshot", error, out);
                 }
             },
             Work::ReadChunk { to, term, snapshot, offset, read } => {
@@ -148,30 +149,32 @@ impl<S: StateMachine> Node<S> {
                 self.snapshot_checked(refused_by, snapshot, check.take(), out);
             }
             Work::WriteChunk { snapshot, reception, write } => {
-                self.piece_done(snapshot, reception, write.take(), out);
+                self.chunk_write_done(snapshot, reception, write.take(), out);
             }
             Work::Remove { file, remove } => {
                 if let Err(error) = remove.take() {
-                    self.disk_trouble(&format!("could not remove {file}"), error, out);
+                    self.job_failed(&format!("could not remove {file}"), error, out);
                 }
             }
             Work::Upkeep(upkeep) => {
                 let Some(Member { log, .. }) = &mut self.member else { return };
-                self.lane.upkeep = Upkeeping::Idle;
+                self.lane.upkeep = UpkeepState::Idle;
                 if let Some(error) = log.upkeep_done(upkeep) {
-                    self.lane.upkeep = Upkeeping::Failed;
-                    self.disk_trouble("could not create the log's next segment", error, out);
+                    self.lane.upkeep = UpkeepState::Failed;
+                    self.job_failed("could not create the log's next segment", error, out);
                 }
-                self.look_for_room();
+                self.retry_waiting_writes();
             }
         }
     }
 
-    /// A full disk may get room again, a missing file was not needed: a line for people. Anything else is a failed disk. What a full
-    /// disk has lost is here always of a file that is worth nothing yet, and is begun anew: the log, the vote and the identity are
-    /// others' business.
+    /// Handles the error of a job. A full disk may get space again, and a missing file was not
+    /// needed, so both only cause a warning. Any other error is a failed disk.
+    ///
+    /// Data that a full disk has lost here always belongs to an unfinished file, which is begun
+    /// again. Errors of the log, the vote and the identity are handled elsewhere.
     #[cold]
-    pub(super) fn disk_trouble(&mut self, what: &str, error: DiskError, out: &mut Actions<S>) {
+    pub(super) fn job_failed(&mut self, what: &str, error: DiskError, out: &mut Actions<S>) {
         match error {
             DiskError::NoSpace(_) | DiskError::NotSynced(_) | DiskError::NotFound(_) => {
                 out.warn(format!("{what}: {}", error));

@@ -1,4 +1,4 @@
-//! Why a node halts, in words that a person can act on.
+//! Why a node halts, with messages that an operator can act on.
 
 use core::fmt;
 

@@ -10,14 +10,14 @@ use super::Addresses;
 use crate::raft::{Configuration, DiskId, MAX_MEMBERS, Member, NodeId};
 use crate::storage::ClusterId;
 
-/// Most nodes of which one that joins a cluster remembers where they belong.
-const ACQUAINTANCES: usize = MAX_MEMBERS;
+/// The most nodes whose disk and cluster a joining node remembers.
+const MAX_KNOWN_NODES: usize = MAX_MEMBERS;
 
 /// What is known of the founders.
 #[derive(Debug)]
 pub(super) struct Founding {
-    /// This node is none of them: it waits to be added by whoever has become a member of their cluster.
-    joins: bool,
+    /// Whether this node is not a founder. It then waits to be added by any member of the cluster.
+    is_joining: bool,
     founders: BTreeMap<NodeId, Addresses>,
     hash: u128,
     disks: BTreeMap<NodeId, DiskId>,
@@ -26,34 +26,36 @@ pub(super) struct Founding {
 
 impl Founding {
     pub(super) fn new(own: NodeId, founders: &BTreeMap<NodeId, Addresses>) -> Self {
-        let joins = !founders.contains_key(&own);
-        let mut image = Vec::new();
+        let is_joining = !founders.contains_key(&own);
+        let mut input = Vec::new();
         for (id, addresses) in founders {
-            member(&mut image, *id, addresses);
+            push_founder(&mut input, *id, addresses);
         }
         let (disks, formed) = (BTreeMap::new(), BTreeMap::new());
-        Self { joins, founders: founders.clone(), hash: xxh3_128(&image), disks, formed }
+        Self { is_joining, founders: founders.clone(), hash: xxh3_128(&input), disks, formed }
     }
 
-    /// A hash of ids and addresses: founders that were started with different lists must not found one cluster.
+    /// A hash of ids and addresses. Founders that were started with different lists must not found
+    /// one cluster.
     pub(super) fn hash(&self) -> u128 {
         self.hash
     }
 
-    /// Whether this node is no founder.
-    pub(super) fn joins(&self) -> bool {
-        self.joins
+    /// Whether this node is not a founder, and has to be added.
+    pub(super) fn is_joining(&self) -> bool {
+        self.is_joining
     }
 
     /// The cluster was founded without this node.
     pub(super) fn wait_to_be_added(&mut self) {
-        self.joins = true;
+        self.is_joining = true;
     }
 
-    /// Takes note of a founder's disk, and of the cluster that it belongs to. Who joins takes note of everybody's.
+    /// Records a founder's disk and the cluster that it belongs to. A joining node records those of
+    /// all peers.
     pub(super) fn learn(&mut self, node: NodeId, disk: DiskId, cluster: Option<ClusterId>) {
         let is_known = self.founders.contains_key(&node) || self.disks.contains_key(&node);
-        let has_room = self.joins && self.disks.len() < ACQUAINTANCES;
+        let has_room = self.is_joining && self.disks.len() < MAX_KNOWN_NODES;
         if !is_known && !has_room {
             return;
         }
@@ -76,44 +78,44 @@ impl Founding {
         self.formed.get(&node).copied()
     }
 
-    /// The cluster and its first configuration, once every founder's disk is known; `None` also while a founder already
-    /// belongs to another cluster than these disks make.
-    pub(super) fn charter(&self) -> Option<(ClusterId, Configuration)> {
-        let mut image = Vec::from(*b"quorate");
+    /// The cluster id and the first configuration, once every founder's disk is known. `None` also
+    /// if a founder already belongs to a cluster with another id.
+    pub(super) fn first_configuration(&self) -> Option<(ClusterId, Configuration)> {
+        let mut input = Vec::from(*b"quorate");
         let mut members = BTreeMap::new();
         for (id, addresses) in &self.founders {
             let disk = *self.disks.get(id)?;
-            member(&mut image, *id, addresses);
-            image.extend_from_slice(&disk.0.to_le_bytes());
+            push_founder(&mut input, *id, addresses);
+            input.extend_from_slice(&disk.0.to_le_bytes());
             let Addresses { peer: peer_address, client: client_address } = addresses.clone();
             members.insert(*id, Member { disk, peer_address, client_address });
         }
-        let cluster = xxh3_128(&image);
+        let cluster = xxh3_128(&input);
         let alike = |formed: &ClusterId| *formed == cluster || planted!("founding-ignores-another-cluster");
         let agreed = self.formed.values().all(alike);
         (agreed && !members.is_empty()).then(|| (cluster, Configuration::of_voters(members)))
     }
 
     /// Whether every founder has said that its disk is formed into `cluster`.
-    pub(super) fn complete(&self, cluster: ClusterId) -> bool {
+    pub(super) fn all_formed(&self, cluster: ClusterId) -> bool {
         let is_formed = |id: &NodeId| {
             self.formed.get(id) == Some(&cluster) || planted!("unformed-founder-counts-as-formed")
         };
         !self.founders.is_empty() && self.founders.keys().all(is_formed)
     }
 
-    /// Founders that have not been heard of, for the log that people read.
+    /// The founders that have not connected yet.
     pub(super) fn missing(&self) -> Vec<NodeId> {
         self.founders.keys().filter(|id| !self.disks.contains_key(id)).copied().collect()
     }
 }
 
-/// One founder as bytes; lengths keep neighbours apart.
-fn member(image: &mut Vec<u8>, id: NodeId, addresses: &Addresses) {
-    image.extend_from_slice(&id.0.to_le_bytes());
+/// Appends one founder to the input of a hash. Length prefixes keep the addresses apart.
+fn push_founder(input: &mut Vec<u8>, id: NodeId, addresses: &Addresses) {
+    input.extend_from_slice(&id.0.to_le_bytes());
     for address in [&addresses.peer, &addresses.client] {
-        image.extend_from_slice(&(address.len() as u64).to_le_bytes());
-        image.extend_from_slice(address.as_bytes());
+        input.extend_from_slice(&(address.len() as u64).to_le_bytes());
+        input.extend_from_slice(address.as_bytes());
     }
 }
 
@@ -135,12 +137,12 @@ mod tests {
     fn every_founder_draws_the_same_charter_in_whatever_order_it_learns() {
         let (mut a, mut b) = (Founding::new(NodeId(1), &founders(3)), Founding::new(NodeId(1), &founders(3)));
         for i in [1, 2, 3] {
-            assert_eq!(a.charter(), None);
+            assert_eq!(a.first_configuration(), None);
             a.learn(NodeId(i), DiskId(u128::from(i) * 7), None);
             b.learn(NodeId(4 - i), DiskId(u128::from(4 - i) * 7), None);
         }
-        assert!(a.charter().is_some());
-        assert_eq!(a.charter(), b.charter());
+        assert!(a.first_configuration().is_some());
+        assert_eq!(a.first_configuration(), b.first_configuration());
         assert_eq!(a.hash(), b.hash());
     }
 
@@ -149,7 +151,7 @@ mod tests {
         let charter = |n: &BTreeMap<NodeId, Addresses>, last: u128| {
             let mut f = Founding::new(NodeId(1), n);
             (1..=3).for_each(|i| f.learn(NodeId(i), DiskId(if i == 3 { last } else { 1 }), None));
-            f.charter().map(|(cluster, _)| cluster)
+            f.first_configuration().map(|(cluster, _)| cluster)
         };
         let mut moved = founders(3);
         moved.get_mut(&NodeId(2)).expect("it is there").peer = "h:9".into();
@@ -165,7 +167,7 @@ mod tests {
         f.learn(NodeId(1), DiskId(1), Some(99));
         f.learn(NodeId(2), DiskId(2), None);
         f.learn(NodeId(3), DiskId(3), None);
-        assert_eq!(f.charter(), None);
+        assert_eq!(f.first_configuration(), None);
     }
 
     #[test]
@@ -173,11 +175,11 @@ mod tests {
         let mut f = Founding::new(NodeId(1), &founders(2));
         f.learn(NodeId(1), DiskId(1), None);
         f.learn(NodeId(2), DiskId(2), None);
-        let (cluster, _) = f.charter().expect("all are known");
+        let (cluster, _) = f.first_configuration().expect("all are known");
         f.learn(NodeId(1), DiskId(1), Some(cluster));
-        assert!(!f.complete(cluster));
+        assert!(!f.all_formed(cluster));
         f.learn(NodeId(2), DiskId(2), Some(cluster));
-        assert!(f.complete(cluster));
+        assert!(f.all_formed(cluster));
         assert_eq!(f.missing(), []);
     }
 

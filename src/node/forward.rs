@@ -15,19 +15,19 @@ use crate::raft::{NodeId, Role, Term};
 use crate::replica::{Outcome, Refused, Request, StateMachine};
 use crate::time::Micros;
 
-/// Packed bytes of requests or replies in one frame, unless its only one is longer.
+/// The most packed bytes of requests or replies in one frame. A single one may be longer.
 pub(super) const BATCH_BYTES: usize = 1 << 20;
 
-/// The longest that a peer's request may take here, whatever it says.
+/// The longest timeout of a forwarded request, whatever the peer asks for.
 const MAX_BUDGET: Micros = 3_600_000_000;
 
 impl<S: StateMachine> Node<S> {
-    /// Takes note of a request that goes to the leader, and gives its form for the way.
+    /// Records a request as forwarded, and returns its wire form.
     pub(super) fn forward(&mut self, mut sent: Sent, request: Request) -> Forwarded {
         self.counters.forwarded += 1;
         let id = self.requests.tag();
         let budget = sent.deadline.saturating_sub(self.now.mono);
-        // The leader answers at the deadline; its answer has a moment to arrive.
+        // The leader answers at the deadline, and its answer needs time to arrive.
         self.requests.wake_by(self.grace(sent.deadline));
         let (connection, epoch) = (sent.id.connection, sent.epoch);
         if planted!("forward-is-sent-twice") {
@@ -50,11 +50,11 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         for requests in batches(forwards, Forwarded::packed_len) {
-            self.say(link, &PeerMessage::Forward { term, requests }, out);
+            self.send_on(link, &PeerMessage::Forward { term, requests }, out);
         }
     }
 
-    /// A peer's clients' requests.
+    /// Handles the requests that a peer has forwarded.
     pub(super) fn forwarded(&mut self, link: LinkId, term: Term, requests: Vec<Forwarded>) {
         let refused = if self.phase == Phase::Stopping {
             Some(Refused::Stopping)
@@ -88,18 +88,19 @@ impl<S: StateMachine> Node<S> {
                 continue;
             }
             for answer in &mut answers {
-                // A reply that no frame holds: of a write it is only known that it was applied.
+                // The reply does not fit into any frame, so the client cannot learn the result.
                 if answer.packed_len() > limit {
                     answer.outcome = Outcome::Undetermined;
                 }
             }
             for answers in batches(answers, Answered::packed_len) {
-                self.say(link, &PeerMessage::ForwardReply(answers), out);
+                self.send_on(link, &PeerMessage::ForwardReply(answers), out);
             }
         }
     }
 
-    /// The leader's answers. An answer to what was given up, or from another connection, is not for anybody.
+    /// Handles the leader's replies. A reply is dropped if its request was given up, or was sent on
+    /// another connection.
     pub(super) fn answered(&mut self, link: LinkId, answers: Vec<Answered>, out: &mut Actions<S>) {
         for Answered { id, outcome } in answers {
             if self.requests.sent.get(&id).is_none_or(|sent| sent.link != link) {
@@ -107,17 +108,17 @@ impl<S: StateMachine> Node<S> {
             }
             let Some(sent) = self.requests.sent.remove(&id) else { continue };
             match sent.read {
-                Some(read) if self.may_ask_again(&outcome) => {
-                    self.ask_again(sent.id, sent.epoch, sent.deadline, read);
+                Some(read) if self.may_retry_read(&outcome) => {
+                    self.retry_read(sent.id, sent.epoch, sent.deadline, read);
                     // A leader that steps down may still answer later ones, from an older state.
-                    self.give_up_sent_reads();
+                    self.retry_forwarded_reads();
                 }
                 read => self.answer(sent.id, sent.epoch, read.is_none(), outcome, out),
             }
         }
     }
 
-    /// The connection to whoever leads is lost: a write may or may not have arrived.
+    /// A connection is lost. The writes that were forwarded on it may or may not have arrived.
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.forget_link(link);
@@ -125,8 +126,9 @@ impl<S: StateMachine> Node<S> {
         self.give_up(|sent| sent.link == link, out);
     }
 
-    /// Another leader, or another term of the same: what was sent before is not waited for. It cannot take effect after
-    /// what is sent from here on: either it is in a log that the new leader has, or it never will be.
+    /// The leader or its term has changed, so earlier forwarded requests are given up. None can
+    /// take effect after a later request: it is either in the new leader's log already, or never
+    /// will be.
     #[cold]
     pub(super) fn leader_changed(&mut self, leader: NodeId, term: Term, out: &mut Actions<S>) {
         if self.requests.sent.is_empty() {
@@ -136,11 +138,11 @@ impl<S: StateMachine> Node<S> {
         self.give_up(|sent| Some(sent.link) != link || sent.term != term, out);
     }
 
-    /// Asks all reads again that were sent. Late answers to them are ignored.
-    pub(super) fn give_up_sent_reads(&mut self) {
+    /// Queues all forwarded reads again. Late answers to them are ignored.
+    pub(super) fn retry_forwarded_reads(&mut self) {
         for (tag, mut sent) in core::mem::take(&mut self.requests.sent) {
             match sent.read.take() {
-                Some(read) => self.ask_again(sent.id, sent.epoch, sent.deadline, read),
+                Some(read) => self.retry_read(sent.id, sent.epoch, sent.deadline, read),
                 None => {
                     self.requests.sent.insert(tag, sent);
                 }
@@ -148,7 +150,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Answers what was sent as undetermined.
+    /// Gives up the selected requests: writes are answered as undetermined, and reads are retried.
     fn give_up(&mut self, which: impl Fn(&Sent) -> bool, out: &mut Actions<S>) {
         for (tag, sent) in core::mem::take(&mut self.requests.sent) {
             if !which(&sent) {
@@ -157,8 +159,8 @@ impl<S: StateMachine> Node<S> {
             }
             let Sent { id, epoch, deadline, .. } = sent;
             match sent.read {
-                // A read changes nothing: the next leader is asked.
-                Some(read) => self.ask_again(id, epoch, deadline, read),
+                // A read changes nothing, so the next leader can be asked.
+                Some(read) => self.retry_read(id, epoch, deadline, read),
                 None if planted!("lost-forward-is-refused") => {
                     self.answer(id, epoch, true, Outcome::Refused(Refused::NoLeader), out);
                 }
@@ -167,7 +169,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends what the leader has not answered in time.
+    /// Ends the requests that the leader has not answered in time.
     pub(super) fn expire_forwards(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
         for (id, sent) in core::mem::take(&mut self.requests.sent) {
@@ -181,14 +183,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends what the leader has not answered: a write may have been done, a read was not answered for this reason.
+    /// Ends a request without the leader's answer. A write is undetermined, and a read is refused
+    /// for the reason `read`.
     fn end_forward(&mut self, sent: &Sent, read: Refused, out: &mut Actions<S>) {
         let is_write = sent.read.is_none();
         let outcome = if is_write { Outcome::Undetermined } else { Outcome::Refused(read) };
         self.answer(sent.id, sent.epoch, is_write, outcome, out);
     }
 
-    /// Ends everything that was sent: this node stops.
+    /// Ends all forwarded requests, because this node stops.
     pub(super) fn end_forwards(&mut self, out: &mut Actions<S>) {
         for (_, sent) in core::mem::take(&mut self.requests.sent) {
             self.end_forward(&sent, Refused::Stopping, out);
@@ -196,7 +199,7 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-/// `items` in runs of at most [`BATCH_BYTES`], in order.
+/// Splits `items` into runs of at most [`BATCH_BYTES`], in order.
 pub(super) fn batches<T>(items: Vec<T>, len: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut batches = Vec::new();
     let mut batch = Vec::new();

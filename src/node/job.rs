@@ -16,11 +16,11 @@ use crate::storage::{
 /// `Event::JobDone(job)`. The process may end at any operation.
 pub struct Job<S: StateMachine> {
     pub(super) work: Box<Work<S>>,
-    /// Its last operation is a sync.
+    /// Whether its latest operation is a sync.
     syncs: bool,
 }
 
-/// What a job is for. What has to be known when it is done travels with it.
+/// The work of a job, with the context that is needed to handle its result.
 pub(super) enum Work<S: StateMachine> {
     /// Reads the data directory.
     Recover(Recovery),
@@ -28,7 +28,7 @@ pub(super) enum Work<S: StateMachine> {
     LoadEarly(EarlyLoad<ReplicaRestorer<S>>),
     /// Reads what the members' disks have promised.
     ReadPromises(ReadPromises),
-    /// Writes that down.
+    /// Stores what the members' disks have promised.
     WritePromises(WritePromises),
     /// Makes a new directory that of a member.
     Form(Formation),
@@ -37,16 +37,16 @@ pub(super) enum Work<S: StateMachine> {
     /// Repairs the directory after recovery accepted it.
     Mend(Mend),
     /// Loads the written part of a snapshot while the leader is still sending it.
-    LoadOn { reception: u64, load: Box<LoadSnapshot<ReplicaRestorer<S>>> },
+    LoadWritten { reception: u64, load: Box<LoadSnapshot<ReplicaRestorer<S>>> },
     /// Loads a snapshot that a leader sent.
     Install { snapshot: SnapshotId, load: LoadSnapshot<ReplicaRestorer<S>>, raise: RaiseIdentity },
     /// Saves a view of the state. If the cluster was raised, it marks the directory first.
     Save { raise: Option<RaiseIdentity>, save: SaveSnapshot<ReplicaView<S>> },
     /// Verifies the file of a snapshot that another node could not use.
     Check { refused_by: NodeId, snapshot: SnapshotId, check: CheckSnapshot },
-    /// Reads a piece of a snapshot for a follower.
+    /// Reads a chunk of a snapshot for a follower.
     ReadChunk { to: NodeId, term: Term, snapshot: Box<SnapshotMeta>, offset: u64, read: ReadChunk },
-    /// Writes a piece of a snapshot from a leader.
+    /// Writes a chunk of a snapshot from a leader.
     WriteChunk { snapshot: SnapshotId, reception: u64, write: WriteChunk },
     /// Removes a file that is not needed any more.
     Remove { file: FileName, remove: RemoveFile },
@@ -69,7 +69,7 @@ impl<S: StateMachine> Job<S> {
             Work::Form(_) => "formation",
             Work::Load(_) => "load snapshot",
             Work::Mend(_) => "mending",
-            Work::LoadOn { .. } => "load on",
+            Work::LoadWritten { .. } => "load on",
             Work::Install { .. } => "install snapshot",
             Work::Save { .. } => "save snapshot",
             Work::Check { .. } => "check snapshot",
@@ -87,11 +87,11 @@ impl<S: StateMachine> Job<S> {
             | Work::Form(_)
             | Work::Load(_)
             | Work::Mend(_)
-            | Work::LoadOn { .. }
+            | Work::LoadWritten { .. }
             | Work::Install { .. }
             | Work::Check { .. } => Pace::Long,
             Work::Save { .. } => Pace::Leisure,
-            // Nothing else of this pace is there before it is done, and recovery goes on beside it.
+            // No other short job waits for it, and recovery runs beside it as a long one.
             Work::LoadEarly(_) => Pace::Short,
             Work::Upkeep(upkeep) if upkeep.makes_spare() => Pace::Ahead,
             Work::ReadPromises(_)
@@ -164,17 +164,18 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::Install { load, raise, .. } => {
                 let is_loaded = load.state().is_some();
                 let op = if is_loaded { None } else { load.next(last.take()) };
-                // What takes the log's place was raised: the directory is, too, before the log names it.
+                // If the snapshot has a raised version, mark the directory before the log names the
+                // snapshot.
                 let is_raised = load.state().is_some_and(|state| state.version() != Version::FIRST);
                 op.or_else(|| if is_raised { raise.next(last) } else { None })
             }
             Self::Mend(job) => job.next(last),
-            Self::LoadOn { load, .. } => load.next(last),
+            Self::LoadWritten { load, .. } => load.next(last),
             Self::Save { raise, save } => {
                 if let Some(op) = raise.as_mut().and_then(|job| job.next(last.take())) {
                     return Some(op);
                 }
-                // What failed before it has failed the saving.
+                // If marking the directory failed, the save fails with that error.
                 let raised = raise.take().map_or(Ok(()), RaiseIdentity::take);
                 save.next(raised.err().map(Err).or(last))
             }
@@ -187,8 +188,8 @@ impl<S: StateMachine> DiskJob for Work<S> {
     }
 }
 
-/// Jobs and garbage are for another thread.
-const fn _travels<S: StateMachine>() {
+/// Jobs and garbage move to other threads.
+const fn _assert_send<S: StateMachine>() {
     const fn is_send<T: Send>() {}
     is_send::<Job<S>>();
     is_send::<super::Garbage<S>>();

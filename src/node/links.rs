@@ -20,20 +20,20 @@ use crate::time::Micros;
 /// The first wait before dialling again.
 const BACKOFF_MIN: Micros = 50_000;
 
-/// How much later than usual the one with the lower id dials.
-const LATE: Micros = 1_000_000;
+/// How much later the node with the lower id dials.
+const LOWER_ID_DELAY: Micros = 1_000_000;
 
-/// Most connections to nodes that are no members as far as this node knows.
-const GUESTS: usize = 16;
+/// The most guests: connected nodes that are not members as far as this node knows.
+const MAX_GUESTS: usize = 16;
 
-/// The longest.
+/// The longest wait before dialling again.
 const BACKOFF_MAX: Micros = 1_000_000;
 
 /// How long a handshake may take.
-const HANDSHAKE: Micros = 3_000_000;
+const HANDSHAKE_TIMEOUT: Micros = 3_000_000;
 
-/// Most connections that have not shown who they are.
-const STRANGERS: usize = 64;
+/// The most inbound connections that have not completed the handshake.
+const MAX_UNIDENTIFIED: usize = 64;
 
 /// All connections, and all peers.
 #[derive(Debug)]
@@ -41,86 +41,88 @@ pub(super) struct Links {
     own: NodeId,
     links: BTreeMap<LinkId, Stage>,
     peers: BTreeMap<NodeId, Peer>,
-    /// Where this node's settings say that others are: tried in turn with where they are as members.
-    told: BTreeMap<NodeId, String>,
+    /// The addresses in this node's settings. Dials alternate between these and the addresses in
+    /// the membership.
+    configured: BTreeMap<NodeId, String>,
     rng: Rng,
 }
 
-/// Who speaks for a peer, by the handshake of its connection.
+/// The process behind a peer's connection, as its handshake describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Speaker {
+pub(super) struct Incarnation {
     /// The disk.
     pub(super) disk: DiskId,
     /// How often a process has started on it.
     pub(super) boots: u64,
-    /// What the process says of its build.
-    pub(super) said: Announcement,
+    /// What the process announces about its build.
+    pub(super) announcement: Announcement,
 }
 
-/// The way to a peer.
+/// The open connection to a peer, and what a sender needs to know about it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Road {
-    /// Its working connection.
+pub(super) struct Route {
+    /// The connection.
     pub(super) link: LinkId,
-    /// The link level that both sides speak there.
+    /// The link level that both sides support.
     pub(super) level: u16,
-    /// The last term in which it was told by its clocks which entry comes before the next ones.
-    pub(super) vouched: Option<Term>,
+    /// The term in which the peer was last sent the stamp of the entry before an append.
+    pub(super) stamped_term: Option<Term>,
 }
 
-impl Speaker {
-    pub(super) fn new(facts: &Facts, said: Announcement) -> Self {
-        Self { disk: facts.disk, boots: facts.boots, said }
+impl Incarnation {
+    pub(super) fn new(facts: &Facts, announcement: Announcement) -> Self {
+        Self { disk: facts.disk, boots: facts.boots, announcement }
     }
 }
 
-/// How far a connection has come.
+/// The progress of a connection's handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// We dialled and said hello.
+    /// This node dialled and sent its greeting.
     Dialled { peer: NodeId, until: Micros },
     /// The other node opened the connection and has to send its greeting.
     Incoming { until: Micros },
-    /// The other node was refused. It may still say what this node's disk has promised to `witness`,
-    /// its own disk.
-    Refused { peer: NodeId, witness: DiskId, until: Micros },
-    /// Its peer is known.
+    /// The other node was rejected. It may still report what this node's disk has promised to
+    /// `witness`, its own disk.
+    Rejected { peer: NodeId, witness: DiskId, until: Micros },
+    /// The handshake is done.
     Open(NodeId),
 }
 
 #[derive(Debug)]
 struct Peer {
     address: String,
-    /// It is looked for where the settings say, because it was not found at its address.
-    looks_elsewhere: bool,
+    /// Whether the next dial uses the address in the settings, because the other one failed.
+    uses_configured_address: bool,
     link: Option<LinkId>,
-    /// Who has spoken last.
-    speaker: Option<Speaker>,
-    /// The term in which it was said by its clocks which entry comes before the ones that are sent.
-    vouched: Option<Term>,
-    /// When its handshake showed a log shorter than it had proved, if that was not cleared up.
+    /// The process of the latest handshake.
+    incarnation: Option<Incarnation>,
+    /// See [`Route::stamped_term`].
+    stamped_term: Option<Term>,
+    /// When its handshake first named a shorter log than it had acknowledged. A completed handshake
+    /// clears this.
     suspected: Option<Micros>,
     dial: Dial,
     backoff: Micros,
-    /// No member as far as this node knows, which may be behind.
+    /// Whether it is not a member as far as this node knows. This node may be behind.
     is_guest: bool,
-    /// It was a guest at the last look.
-    has_stayed: bool,
+    /// Whether it was already a guest at the last housekeeping.
+    is_lingering: bool,
 }
 
 impl Peer {
     fn new(address: String, dial: Dial, is_guest: bool) -> Self {
         Self {
             address,
-            looks_elsewhere: false,
+            uses_configured_address: false,
             link: None,
-            speaker: None,
-            vouched: None,
+            incarnation: None,
+            stamped_term: None,
             suspected: None,
             dial,
             backoff: BACKOFF_MIN,
             is_guest,
-            has_stayed: false,
+            is_lingering: false,
         }
     }
 }
@@ -128,18 +130,19 @@ impl Peer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Dial {
     /// Connected, or not a member: the other node opens connections.
-    Rest,
+    Idle,
     At(Micros),
-    UnderWay,
+    InProgress,
 }
 
 impl Links {
-    pub(super) fn new(own: NodeId, told: BTreeMap<NodeId, String>, rng: Rng) -> Self {
-        Self { own, links: BTreeMap::new(), peers: BTreeMap::new(), told, rng }
+    pub(super) fn new(own: NodeId, configured: BTreeMap<NodeId, String>, rng: Rng) -> Self {
+        Self { own, links: BTreeMap::new(), peers: BTreeMap::new(), configured, rng }
     }
 
-    /// The peers are these, by their addresses. What is returned is to be closed: connections of others, but for that of the
-    /// `leader`, who may have been removed and be about to hand over.
+    /// Replaces the peers and their addresses. Returns the connections of former peers, which the
+    /// caller closes. The connection of `leader` stays: a removed leader may be about to transfer
+    /// its leadership.
     pub(super) fn set_peers<'a>(
         &mut self,
         peers: impl Iterator<Item = (NodeId, &'a str)>,
@@ -149,7 +152,7 @@ impl Links {
         let own = self.own;
         let mut old = core::mem::take(&mut self.peers);
         for (id, address) in peers.filter(|(id, _)| *id != own) {
-            let dial = Dial::At(if own > id { now } else { now.saturating_add(LATE) });
+            let dial = Dial::At(if own > id { now } else { now.saturating_add(LOWER_ID_DELAY) });
             let mut peer = old.remove(&id).unwrap_or_else(|| Peer::new(String::new(), dial, false));
             peer.is_guest = false;
             if peer.address != address {
@@ -179,56 +182,61 @@ impl Links {
         let mut due = Vec::new();
         for (id, peer) in &mut self.peers {
             if matches!(peer.dial, Dial::At(at) if at <= now) {
-                peer.dial = Dial::UnderWay;
-                let told = self.told.get(id).filter(|_| peer.looks_elsewhere);
-                due.push((*id, told.unwrap_or(&peer.address).clone()));
+                peer.dial = Dial::InProgress;
+                let configured = self.configured.get(id).filter(|_| peer.uses_configured_address);
+                due.push((*id, configured.unwrap_or(&peer.address).clone()));
             }
         }
         due
     }
 
-    /// A connection is open; `false` when it is to be closed: nobody wanted it.
+    /// Registers a new connection. Returns `false` if it is unexpected or over the limit, and must
+    /// be closed.
     pub(super) fn opened(&mut self, link: LinkId, dialled: Option<NodeId>, now: Micros) -> bool {
-        let until = now.saturating_add(HANDSHAKE);
-        let is_stranger = |stage: &&Stage| matches!(stage, Stage::Incoming { .. } | Stage::Refused { .. });
+        let until = now.saturating_add(HANDSHAKE_TIMEOUT);
+        let is_unidentified =
+            |stage: &&Stage| matches!(stage, Stage::Incoming { .. } | Stage::Rejected { .. });
         let stage = match dialled {
-            Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::UnderWay) => {
+            Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) => {
                 Stage::Dialled { peer, until }
             }
             Some(_) => return false,
-            None if self.links.values().filter(is_stranger).count() < STRANGERS => Stage::Incoming { until },
+            None if self.links.values().filter(is_unidentified).count() < MAX_UNIDENTIFIED => {
+                Stage::Incoming { until }
+            }
             None => return false,
         };
         self.links.insert(link, stage);
         true
     }
 
-    /// The handshake of `link` is to be that of a node which is no member as far as this one knows. False when there are too
-    /// many of these.
-    pub(super) fn receive_guest(&mut self, peer: NodeId) -> bool {
+    /// Adds `peer` as a guest unless it is known already. Returns `false` if there are too many
+    /// guests.
+    pub(super) fn admit_guest(&mut self, peer: NodeId) -> bool {
         if self.peers.contains_key(&peer) {
             return true;
         }
         let guests = self.peers.values().filter(|peer| peer.is_guest).count();
-        if guests < GUESTS {
-            self.peers.insert(peer, Peer::new(String::new(), Dial::Rest, true));
+        if guests < MAX_GUESTS {
+            self.peers.insert(peer, Peer::new(String::new(), Dial::Idle, true));
         }
-        guests < GUESTS
+        guests < MAX_GUESTS
     }
 
-    /// Keeps an incoming connection open for the reply to its refusal. Returns `false` for any other.
+    /// Keeps an inbound connection open for the reply to its rejection. Returns `false` for any
+    /// other connection.
     pub(super) fn await_witness(&mut self, link: LinkId, facts: &Facts) -> bool {
         let Some(&Stage::Incoming { until }) = self.links.get(&link) else { return false };
-        self.links.insert(link, Stage::Refused { peer: facts.node, witness: facts.disk, until });
+        self.links.insert(link, Stage::Rejected { peer: facts.node, witness: facts.disk, until });
         true
     }
 
-    /// Connections of guests that were there at the last look already.
-    pub(super) fn lasting_guests(&mut self) -> Vec<(NodeId, LinkId)> {
+    /// The connections of guests that were already there at the previous call.
+    pub(super) fn lingering_guests(&mut self) -> Vec<(NodeId, LinkId)> {
         let guests = self.peers.iter_mut().filter(|(_, peer)| peer.is_guest);
         let lasting = guests.filter_map(|(&id, peer)| {
-            let has_stayed = core::mem::replace(&mut peer.has_stayed, true);
-            has_stayed.then_some((id, peer.link?))
+            let is_lingering = core::mem::replace(&mut peer.is_lingering, true);
+            is_lingering.then_some((id, peer.link?))
         });
         lasting.collect()
     }
@@ -238,23 +246,24 @@ impl Links {
         self.peers.iter().filter(|(_, peer)| !peer.is_guest).map(|(&id, _)| id)
     }
 
-    /// The handshake of `link` is done: it is `peer`'s. What is returned is the peer's older connection, to be closed.
+    /// Assigns `link` to `peer` after the handshake. Returns the peer's older connection, which the
+    /// caller closes.
     pub(super) fn establish(&mut self, link: LinkId, peer: NodeId) -> Option<LinkId> {
         let entry = self.peers.get_mut(&peer)?;
         self.links.insert(link, Stage::Open(peer));
         entry.backoff = BACKOFF_MIN;
-        entry.dial = Dial::Rest;
-        (entry.vouched, entry.suspected) = (None, None);
+        entry.dial = Dial::Idle;
+        (entry.stamped_term, entry.suspected) = (None, None);
         let older = entry.link.replace(link)?;
         self.links.remove(&older);
         Some(older)
     }
 
-    /// The connection is gone, or is being closed; the peer whose connection it was. It is dialled again when that is
-    /// for us to do.
+    /// Removes a connection, and schedules the next dial if one is needed. Returns the peer if the
+    /// handshake was done.
     pub(super) fn closed(&mut self, link: LinkId, now: Micros) -> Option<NodeId> {
         match self.links.remove(&link)? {
-            Stage::Incoming { .. } | Stage::Refused { .. } => None,
+            Stage::Incoming { .. } | Stage::Rejected { .. } => None,
             Stage::Dialled { peer, .. } => {
                 if !planted!("failed-handshake-is-not-redialled") {
                     self.retry(peer, now);
@@ -276,22 +285,22 @@ impl Links {
 
     /// A dial failed.
     pub(super) fn dial_failed(&mut self, peer: NodeId, now: Micros) {
-        if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::UnderWay) {
+        if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) {
             self.retry(peer, now);
         }
     }
 
     fn retry(&mut self, peer: NodeId, now: Micros) {
-        let late = if self.own > peer { 0 } else { LATE };
+        let late = if self.own > peer { 0 } else { LOWER_ID_DELAY };
         let Some(entry) = self.peers.get_mut(&peer) else { return };
-        entry.looks_elsewhere = !entry.looks_elsewhere;
+        entry.uses_configured_address = !entry.uses_configured_address;
         let wait = late + entry.backoff / 2 + self.rng.below(entry.backoff / 2 + 1);
         entry.dial = Dial::At(now.saturating_add(wait));
         entry.backoff = (entry.backoff * 2).min(BACKOFF_MAX);
     }
 
-    /// Whoever refused this node may welcome it now: nobody waits to dial again.
-    pub(super) fn hurry(&mut self, now: Micros) {
+    /// Ends every back-off, because peers that rejected this node may accept it now.
+    pub(super) fn redial_now(&mut self, now: Micros) {
         for peer in self.peers.values_mut() {
             peer.backoff = BACKOFF_MIN;
             if let Dial::At(at) = &mut peer.dial {
@@ -303,7 +312,7 @@ impl Links {
     /// Connections whose handshake has taken too long, to be closed.
     pub(super) fn overdue(&self, now: Micros) -> Vec<LinkId> {
         let late = |stage: &Stage| match stage {
-            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Refused { until, .. } => {
+            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Rejected { until, .. } => {
                 *until <= now
             }
             Stage::Open(_) => false,
@@ -311,14 +320,14 @@ impl Links {
         self.links.iter().filter(|(_, stage)| late(stage)).map(|(link, _)| *link).collect()
     }
 
-    /// When [`due`](Self::due) or [`overdue`](Self::overdue) will have something to say.
+    /// When [`due`](Self::due) or [`overdue`](Self::overdue) will next return something.
     pub(super) fn wake_at(&self) -> Option<Micros> {
         let dials = self.peers.values().filter_map(|peer| match peer.dial {
             Dial::At(at) => Some(at),
-            Dial::Rest | Dial::UnderWay => None,
+            Dial::Idle | Dial::InProgress => None,
         });
         let handshakes = self.links.values().filter_map(|stage| match stage {
-            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Refused { until, .. } => {
+            Stage::Dialled { until, .. } | Stage::Incoming { until } | Stage::Rejected { until, .. } => {
                 Some(*until)
             }
             Stage::Open(_) => None,
@@ -339,7 +348,7 @@ impl Links {
     pub(super) fn peer_of(&self, link: LinkId) -> Option<NodeId> {
         match self.links.get(&link)? {
             Stage::Open(peer) => Some(*peer),
-            Stage::Dialled { .. } | Stage::Incoming { .. } | Stage::Refused { .. } => None,
+            Stage::Dialled { .. } | Stage::Incoming { .. } | Stage::Rejected { .. } => None,
         }
     }
 
@@ -348,9 +357,9 @@ impl Links {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.link?)))
     }
 
-    /// Those of them on which both sides speak at least `level`.
+    /// The open connections on which both sides support at least `level`.
     pub(super) fn open_at(&self, level: u16) -> impl Iterator<Item = (NodeId, LinkId)> + '_ {
-        let speaks = move |id: &NodeId| self.road_to(*id).is_some_and(|road| road.level >= level);
+        let speaks = move |id: &NodeId| self.route_to(*id).is_some_and(|route| route.level >= level);
         self.open().filter(move |(id, _)| speaks(id))
     }
 
@@ -359,45 +368,49 @@ impl Links {
         self.peers.keys().copied()
     }
 
-    /// Where a peer is looked for.
+    /// The address of a peer in the membership.
     pub(super) fn address_of(&self, peer: NodeId) -> Option<&str> {
         self.peers.get(&peer).map(|peer| peer.address.as_str())
     }
 
-    /// Who speaks for a peer, or spoke last.
-    pub(super) fn speaker(&self, peer: NodeId) -> Option<Speaker> {
-        self.peers.get(&peer)?.speaker
+    /// The process of a peer's latest handshake, even if its connection is closed.
+    pub(super) fn incarnation(&self, peer: NodeId) -> Option<Incarnation> {
+        self.peers.get(&peer)?.incarnation
     }
 
-    /// `speaker` speaks for a peer from now on. True if somebody else did before.
-    pub(super) fn introduce(&mut self, peer: NodeId, speaker: Speaker) -> bool {
+    /// Records the process behind a peer's connection. Returns `true` if it replaces another one.
+    pub(super) fn set_incarnation(&mut self, peer: NodeId, incarnation: Incarnation) -> bool {
         let Some(peer) = self.peers.get_mut(&peer) else { return false };
-        let before = peer.speaker.replace(speaker);
-        let life = |speaker: Speaker| (speaker.disk, speaker.boots, speaker.said.process);
-        before.is_some_and(|before| life(before) != life(speaker))
+        let before = peer.incarnation.replace(incarnation);
+        let identity = |incarnation: Incarnation| {
+            (incarnation.disk, incarnation.boots, incarnation.announcement.process)
+        };
+        before.is_some_and(|before| identity(before) != identity(incarnation))
     }
 
-    /// The way to a peer, if there is one.
+    /// The route to a peer, if it is connected.
     #[inline]
-    pub(super) fn road_to(&self, peer: NodeId) -> Option<Road> {
+    pub(super) fn route_to(&self, peer: NodeId) -> Option<Route> {
         let peer = self.peers.get(&peer)?;
-        let level = peer.speaker.map_or(0, |speaker| speaker.said.link_level.min(LINK_LEVEL));
-        Some(Road { link: peer.link?, level, vouched: peer.vouched })
+        let level =
+            peer.incarnation.map_or(0, |incarnation| incarnation.announcement.link_level.min(LINK_LEVEL));
+        Some(Route { link: peer.link?, level, stamped_term: peer.stamped_term })
     }
 
-    /// A peer is told by its clocks which entry comes before the next ones in `term`; with `None` it is to be told anew, as its log
-    /// is to be found to agree at another place.
-    pub(super) fn vouch(&mut self, peer: NodeId, term: Option<Term>) {
+    /// Records that a peer was sent a stamp in `term`. `None` makes the next append send one again,
+    /// because the logs will be matched at another position.
+    pub(super) fn set_stamped_term(&mut self, peer: NodeId, term: Option<Term>) {
         if let Some(peer) = self.peers.get_mut(&peer) {
-            peer.vouched = term;
+            peer.stamped_term = term;
         }
     }
 
-    /// What a peer has said on `link` is at odds with what it has proved. True if it was already when that connection was
-    /// dialled, so that what it says is later than what was remembered.
+    /// Records that a peer's handshake on `link` contradicts its promise. Returns `true` if the
+    /// peer was already suspected when this node dialled `link`. Then the handshake is newer than
+    /// the promise.
     pub(super) fn suspect(&mut self, peer: NodeId, link: LinkId, now: Micros) -> bool {
         let dialled = match self.links.get(&link) {
-            Some(Stage::Dialled { until, .. }) => Some(until.saturating_sub(HANDSHAKE)),
+            Some(Stage::Dialled { until, .. }) => Some(until.saturating_sub(HANDSHAKE_TIMEOUT)),
             _ => None,
         };
         let Some(peer) = self.peers.get_mut(&peer) else { return false };
@@ -424,15 +437,15 @@ mod tests {
     fn the_higher_id_dials_the_lower_and_the_lower_only_later() {
         assert_eq!(dialled(&mut links(2, &[1, 2, 3]), 0), [1]);
         let mut lowest = links(1, &[2, 3]);
-        assert_eq!(dialled(&mut lowest, LATE - 1), []);
-        assert_eq!(dialled(&mut lowest, LATE), [2, 3]);
+        assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY - 1), []);
+        assert_eq!(dialled(&mut lowest, LOWER_ID_DELAY), [2, 3]);
     }
 
     #[test]
     fn guests_are_bounded_and_forgotten_with_their_connection() {
         let mut links = links(1, &[2]);
-        assert!((10..10 + GUESTS as u64).all(|id| links.receive_guest(NodeId(id))));
-        assert!(!links.receive_guest(NodeId(99)) && links.receive_guest(NodeId(2)));
+        assert!((10..10 + MAX_GUESTS as u64).all(|id| links.admit_guest(NodeId(id))));
+        assert!(!links.admit_guest(NodeId(99)) && links.admit_guest(NodeId(2)));
         assert!(links.opened(7, None, 0));
         links.establish(7, NodeId(10));
         assert_eq!(links.set_peers([(NodeId(3), "h:1")].into_iter(), None, 0), [], "guests stay");
@@ -461,8 +474,8 @@ mod tests {
 
     #[test]
     fn who_is_not_found_where_the_log_says_is_looked_for_where_the_settings_say() {
-        let told = BTreeMap::from([(NodeId(1), "new:1".into())]);
-        let mut links = Links::new(NodeId(3), told, Rng::new(1));
+        let configured = BTreeMap::from([(NodeId(1), "new:1".into())]);
+        let mut links = Links::new(NodeId(3), configured, Rng::new(1));
         links.set_peers([(NodeId(1), "old:1"), (NodeId(2), "h:2")].into_iter(), None, 0);
         let mut looked = Vec::new();
         for _ in 0..4 {
@@ -476,14 +489,14 @@ mod tests {
     }
 
     #[test]
-    fn who_has_become_a_member_waits_no_longer() {
+    fn a_node_that_has_become_a_member_dials_at_once() {
         let mut links = links(2, &[1]);
         for _ in 0..8 {
             let now = links.wake_at().expect("it is tried again");
             links.due(now);
             links.dial_failed(NodeId(1), now);
         }
-        links.hurry(7);
+        links.redial_now(7);
         assert_eq!(dialled(&mut links, 7), [1]);
         links.dial_failed(NodeId(1), 7);
         assert!(links.wake_at().is_some_and(|at| at <= 7 + BACKOFF_MIN));
@@ -507,10 +520,10 @@ mod tests {
     #[test]
     fn strangers_are_bounded_and_have_a_deadline() {
         let mut links = links(1, &[2]);
-        assert!((0..STRANGERS as u64).all(|link| links.opened(link, None, 0)));
+        assert!((0..MAX_UNIDENTIFIED as u64).all(|link| links.opened(link, None, 0)));
         assert!(!links.opened(99, None, 0));
-        assert_eq!(links.wake_at(), Some(LATE));
-        assert_eq!(links.overdue(HANDSHAKE).len(), STRANGERS);
+        assert_eq!(links.wake_at(), Some(LOWER_ID_DELAY));
+        assert_eq!(links.overdue(HANDSHAKE_TIMEOUT).len(), MAX_UNIDENTIFIED);
     }
 
     #[test]
@@ -523,7 +536,8 @@ mod tests {
         assert!(!links.opened(8, Some(NodeId(2)), 0), "nobody dialled that");
     }
 
-    /// Found with real processes: whoever was to lead next closed the connection over which it was to be told.
+    /// Counterexample: the transfer target closed the connection on which the transfer was to
+    /// arrive.
     #[test]
     fn a_removed_leader_is_heard_until_another_one_leads() {
         let mut links = links(1, &[2, 3]);

@@ -96,7 +96,7 @@ use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, Mend, ReadPromises,
 use crate::time::{Micros, Now};
 use digest::Digests;
 use disk::Lane;
-use duplicates::Contests;
+use duplicates::Duplicates;
 use formation::Founding;
 use job::Work;
 use links::Links;
@@ -285,31 +285,31 @@ pub struct Node<S: StateMachine> {
     /// The result of recovery, while the snapshot is being loaded.
     loading: Option<(Recovered, Mend)>,
     /// What the replica starts from, while the directory is being repaired.
-    mending: Option<(Recovered, Option<Restored<S>>)>,
+    repairing: Option<(Recovered, Option<Restored<S>>)>,
     /// Whether all founders are known to be formed, so that the core may campaign.
     complete: bool,
     member: Option<Member<S>>,
     links: Links,
     /// Peers that reject this node's identity.
-    refused_by: BTreeSet<NodeId>,
+    rejected_by: BTreeSet<NodeId>,
     /// Peers of release 0.1.0 that believe this node's disk was set back.
-    doubted_by: BTreeSet<NodeId>,
+    suspected_by: BTreeSet<NodeId>,
     /// Processes that use the id of a peer whose process may still run.
-    contests: Contests,
+    duplicates: Duplicates,
     /// What the disks of all members must not forget.
     promises: Promises,
     /// If this process has founded the cluster: the last term in which it raised the version for
     /// that.
     founded: Option<Term>,
     /// The reason for which this node halts, once it is written to the disk.
-    condemned: Option<Fault>,
+    pending_fault: Option<Fault>,
     /// Peers for which this node is not a member.
-    strange_to: BTreeSet<NodeId>,
-    /// Since when this node knows that it was removed, while no leader disagrees.
+    unknown_to: BTreeSet<NodeId>,
+    /// Since when peers say that this node was removed, while no leader disagrees.
     removed_since: Option<Micros>,
     roster: Arc<Roster>,
     /// Rejections that were logged already.
-    complaints: VecDeque<String>,
+    warnings: VecDeque<String>,
     presence: notices::Presence,
     /// The number of missing founders that was logged last.
     awaited: Option<usize>,
@@ -341,7 +341,7 @@ pub struct Node<S: StateMachine> {
     // Empty between steps. Kept for its memory.
     inbox: Vec<replica::Event<S>>,
     /// Writes that wait for the next log segment.
-    unroomed: Vec<replica::Event<S>>,
+    waiting_for_space: Vec<replica::Event<S>>,
     /// Taken out while the actions of the replica are performed. Boxed, because they are large.
     outbox: Option<Box<replica::Actions<S>>>,
 }
@@ -374,7 +374,7 @@ impl<S: StateMachine> Node<S> {
         let own = config.raft.id;
         // The core has its own random numbers.
         let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
-        let told = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
+        let configured = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
         Ok(Self {
             founding: Founding::new(own, &config.founders),
             config,
@@ -386,20 +386,20 @@ impl<S: StateMachine> Node<S> {
             entry_cost: None,
             is_thrifty: false,
             loading: None,
-            mending: None,
+            repairing: None,
             complete: false,
             member: None,
-            links: Links::new(own, told, rng),
-            refused_by: BTreeSet::new(),
-            doubted_by: BTreeSet::new(),
-            contests: Contests::new(),
+            links: Links::new(own, configured, rng),
+            rejected_by: BTreeSet::new(),
+            suspected_by: BTreeSet::new(),
+            duplicates: Duplicates::new(),
             promises: Promises::default(),
             founded: None,
-            condemned: None,
-            strange_to: BTreeSet::new(),
+            pending_fault: None,
+            unknown_to: BTreeSet::new(),
             removed_since: None,
             roster: Arc::default(),
-            complaints: VecDeque::new(),
+            warnings: VecDeque::new(),
             presence: notices::Presence::default(),
             awaited: None,
             awaited_amendment: None,
@@ -423,7 +423,7 @@ impl<S: StateMachine> Node<S> {
             stopping: None,
             stopped: false,
             inbox: Vec::new(),
-            unroomed: Vec::new(),
+            waiting_for_space: Vec::new(),
             outbox: None,
         })
     }
@@ -452,9 +452,9 @@ impl<S: StateMachine> Node<S> {
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
         self.now = Now::new(now.mono.max(self.now.mono), now.wall);
         for event in events {
-            self.take(event, out);
+            self.handle_event(event, out);
         }
-        self.settle(out);
+        self.finish_batch(out);
     }
 
     /// Whether its phase is [`Phase::Recovering`].
@@ -516,7 +516,7 @@ impl<S: StateMachine> Node<S> {
             digest,
             size,
             sessions: load.0,
-            pending: self.requests.under_way(),
+            pending: self.requests.in_progress(),
             saves,
             counters,
         }

@@ -9,40 +9,40 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// Least time between two lines about one member: one that comes and goes all the time fills no log.
-const REST: Micros = 10_000_000;
+/// The least time between two lines about one member, so that a flapping one cannot fill the log.
+const MIN_INTERVAL: Micros = 10_000_000;
 
-/// What people were told last of each member, and when.
+/// For each member: whether it was last logged as connected, and when.
 #[derive(Debug, Default)]
 pub(super) struct Presence(BTreeMap<NodeId, (bool, Micros)>);
 
 impl Presence {
-    /// Takes note of who is here, and says whose place has changed since people were told.
+    /// Records which members are connected. Returns the changes that are to be logged.
     fn changes(&mut self, now: Micros, members: impl Iterator<Item = (NodeId, bool)>) -> Vec<(NodeId, bool)> {
         let before = core::mem::take(&mut self.0);
         let mut changes = Vec::new();
-        for (id, is_here) in members {
-            // Nobody has to be told that all is as it should be.
-            let (told, at) = before.get(&id).copied().unwrap_or((true, 0));
-            let is_news = is_here != told && (at == 0 || at.saturating_add(REST) <= now);
-            if is_news {
-                changes.push((id, is_here));
+        for (id, is_connected) in members {
+            // A member that is connected from the start needs no line.
+            let (logged, at) = before.get(&id).copied().unwrap_or((true, 0));
+            let is_due = is_connected != logged && (at == 0 || at.saturating_add(MIN_INTERVAL) <= now);
+            if is_due {
+                changes.push((id, is_connected));
             }
-            self.0.insert(id, if is_news { (is_here, now.max(1)) } else { (told, at) });
+            self.0.insert(id, if is_due { (is_connected, now.max(1)) } else { (logged, at) });
         }
         changes
     }
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Says who was lost or found since the last look.
-    pub(super) fn tell_of_presence(&mut self, out: &mut Actions<S>) {
+    /// Logs the members that were lost or reconnected since the last call.
+    pub(super) fn log_connections(&mut self, out: &mut Actions<S>) {
         let own = self.config.raft.id;
         let members: Vec<_> = self.links.members().filter(|id| *id != own).collect();
-        let here = members.into_iter().map(|id| (id, self.links.link_of(id).is_some()));
-        for (id, is_here) in self.presence.changes(self.now.mono, here) {
+        let connected = members.into_iter().map(|id| (id, self.links.link_of(id).is_some()));
+        for (id, is_connected) in self.presence.changes(self.now.mono, connected) {
             let address = self.links.address_of(id).unwrap_or_default();
-            if is_here {
+            if is_connected {
                 out.push(Action::Note(Note(format!("reconnected to node {id}"))));
             } else {
                 out.warn(format!("lost the connection to node {id} at {address}"));
@@ -50,8 +50,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Says which founders the cluster waits for: first, and whenever another one has come.
-    pub(super) fn tell_of_founders(&mut self, out: &mut Actions<S>) {
+    /// Logs which founders are missing: at first, and whenever another one has connected.
+    pub(super) fn log_missing_founders(&mut self, out: &mut Actions<S>) {
         let missing = self.founding.missing();
         if !missing.is_empty() && self.awaited.replace(missing.len()) != Some(missing.len()) {
             let missing: Vec<_> = missing.iter().map(|id| format!("{id}")).collect();
@@ -66,10 +66,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_loss_and_return_is_told_and_a_flutter_is_not() {
+    fn each_loss_and_return_is_logged_and_flapping_is_not() {
         let mut presence = Presence::default();
-        let mut look = |seconds: u64, here: [bool; 2]| {
-            let members = (2..).map(NodeId).zip(here);
+        let mut look = |seconds: u64, connected: [bool; 2]| {
+            let members = (2..).map(NodeId).zip(connected);
             presence.changes(seconds * 1_000_000, members)
         };
         assert_eq!(look(1, [true, false]), [(NodeId(3), false)], "one that never came is missing");

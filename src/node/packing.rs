@@ -10,10 +10,11 @@ use crate::codec::frame::Frame;
 use crate::codec::peer::PeerMessage;
 use crate::raft::{Entries, Entry, Message, Packed};
 
-/// Runs that are remembered: what a turn persists, and what it sends to peers that are a little behind.
+/// The number of cached runs: what a turn persists, and what it sends to peers that are a little
+/// behind.
 const RUNS: usize = 8;
 
-/// Packed bytes that are remembered, unless the newest run alone has more.
+/// The most cached bytes, unless the newest run alone has more.
 const BYTES: usize = 4 << 20;
 
 /// Recently packed runs of entries.
@@ -21,7 +22,7 @@ const BYTES: usize = 4 << 20;
 pub(super) struct Packing {
     recent: VecDeque<(Entries, Bytes)>,
     bytes: usize,
-    /// The last append with entries, and its frame. Mostly the next peer gets the same.
+    /// The last append with entries, and its frame. The next peer usually gets the same.
     sealed: Option<(Message, Frame)>,
 }
 
@@ -43,7 +44,7 @@ impl Packing {
         frame
     }
 
-    /// The packed form of `entries`, from memory where it is there.
+    /// The packed form of `entries`, from the cache if it is there.
     pub(super) fn pack(&mut self, entries: &Entries) -> Packed {
         if let Some(packed) = self.recent.iter().rev().find_map(|(run, packed)| part(run, packed, entries)) {
             return packed.into();
@@ -56,7 +57,7 @@ impl Packing {
         packed
     }
 
-    /// Takes note that `packed` is what `entries` are when packed.
+    /// Caches `packed` as the packed form of `entries`.
     pub(super) fn remember(&mut self, entries: Entries, packed: Bytes) {
         self.bytes += packed.len();
         self.recent.push_back((entries, packed));
@@ -68,7 +69,8 @@ impl Packing {
     }
 }
 
-/// Whether two appends are the same, without a look at the data of their entries: those of one position are one entry.
+/// Whether two appends are equal. Entries with the same id are equal, so their data is not
+/// compared.
 fn is_same(a: &Message, b: &Message) -> bool {
     let key = |message: &Message| match message {
         Message::Append { term, previous, entries, commit } => {
@@ -79,8 +81,8 @@ fn is_same(a: &Message, b: &Message) -> bool {
     key(a) == key(b)
 }
 
-/// The bytes of `wanted` within a packed `run`, if it is a part of it: entries of one position are one entry (the log
-/// matching property, §5.3), and what lies between two of the same leader's log is the same too.
+/// The bytes of `wanted` within a packed `run`, if it is a part of it. Comparing the first and last
+/// id is enough: by the log matching property (§5.3), the entries between them are equal too.
 fn part(run: &Entries, packed: &Bytes, wanted: &Entries) -> Option<Bytes> {
     let (first, last) = (wanted.first()?, wanted.last()?);
     let start = place(run, first)?;

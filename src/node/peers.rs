@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::handshake::{Known, Refusal, foreign, judge};
-use super::links::{Speaker, Stage};
+use super::handshake::{Known, Rejection, check_peer, foreign_cluster};
+use super::links::{Incarnation, Stage};
 use super::{Action, Actions, Fault, LinkId, Node, Roster};
 use crate::codec::announcement::Announcement;
 use crate::codec::frame::FrameError;
@@ -18,14 +18,15 @@ use crate::codec::peer::{Facts, PeerMessage, Severity};
 use crate::raft::{LogIndex, Message, NodeId, SnapshotProgress};
 use crate::replica::{self, StateMachine};
 
-/// Lines that are remembered so as not to be repeated.
-const COMPLAINTS: usize = 16;
+/// The number of warnings that are remembered, so that they are not repeated.
+const MAX_WARNINGS: usize = 16;
 
-/// Most nodes that are remembered as waiting to be added.
-const APPLICANTS: usize = 16;
+/// The most nodes that are remembered as waiting to be added.
+const MAX_APPLICANTS: usize = 16;
 
 impl<S: StateMachine> Node<S> {
-    /// A connection is open. Who dialled speaks first; while this node does not know who it is, nobody is listened to.
+    /// A connection is open. The side that dialled sends the first greeting. This node closes every
+    /// connection until it knows its own identity.
     #[cold]
     pub(super) fn link_opened(&mut self, link: LinkId, dialled: Option<NodeId>, out: &mut Actions<S>) {
         let facts = self.facts();
@@ -34,26 +35,27 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         if let Some(facts) = facts.filter(|_| dialled.is_some()) {
-            self.introduce(link, &PeerMessage::Hello(facts), out);
+            self.send_handshake(link, &PeerMessage::Hello(facts), out);
         }
     }
 
-    /// A message of the handshake, with what this build says of itself.
+    /// Sends a message of the handshake, with the announcement of this build.
     #[cold]
-    fn introduce(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
+    fn send_handshake(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
         let boots = self.identity.map_or(0, |identity| identity.boots);
-        // The seed is another one at each start of a process; where it is not, the count of starts is.
+        // The seed differs at each start of a process. If it does not, the boot count does.
         let process = xxh3_64_with_seed(&boots.to_le_bytes(), self.config.raft.seed);
         self.counters.frames_out += 1;
         let amendment = self.newest_amendment();
-        let said = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
-        out.push(Action::Send { link, frame: said.seal(message) });
+        let announcement = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
+        out.push(Action::Send { link, frame: announcement.seal(message) });
     }
 
-    /// Who is no member although this node follows a leader has not just been added: it says hello again, and is judged by what is
-    /// committed by then.
-    pub(super) fn part_with_guests(&mut self, out: &mut Actions<S>) {
-        for (peer, link) in self.links.lasting_guests() {
+    /// Closes the connections of guests that have stayed for a whole housekeeping interval. While
+    /// this node follows a leader, it would have learned of their addition by then. A guest
+    /// connects again, and is checked against what is committed at that time.
+    pub(super) fn close_lingering_guests(&mut self, out: &mut Actions<S>) {
+        for (peer, link) in self.links.lingering_guests() {
             if self.leader.is_some_and(|leader| leader != peer) {
                 self.close_link(link, out);
             }
@@ -70,7 +72,7 @@ impl<S: StateMachine> Node<S> {
         self.forget_link(link, out);
     }
 
-    /// Closes a connection from our side.
+    /// Closes a connection from this side.
     #[cold]
     pub(super) fn close_link(&mut self, link: LinkId, out: &mut Actions<S>) {
         out.push(Action::CloseLink { link });
@@ -80,28 +82,28 @@ impl<S: StateMachine> Node<S> {
     fn forget_link(&mut self, link: LinkId, out: &mut Actions<S>) {
         if let Some(peer) = self.links.closed(link, self.now.mono) {
             self.link_lost(peer, link, out);
-            // Who waited for its place has it.
-            self.settle_contests(out);
+            // A process that waited for this connection to end can take its place.
+            self.resolve_duplicates(out);
         }
     }
 
-    /// What was under way on a peer's connection is lost.
+    /// A peer's connection is lost, and with it everything in flight on it.
     fn link_lost(&mut self, peer: NodeId, link: LinkId, out: &mut Actions<S>) {
-        self.remember(peer);
+        self.record_match(peer);
         self.forwards_lost(link, out);
         if self.member.is_some() {
             self.inbox.push(replica::Event::Unreachable { peer });
         }
     }
 
-    /// A whole frame. Before the handshake only the handshake is listened to.
+    /// Handles a complete frame. Until the handshake is done, only its messages are accepted.
     pub(super) fn link_frame(&mut self, link: LinkId, frame: &Bytes, out: &mut Actions<S>) {
         let Some(stage) = self.links.stage(link) else { return };
         self.counters.frames_in += 1;
         let (message, packed) = match (PeerMessage::open(frame), stage) {
             (Ok(opened), _) => opened,
             (Err(FrameError::EntryKind(kind)), Stage::Open(peer)) => {
-                return self.is_outdated(peer, kind, out);
+                return self.unknown_entry_kind(peer, kind, out);
             }
             (Err(error), _) => return self.malformed(link, error, out),
         };
@@ -109,32 +111,32 @@ impl<S: StateMachine> Node<S> {
             (Stage::Open(peer), message) => self.peer_message(peer, link, message, packed, out),
             (Stage::Dialled { peer, .. }, PeerMessage::Welcome(facts)) => {
                 if facts.node == peer {
-                    self.greeted(link, &facts, Announcement::read(frame), out);
+                    self.check_greeting(link, &facts, Announcement::read(frame), out);
                 } else {
                     let text = format!("the address of node {peer} belongs to node {}", facts.node);
-                    self.refuse(link, Refusal { text, severity: Severity::Retry }, out);
+                    self.reject(link, Rejection { text, severity: Severity::Retry }, out);
                 }
             }
             (Stage::Dialled { peer, .. }, PeerMessage::Refuse { text, severity }) => {
-                let is_silent = Announcement::read(frame).link_level == 0;
-                if !is_silent {
-                    self.remind(link, peer, out);
+                let is_legacy = Announcement::read(frame).link_level == 0;
+                if !is_legacy {
+                    self.return_promise(link, peer, out);
                 }
-                self.refused(peer, text, severity, is_silent, out);
+                self.rejected(peer, text, severity, is_legacy, out);
                 self.close_link(link, out);
             }
-            (Stage::Refused { peer, witness, .. }, PeerMessage::Promised { disk, promise }) => {
-                self.reminded(peer, (witness, link), disk, promise, out);
+            (Stage::Rejected { peer, witness, .. }, PeerMessage::Promised { disk, promise }) => {
+                self.check_promise(peer, (witness, link), disk, promise, out);
                 self.close_link(link, out);
             }
             (Stage::Incoming { .. }, PeerMessage::Hello(facts)) => {
-                self.greeted(link, &facts, Announcement::read(frame), out);
+                self.check_greeting(link, &facts, Announcement::read(frame), out);
             }
             _ => self.malformed(link, FrameError::Malformed("a message before the handshake"), out),
         }
     }
 
-    /// What cannot be read harms nobody: the connection is closed, and may be opened again.
+    /// A malformed frame only closes its connection, which may be opened again.
     #[cold]
     fn malformed(&mut self, link: LinkId, error: FrameError, out: &mut Actions<S>) {
         self.counters.malformed_frames += 1;
@@ -142,11 +144,11 @@ impl<S: StateMachine> Node<S> {
         self.close_link(link, out);
     }
 
-    /// A leader sends entries of a kind that this build does not know. They are not taken, as if they were lost, and the
-    /// connection stays: it carries heartbeats and votes too.
+    /// A leader sends entries of a kind that this build does not know. They are dropped as if they
+    /// were lost. The connection stays, because it also carries heartbeats and votes.
     #[cold]
-    fn is_outdated(&mut self, peer: NodeId, kind: u32, out: &mut Actions<S>) {
-        self.complain(
+    fn unknown_entry_kind(&mut self, peer: NodeId, kind: u32, out: &mut Actions<S>) {
+        self.warn_once(
             format!(
                 "node {peer} sends entries of kind {kind}, which this build does not know; start \
                  node {} with a newer build",
@@ -159,63 +161,82 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A peer has said who it is: it is welcome, refused, or has to wait until it is clear that it is the only one of its name.
+    /// Checks a peer's greeting. The peer is accepted, is rejected, or waits until it is known that
+    /// no other process runs with its disk.
     #[cold]
-    fn greeted(&mut self, link: LinkId, facts: &Facts, said: Announcement, out: &mut Actions<S>) {
+    fn check_greeting(
+        &mut self,
+        link: LinkId,
+        facts: &Facts,
+        announcement: Announcement,
+        out: &mut Actions<S>,
+    ) {
         let peer = facts.node;
         let cluster = self.identity.and_then(|identity| identity.cluster);
         let member = match &self.member {
             Some(member) if !member.replica.raft().configuration().members.is_empty() => {
                 member.replica.raft().acquaintances().get(&peer).map(|member| Some(member.disk))
             }
-            // The first configuration names the disks; before it there are only ids.
+            // The first configuration names the disks. Before it, only ids are known.
             _ => self.config.founders.contains_key(&peer).then_some(None),
         };
         self.note_applicant(facts);
         let founders = self.founding.hash();
         let commit = self.member.as_ref().map_or(0, |member| member.replica.raft().status().commit);
-        let is_fellow = cluster.is_some() && facts.cluster == cluster;
-        let may_be_set_back = is_fellow && self.may_have_forgotten(facts.disk);
-        let is_credible = self.member.is_none() || (self.is_member_at(commit) && !may_be_set_back);
-        let joins = self.founding.joins() && self.member.is_none();
-        let (own, is_led) = (self.config.raft.id, self.leader.is_some());
-        let known = Known { own, cluster, joins, founders, commit, is_led, is_credible, member };
-        // Who calls may be anybody, such as a machine of the cluster's former life. What counts is who is found where the cluster
-        // knows the peer to be.
-        let called = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
-        if let Some(text) = self.is_too_old(facts, &said) {
-            return self.refuse(link, Refusal { text, severity: Severity::Proof }, out);
+        let is_same_cluster = cluster.is_some() && facts.cluster == cluster;
+        let may_be_rolled_back = is_same_cluster && self.may_have_forgotten(facts.disk);
+        let is_authoritative = self.member.is_none() || (self.is_member_at(commit) && !may_be_rolled_back);
+        let is_joining = self.founding.is_joining() && self.member.is_none();
+        let (own, has_leader) = (self.config.raft.id, self.leader.is_some());
+        let known =
+            Known { own, cluster, is_joining, founders, commit, has_leader, is_authoritative, member };
+        // An inbound connection can claim any identity, such as a machine of an earlier cluster at
+        // these addresses. So a foreign cluster counts against this node only if this node dialled
+        // the member's known address.
+        let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
+        if let Some(text) = self.is_too_old(facts, &announcement) {
+            return self.reject(link, Rejection { text, severity: Severity::Proof }, out);
         }
-        if let Err(refusal) = judge(&known, facts) {
-            if is_fellow && !planted!("refused-witness-is-not-heard") && self.links.await_witness(link, facts)
+        if let Err(rejection) = check_peer(&known, facts) {
+            if is_same_cluster
+                && !planted!("refused-witness-is-not-heard")
+                && self.links.await_witness(link, facts)
             {
-                return self.send_refusal(link, refusal, out);
+                return self.send_rejection(link, rejection, out);
             }
-            self.refuse(link, refusal, out);
-            if let Some(text) = foreign(known.own, cluster, facts).filter(|_| called && member.is_some()) {
-                self.refused(peer, text, Severity::Identity, false, out);
+            self.reject(link, rejection, out);
+            if let Some(text) =
+                foreign_cluster(known.own, cluster, facts).filter(|_| has_dialled && member.is_some())
+            {
+                self.rejected(peer, text, Severity::Identity, false, out);
             }
             return;
         }
-        let speaker = Speaker::new(facts, said);
-        if let Some(text) = self.suspects(&speaker, facts) {
+        let incarnation = Incarnation::new(facts, announcement);
+        if let Some(text) = self.legacy_rollback(&incarnation, facts) {
             let is_proved = self.links.suspect(peer, link, self.now.mono);
             let severity = if is_proved { Severity::Proof } else { Severity::Retry };
-            return self.refuse(link, Refusal { text, severity }, out);
+            return self.reject(link, Rejection { text, severity }, out);
         }
-        if !self.is_contested(link, facts, speaker, out) {
-            self.welcome(link, facts, speaker, out);
+        if !self.probe_predecessor(link, facts, incarnation, out) {
+            self.accept_peer(link, facts, incarnation, out);
         }
     }
 
-    /// The connection is the peer's own from here on.
+    /// Completes the handshake: the connection belongs to this peer from here on.
     #[cold]
-    pub(super) fn welcome(&mut self, link: LinkId, facts: &Facts, speaker: Speaker, out: &mut Actions<S>) {
+    pub(super) fn accept_peer(
+        &mut self,
+        link: LinkId,
+        facts: &Facts,
+        incarnation: Incarnation,
+        out: &mut Actions<S>,
+    ) {
         let peer = facts.node;
         let cluster = self.identity.and_then(|identity| identity.cluster);
-        let joins = self.founding.joins() && self.member.is_none();
-        let called = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
-        if (self.member.is_some() || joins) && !self.links.receive_guest(peer) {
+        let is_joining = self.founding.is_joining() && self.member.is_none();
+        let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
+        if (self.member.is_some() || is_joining) && !self.links.admit_guest(peer) {
             return self.close_link(link, out);
         }
         if let Some(older) = self.links.establish(link, peer) {
@@ -223,111 +244,118 @@ impl<S: StateMachine> Node<S> {
             self.link_lost(peer, older, out);
         }
         if self.links.peer_of(link) != Some(peer) {
-            // The founders name it, and the table of peers does not: it is no member any more.
+            // The peer is a founder but not in the table of peers, so it was removed.
             return self.close_link(link, out);
         }
         // An empty node of release 0.1.4 repeats what it has heard from any cluster.
-        self.await_amendment(facts.cluster.and(speaker.said.amendment));
-        if self.links.introduce(peer, speaker) && self.member.is_some() {
+        self.await_amendment(facts.cluster.and(incarnation.announcement.amendment));
+        if self.links.set_incarnation(peer, incarnation) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
         }
-        self.refused_by.remove(&peer);
-        self.strange_to.remove(&peer);
-        self.doubted_by.remove(&peer);
-        self.complaints.clear();
+        self.rejected_by.remove(&peer);
+        self.unknown_to.remove(&peer);
+        self.suspected_by.remove(&peer);
+        self.warnings.clear();
         if !self.complete {
             self.founding.learn(peer, facts.disk, facts.cluster);
             if self.member.is_none() {
-                self.tell_of_founders(out);
+                self.log_missing_founders(out);
             }
             self.advance_formation(out);
             if facts.complete && facts.cluster == cluster && cluster.is_some() {
-                self.completed(out);
+                self.complete_formation(out);
             }
-            self.check_complete(out);
+            self.check_formation(out);
         }
-        if let Some(facts) = self.facts().filter(|_| !called) {
-            self.introduce(link, &PeerMessage::Welcome(facts), out);
+        if let Some(facts) = self.facts().filter(|_| !has_dialled) {
+            self.send_handshake(link, &PeerMessage::Welcome(facts), out);
         }
-        self.exchange_promises(peer, (speaker.disk, link), out);
+        self.exchange_promises(peer, (incarnation.disk, link), out);
         self.report_subscribers(peer, out);
     }
 
     #[cold]
-    pub(super) fn refuse(&mut self, link: LinkId, refusal: Refusal, out: &mut Actions<S>) {
-        self.send_refusal(link, refusal, out);
+    pub(super) fn reject(&mut self, link: LinkId, rejection: Rejection, out: &mut Actions<S>) {
+        self.send_rejection(link, rejection, out);
         self.close_link(link, out);
     }
 
-    fn send_refusal(&mut self, link: LinkId, refusal: Refusal, out: &mut Actions<S>) {
-        let Refusal { text, severity } = refusal;
-        self.complain(format!("refused: {text}"), out);
-        // Only a formed cluster's word can stop a node.
+    fn send_rejection(&mut self, link: LinkId, rejection: Rejection, out: &mut Actions<S>) {
+        let Rejection { text, severity } = rejection;
+        self.warn_once(format!("refused: {text}"), out);
+        // Only a member of a formed cluster can make a node halt.
         let formed = self.identity.is_some_and(|identity| identity.cluster.is_some());
         let severity = if formed { severity } else { Severity::Retry };
-        self.introduce(link, &PeerMessage::Refuse { text, severity }, out);
+        self.send_handshake(link, &PeerMessage::Refuse { text, severity }, out);
     }
 
-    /// A line for people, once: what is tried again every second is not said every second.
-    pub(super) fn complain(&mut self, text: String, out: &mut Actions<S>) {
-        if self.complaints.contains(&text) {
+    /// Logs a warning unless it was logged recently. Retries would repeat it every second.
+    pub(super) fn warn_once(&mut self, text: String, out: &mut Actions<S>) {
+        if self.warnings.contains(&text) {
             return;
         }
         out.warn(text.clone());
-        self.complaints.push_back(text);
-        if self.complaints.len() > COMPLAINTS {
-            self.complaints.pop_front();
+        self.warnings.push_back(text);
+        if self.warnings.len() > MAX_WARNINGS {
+            self.warnings.pop_front();
         }
     }
 
-    /// A peer refuses this node. One that is behind may be wrong about disks and clusters, so that a majority of the peers
-    /// has to agree. It is not behind if it has seen more than the commitment that made this disk a member: there is one log.
-    /// The same goes for who says that this node is no member; but it may have been added again, so that a leader gets the
-    /// time to tell. What a peer can prove of this very disk counts by itself. But a `silent` one, of release 0.1.0, judges a
-    /// handshake that may have been late by what it has heard since: only the second time in a row counts.
+    /// A peer rejects this node. Decides whether this node halts.
+    ///
+    /// A peer that is behind may be wrong about disks and clusters, so a majority of the peers has
+    /// to agree. One peer is enough if it has committed at least as much as this node, whose
+    /// committed configuration names this disk: there is only one log, so that peer is not behind.
+    ///
+    /// The same holds if the peer says that this node is not a member. But this node may have been
+    /// added again, so a leader gets two election timeouts to make contact.
+    ///
+    /// A proof about this very disk counts by itself. The exception is a peer of release 0.1.0
+    /// (`is_legacy`), which compares a possibly delayed handshake with what it has learned since.
+    /// Only its second rejection in a row counts.
     #[cold]
-    fn refused(
+    fn rejected(
         &mut self,
         peer: NodeId,
         text: String,
         severity: Severity,
-        silent: bool,
+        is_legacy: bool,
         out: &mut Actions<S>,
     ) {
-        self.complain(format!("node {peer} refuses this node: {text}"), out);
+        self.warn_once(format!("node {peer} refuses this node: {text}"), out);
         let fenced = match severity {
             Severity::Retry => false,
             Severity::Stranger(index) => {
-                self.strange_to.insert(peer);
-                self.is_no_founder_any_more(out);
-                if (self.was_member_before(index) || self.is_strange_to_most()) && self.leader.is_none() {
+                self.unknown_to.insert(peer);
+                self.give_up_founding(out);
+                if (self.was_member_before(index) || self.is_removal_confirmed()) && self.leader.is_none() {
                     let since = *self.removed_since.get_or_insert(self.now.mono);
                     if self.now.mono.saturating_sub(since) >= 2 * self.config.raft.election_timeout {
-                        self.fault = Some(self.removed());
+                        self.fault = Some(self.removal_fault());
                     }
                 }
                 false
             }
             Severity::Replaced(index) if self.member.is_some() => self.was_member_before(index),
             Severity::Identity | Severity::Replaced(_) => {
-                self.refused_by.insert(peer);
-                2 * self.refused_by.len() > self.links.peers().count()
+                self.rejected_by.insert(peer);
+                2 * self.rejected_by.len() > self.links.peers().count()
             }
-            Severity::Proof => !silent || !self.doubted_by.insert(peer),
+            Severity::Proof => !is_legacy || !self.suspected_by.insert(peer),
         };
         if fenced {
             self.fault = Some(Fault::Fenced(text));
         }
     }
 
-    /// Whether this node has read that it was removed, and most members say the same: it was not added again, as most of them would
-    /// know that.
-    fn is_strange_to_most(&self) -> bool {
+    /// Whether this node has seen its removal in the log, and most peers confirm it. Then it was
+    /// not added again, because most of them would know that.
+    fn is_removal_confirmed(&self) -> bool {
         let was_removed = self.member.as_ref().is_some_and(|member| member.replica.raft().was_removed());
-        was_removed && 2 * self.strange_to.len() > self.links.peers().count()
+        was_removed && 2 * self.unknown_to.len() > self.links.peers().count()
     }
 
-    /// Whether this disk is known to be a member by a configuration that is committed, at or before `index`.
+    /// Whether a configuration that is committed at or before `index` names this disk as a member.
     fn was_member_before(&self, index: LogIndex) -> bool {
         let Some(member) = &self.member else { return false };
         let commit = member.replica.raft().status().commit;
@@ -341,7 +369,7 @@ impl<S: StateMachine> Node<S> {
         raft.configurations(commit).next().is_some_and(|c| c.names(self.config.raft.id, raft.disk()))
     }
 
-    /// A message of a peer whose identity is proved.
+    /// Handles a message from a peer that has completed the handshake.
     fn peer_message(
         &mut self,
         peer: NodeId,
@@ -358,16 +386,16 @@ impl<S: StateMachine> Node<S> {
             PeerMessage::Formed { cluster } => {
                 self.founding.formed(peer, cluster);
                 self.advance_formation(out);
-                self.check_complete(out);
+                self.check_formation(out);
             }
-            PeerMessage::Promised { disk, promise } => self.promised(peer, link, disk, promise, out),
+            PeerMessage::Promised { disk, promise } => self.promise_received(peer, link, disk, promise, out),
             PeerMessage::Subscribers(counts) => self.subscriptions.report(link, counts),
-            PeerMessage::Ping(number) => self.say(link, &PeerMessage::Pong(number), out),
-            PeerMessage::Pong(number) => self.lives(peer, number, out),
-            PeerMessage::Stamped { at, stamp } => self.stamped(peer, at, stamp),
+            PeerMessage::Ping(number) => self.send_on(link, &PeerMessage::Pong(number), out),
+            PeerMessage::Pong(number) => self.predecessor_answered(peer, number, out),
+            PeerMessage::Stamped { at, stamp } => self.check_stamp(peer, at, stamp),
             PeerMessage::Refuse { text, severity } => {
-                let is_silent = self.links.road_to(peer).is_none_or(|road| road.level == 0);
-                self.refused(peer, text, severity, is_silent, out);
+                let is_legacy = self.links.route_to(peer).is_none_or(|route| route.level == 0);
+                self.rejected(peer, text, severity, is_legacy, out);
                 self.close_link(link, out);
             }
             PeerMessage::Hello(_) | PeerMessage::Welcome(_) => {
@@ -376,18 +404,19 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A message for the core. That a core speaks says that every founder is formed.
+    /// Handles a message for the core. A core sends messages only once every founder is formed.
     fn receive(&mut self, peer: NodeId, message: Message, packed: Bytes, out: &mut Actions<S>) {
         if self.member.is_none() {
-            return self.be_added(peer, out);
+            return self.form_as_added_member(peer, out);
         }
-        self.completed(out);
-        if message.is_reply() && !self.counts(peer) {
+        self.complete_formation(out);
+        if message.is_reply() && !self.is_known_member(peer) {
             return;
         }
         match &message {
-            // Not taken, it is as good as lost, and comes again when there may be room. Its sender is alive all the same.
-            Message::Append { entries, .. } if self.has_no_room_for(entries) => {
+            // The entries are dropped as if they were lost, and the leader sends them again later.
+            // They still show that the sender is alive.
+            Message::Append { entries, .. } if self.lacks_space_for(entries) => {
                 return self.inbox.push(replica::Event::Contact { peer });
             }
             Message::Append { entries, .. } if !entries.is_empty() => {
@@ -396,20 +425,20 @@ impl<S: StateMachine> Node<S> {
             Message::SnapshotReply { snapshot, progress: SnapshotProgress::Installed(_), .. } => {
                 self.transferred(peer, *snapshot);
             }
-            Message::AppendRejected { .. } => self.links.vouch(peer, None),
+            Message::AppendRejected { .. } => self.links.set_stamped_term(peer, None),
             &(Message::VoteReply { term, granted: true, .. } | Message::VoteGranted { term, .. }) => {
-                self.promised_vote(peer, term);
+                self.record_vote(peer, term);
             }
             Message::SnapshotChunk { snapshot, offset: 0, .. } => {
-                self.stamped(peer, snapshot.id.last, snapshot.stamp);
+                self.check_stamp(peer, snapshot.id.last, snapshot.stamp);
             }
             _ => {}
         }
         self.inbox.push(replica::Event::Receive { from: peer, message });
     }
 
-    /// Whether a peer is, with the disk that it speaks for, a member as far as this node knows.
-    pub(super) fn counts(&self, peer: NodeId) -> bool {
+    /// Whether this node knows the peer as a member, with the disk that its handshake named.
+    pub(super) fn is_known_member(&self, peer: NodeId) -> bool {
         let Some(member) = &self.member else { return false };
         if planted!("stranger-counts") {
             return true;
@@ -418,21 +447,21 @@ impl<S: StateMachine> Node<S> {
         let members = &raft.configuration().members;
         let disk = match members.get(&peer) {
             Some(member) => Some(member.disk),
-            // Before the first configuration disks are not known.
+            // Before the first configuration, disks are not known.
             None if members.is_empty() => return true,
             None => raft.acquaintances().get(&peer).map(|member| member.disk),
         };
-        disk.is_some() && self.links.speaker(peer).map(|speaker| speaker.disk) == disk
+        disk.is_some() && self.links.incarnation(peer).map(|incarnation| incarnation.disk) == disk
     }
 
-    /// A frame on a connection whose handshake is under way.
-    pub(super) fn say(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
+    /// Sends a message on this connection, whether or not its handshake is done.
+    pub(super) fn send_on(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
         let frame = self.packing.seal(message);
         self.counters.frames_out += 1;
         out.push(Action::Send { link, frame });
     }
 
-    /// A message to every peer with a working connection.
+    /// Sends a message to every connected peer that understands it.
     pub(super) fn broadcast(&mut self, message: &PeerMessage, out: &mut Actions<S>) {
         let frame = self.packing.seal(message);
         for (_, link) in self.links.open_at(message.level()) {
@@ -441,9 +470,10 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The table of peers follows the configurations that count, or the founders before there is one.
-    pub(super) fn meet(&mut self, out: &mut Actions<S>) {
-        self.renew_roster();
+    /// Updates the table of peers from the configurations in force, or from the founders before
+    /// there is one.
+    pub(super) fn update_peers(&mut self, out: &mut Actions<S>) {
+        self.update_roster();
         let members = self.member.as_ref().map(|member| member.replica.raft().acquaintances());
         let now = self.now.mono;
         let gone = match members.filter(|members| !members.is_empty()) {
@@ -462,7 +492,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Someone whose disk belongs to no cluster says hello to a formed one: it can be added.
+    /// Records a node whose disk belongs to no cluster and that greets a formed one: it can be
+    /// added.
     fn note_applicant(&mut self, facts: &Facts) {
         if facts.cluster.is_some() || self.member.is_none() {
             return;
@@ -473,14 +504,15 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let roster = Arc::make_mut(&mut self.roster);
-        if roster.applicants.len() >= APPLICANTS {
+        if roster.applicants.len() >= MAX_APPLICANTS {
             roster.applicants.pop_first();
         }
         roster.applicants.insert(facts.node, facts.disk);
     }
 
-    /// The roster follows the configuration in force; who has become a member waits no more.
-    fn renew_roster(&mut self) {
+    /// Copies the current configuration into the roster, and drops applicants that have become
+    /// members.
+    fn update_roster(&mut self) {
         let Some(member) = &self.member else { return };
         let configuration = member.replica.raft().configuration().clone();
         let waits = |id: &NodeId, disk: &crate::raft::DiskId| {
@@ -491,13 +523,14 @@ impl<S: StateMachine> Node<S> {
         self.roster = Arc::new(Roster { configuration, applicants });
     }
 
-    /// Members came or went: what is kept for who is gone is let go, and so are connections to other disks than those that
-    /// are members. Who was heard when this node did not know the disks, or knew an older one, is judged again when it calls.
+    /// The membership has changed. Drops the state kept for former peers, and closes connections
+    /// whose disk is not the member's. Such a peer was accepted when this node knew no disks or an
+    /// older one. It is checked again when it reconnects.
     pub(super) fn configuration_changed(&mut self, out: &mut Actions<S>) {
-        self.meet(out);
+        self.update_peers(out);
         let members = &self.roster.configuration.members;
         let is_other = |peer: &NodeId| {
-            let disk = self.links.speaker(*peer).map(|speaker| speaker.disk);
+            let disk = self.links.incarnation(*peer).map(|incarnation| incarnation.disk);
             members.get(peer).is_some_and(|member| disk != Some(member.disk))
         };
         let others: Vec<_> =
@@ -510,13 +543,13 @@ impl<S: StateMachine> Node<S> {
         for peer in gone {
             self.pin(peer, None);
         }
-        self.refused_by.retain(|peer| peers.contains(peer));
-        self.doubted_by.retain(|peer| peers.contains(peer));
-        self.strange_to.retain(|peer| peers.contains(peer));
+        self.rejected_by.retain(|peer| peers.contains(peer));
+        self.suspected_by.retain(|peer| peers.contains(peer));
+        self.unknown_to.retain(|peer| peers.contains(peer));
         self.check_removed();
     }
 
-    /// Dials whoever is due.
+    /// Dials the peers that are due.
     pub(super) fn dial(&mut self, out: &mut Actions<S>) {
         for (peer, address) in self.links.due(self.now.mono) {
             out.push(Action::Dial { peer, address });

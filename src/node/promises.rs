@@ -1,76 +1,76 @@
-//! Detects disks that were restored to an earlier state. Nodes remember what each other's disks
-//! have promised ([`Promise`]) and store it. They send it back first on each new connection. A node
-//! whose own disk lacks something of that halts. None of its votes or acknowledgements counts
-//! before it has received this information, because a connection keeps the order of frames.
+//! Detects disks that were rolled back to an earlier state. Nodes remember and store what each
+//! other's disks have promised ([`Promise`]). On each new connection they first send the peer its
+//! own promise. A node whose disk breaks that promise halts. None of its votes or acknowledgements
+//! counts before it has received the promise, because a connection keeps the order of frames.
 //!
-//! A sole voter commits by itself, so after it was set back its log can outgrow what it had promised.
-//! Therefore a promise from before this process is compared with the disk as this process found it. A
-//! member that such a node has forgotten is refused, and replies with the promise.
+//! A sole voter commits by itself, so after a rollback its log can outgrow what it had promised.
+//! Therefore a promise from before this process is compared with the disk as this process found it.
+//! Such a node rejects a member that it has forgotten, and that member replies with the promise.
 //!
-//! So each node judges only itself. It compares a promise, which never expires, with its current
+//! So each node checks only itself. It compares a promise, which never expires, with its current
 //! data, so messages may be arbitrarily late. Release 0.1.0 neither sends nor understands promises.
-//! For such a node the other side still judges the handshake ([`Node::suspects`]).
+//! For such a node the other side checks the handshake ([`Node::legacy_rollback`]).
 
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
 use super::job::Work;
-use super::links::Speaker;
+use super::links::Incarnation;
 use super::{Action, Actions, Fault, Job, LinkId, Node};
 use crate::codec::peer::{Facts, PeerMessage};
 use crate::raft::{DiskId, Forgotten, HardState, LogId, LogIndex, NodeId, Promise, Raft, Role, Stamp, Term};
 use crate::replica::StateMachine;
 use crate::storage::{DiskError, FoundPromises, WritePromises};
 
-/// What is known of all disks.
+/// The known promises of all disks.
 #[derive(Debug, Default)]
 pub(super) struct Promises {
     known: BTreeMap<DiskId, Promise>,
-    /// What peers were told last of the own disk.
-    told: Promise,
-    /// The file as it was read, until it is known whose it has to be.
+    /// The promise of this node's disk that was last sent to the peers.
+    announced: Promise,
+    /// The contents of the file, until the identity that they must match is known.
     found: Option<FoundPromises>,
-    /// It was read, and counts.
+    /// Whether the file was read and merged into `known`.
     is_open: bool,
-    /// Some of it is not in the file, and not on its way there.
-    is_news: bool,
-    /// The file can be written in place.
+    /// Whether `known` has changed since the last write of the file began.
+    is_dirty: bool,
+    /// Whether the file can be written in place.
     in_place: bool,
-    /// How often it was written.
-    writings: u64,
-    file: File,
+    /// The number of writes of the file.
+    writes: u64,
+    file: FileState,
     /// What the disk held when this process began: its term, vote and last index.
     at_start: (HardState, LogIndex),
     /// Whether this node could commit alone then.
     began_alone: bool,
-    /// The first connection of this process to each disk, up to [`MAX_MET`] of them.
-    met: BTreeMap<DiskId, LinkId>,
+    /// The first connection of this process to each disk, up to [`MAX_FIRST_LINKS`] of them.
+    first_links: BTreeMap<DiskId, LinkId>,
 }
 
 /// The most disks whose first connection is remembered. Further ones count as met before.
-const MAX_MET: usize = 1024;
+const MAX_FIRST_LINKS: usize = 1024;
 
-/// The promise that a node stores of its own disk once it was found out. No log can keep it.
+/// The promise that a node stores for its own disk once a rollback is detected. No log can keep it.
 const NEVER_KEPT: LogIndex = LogIndex::MAX;
 
-/// What goes on at the file.
+/// The state of writing the file.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum File {
+enum FileState {
     #[default]
     Idle,
-    UnderWay,
+    InProgress,
     /// The last write failed. Tried again later.
     Failed,
 }
 
 impl Promises {
-    /// Adds what somebody knows of a disk.
+    /// Merges a promise into what is known of a disk.
     fn learn(&mut self, disk: DiskId, promise: &Promise) {
-        self.is_news |= self.known.entry(disk).or_default().learn(promise);
+        self.is_dirty |= self.known.entry(disk).or_default().learn(promise);
     }
 
-    /// Notes what a process begins with.
+    /// Records the state of the disk at the start of this process.
     pub(super) fn begin(&mut self, raft: &Raft, own: NodeId, vote: HardState) {
         self.at_start = (vote, raft.status().last.index);
         self.began_alone = raft.configuration().voters == [own];
@@ -78,7 +78,9 @@ impl Promises {
 
     /// Whether this process has promised nothing to `witness`, except on the connection `link`.
     fn is_first(&self, witness: DiskId, link: Option<LinkId>) -> bool {
-        self.met.get(&witness).map_or(self.met.len() < MAX_MET, |first| Some(*first) == link)
+        self.first_links
+            .get(&witness)
+            .map_or(self.first_links.len() < MAX_FIRST_LINKS, |first| Some(*first) == link)
     }
 
     fn of(&self, disk: DiskId) -> Option<&Promise> {
@@ -87,17 +89,18 @@ impl Promises {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The file is read, before or after the directory is.
+    /// The file was read. This may happen before or after recovery ends.
     pub(super) fn promises_read(&mut self, found: Result<FoundPromises, DiskError>, out: &mut Actions<S>) {
-        // A file that cannot be read is made anew: what peers say of this disk is heard all the same.
+        // An unreadable file is written again. Peers still report the promises of this disk.
         if let Err(error) = &found {
-            self.complain(format!("could not read the stored promises of the members' disks: {error}"), out);
+            self.warn_once(format!("could not read the stored promises of the members' disks: {error}"), out);
         }
         self.promises.found = Some(found.unwrap_or_default());
         self.open_promises();
     }
 
-    /// Takes the file for what it says, when both it and the core are there. Until then this node says nothing to anybody.
+    /// Merges and checks the stored promises, once the file is read and the core exists. Until then
+    /// this node sends nothing to any peer.
     pub(super) fn open_promises(&mut self) {
         let (Some(identity), Some(_)) = (self.identity, &self.member) else { return };
         let Some(found) = self.promises.found.take() else { return };
@@ -105,25 +108,26 @@ impl<S: StateMachine> Node<S> {
             self.promises.learn(disk, &promise);
         }
         self.promises.in_place = found.is_whole();
-        self.promises.is_news = false;
+        self.promises.is_dirty = false;
         self.promises.is_open = true;
-        self.links.hurry(self.now.mono);
-        if let Some(what) = self.promises.of(identity.disk).and_then(|promise| self.forgets(promise)) {
-            self.fault = Some(self.set_back("this directory itself", what));
+        self.links.redial_now(self.now.mono);
+        if let Some(what) = self.promises.of(identity.disk).and_then(|promise| self.broken_promise(promise)) {
+            self.fault = Some(self.rollback_fault("this directory itself", what));
         }
     }
 
-    /// Whether this node knows what its disk has promised, as far as that is written down here.
+    /// Whether the stored promises were read.
     pub(super) fn knows_promises(&self) -> bool {
         self.promises.is_open
     }
 
-    /// Whether they are being written down.
+    /// Whether the file is being written.
     pub(super) fn writes_promises(&self) -> bool {
-        self.promises.file == File::UnderWay
+        self.promises.file == FileState::InProgress
     }
 
-    /// The first words on a new connection: what the peer's disk has promised, and what this node's has.
+    /// Sends the first messages on a new connection: the promise of the peer's disk, and that of
+    /// this node's.
     pub(super) fn exchange_promises(
         &mut self,
         peer: NodeId,
@@ -131,7 +135,7 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         if self.promises.is_first(disk, None) {
-            self.promises.met.insert(disk, link);
+            self.promises.first_links.insert(disk, link);
         }
         if let Some(&promise) = self.promises.of(disk).filter(|_| !planted!("promises-are-not-given-back")) {
             self.send(peer, &PeerMessage::Promised { disk, promise }, out);
@@ -142,24 +146,25 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Answers the refusal of a member with what its disk has promised.
-    pub(super) fn remind(&mut self, link: LinkId, peer: NodeId, out: &mut Actions<S>) {
+    /// Answers a member's rejection with the promise of that member's disk.
+    pub(super) fn return_promise(&mut self, link: LinkId, peer: NodeId, out: &mut Actions<S>) {
         let disk = self.replica().and_then(|replica| Some(replica.raft().acquaintances().get(&peer)?.disk));
         if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.promises.of(disk)?))) {
-            self.say(link, &PeerMessage::Promised { disk, promise }, out);
+            self.send_on(link, &PeerMessage::Promised { disk, promise }, out);
         }
     }
 
-    /// Whether the disk `witness` may be a member's that this node has forgotten. A sole voter that
-    /// was set back looks healthy to itself, so it cannot tell that from a removal before its start.
+    /// Whether the disk `witness` may belong to a member that this node has forgotten. A sole voter
+    /// that was rolled back looks healthy to itself, so it cannot distinguish that from a removal
+    /// before its start.
     pub(super) fn may_have_forgotten(&self, witness: DiskId) -> bool {
         planted!("sole-voter-stops-its-witnesses" => return false);
         self.promises.began_alone && self.promises.is_first(witness, None)
     }
 
-    /// A peer says what a disk has promised: its own, or this node's.
+    /// A peer reports the promise of a disk: its own, or this node's.
     #[cold]
-    pub(super) fn promised(
+    pub(super) fn promise_received(
         &mut self,
         peer: NodeId,
         link: LinkId,
@@ -167,15 +172,15 @@ impl<S: StateMachine> Node<S> {
         promise: Promise,
         out: &mut Actions<S>,
     ) {
-        let Some(speaker) = self.links.speaker(peer) else { return };
-        self.reminded(peer, (speaker.disk, link), disk, promise, out);
-        if speaker.disk == disk && self.counts(peer) {
+        let Some(incarnation) = self.links.incarnation(peer) else { return };
+        self.check_promise(peer, (incarnation.disk, link), disk, promise, out);
+        if incarnation.disk == disk && self.is_known_member(peer) {
             self.promises.learn(disk, &promise);
         }
     }
 
     /// Halts if `disk` is this node's, and does not keep the promise that it gave to `witness`.
-    pub(super) fn reminded(
+    pub(super) fn check_promise(
         &mut self,
         peer: NodeId,
         (witness, link): (DiskId, LinkId),
@@ -190,53 +195,53 @@ impl<S: StateMachine> Node<S> {
         let is_older = self.promises.began_alone && self.promises.is_first(witness, Some(link));
         let outgrown =
             promise.forgotten(vote, last).filter(|_| is_older && !planted!("outgrown-promise-is-kept"));
-        if let Some(what) = outgrown.or_else(|| self.forgets(&promise)) {
-            // The record stops the next start too, whichever peer that meets first.
+        if let Some(what) = outgrown.or_else(|| self.broken_promise(&promise)) {
+            // The record also stops the next start, whichever peer connects first then.
             let record = if outgrown.is_some() { Promise::of_log(NEVER_KEPT) } else { promise };
             self.promises.learn(disk, &record);
-            let fault = self.set_back(&format!("node {peer}"), what);
-            self.condemn(fault, out);
+            let fault = self.rollback_fault(&format!("node {peer}"), what);
+            self.record_and_halt(fault, out);
         }
     }
 
-    /// A follower has given this node its vote.
-    pub(super) fn promised_vote(&mut self, peer: NodeId, term: Term) {
-        if let Some(speaker) = self.links.speaker(peer) {
+    /// Records that a peer has voted for this node.
+    pub(super) fn record_vote(&mut self, peer: NodeId, term: Term) {
+        if let Some(incarnation) = self.links.incarnation(peer) {
             let own = self.config.raft.id;
-            self.promises.learn(speaker.disk, &Promise::of_vote(term, own));
+            self.promises.learn(incarnation.disk, &Promise::of_vote(term, own));
         }
     }
 
-    /// A leader remembers what a follower has proved to have: the committed part of what it acknowledged. The rest may
-    /// rightly be cut off its log.
-    pub(super) fn remember(&mut self, peer: NodeId) {
+    /// As a leader, records the committed part of what a follower has acknowledged. The rest may
+    /// rightly be truncated from its log.
+    pub(super) fn record_match(&mut self, peer: NodeId) {
         if self.role != Role::Leader {
             return;
         }
         let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
         let (matched, commit) = (raft.matched().find(|(id, _)| *id == peer), raft.status().commit);
-        if let (Some((_, matched)), Some(speaker)) = (matched, self.links.speaker(peer)) {
+        if let (Some((_, matched)), Some(incarnation)) = (matched, self.links.incarnation(peer)) {
             let most = if planted!("uncommitted-ack-is-remembered") { matched } else { commit };
-            self.promises.learn(speaker.disk, &Promise::of_log(matched.min(most)));
+            self.promises.learn(incarnation.disk, &Promise::of_log(matched.min(most)));
         }
     }
 
-    /// Tells the peers what this node's disk has promised by now, if that is more than they know, and writes down what is known
-    /// of all disks.
-    pub(super) fn keep_promises(&mut self, out: &mut Actions<S>) {
+    /// Sends the peers the promise of this node's disk if it has grown, and stores the promises of
+    /// all disks.
+    pub(super) fn publish_promises(&mut self, out: &mut Actions<S>) {
         let (Some(member), Some(identity)) = (&self.member, self.identity) else { return };
         let raft = member.replica.raft();
         let own = raft.promise();
         let members: alloc::vec::Vec<DiskId> =
             raft.acquaintances().values().map(|member| member.disk).chain([identity.disk]).collect();
-        if self.promises.told.learn(&own) {
-            let promise = self.promises.told;
+        if self.promises.announced.learn(&own) {
+            let promise = self.promises.announced;
             self.promises.learn(identity.disk, &promise);
             self.broadcast(&PeerMessage::Promised { disk: identity.disk, promise }, out);
         }
         self.promises.known.retain(|disk, _| members.contains(disk));
-        if self.promises.file == File::Failed {
-            self.promises.file = File::Idle;
+        if self.promises.file == FileState::Failed {
+            self.promises.file = FileState::Idle;
         }
         self.write_promises(out);
     }
@@ -244,51 +249,52 @@ impl<S: StateMachine> Node<S> {
     fn write_promises(&mut self, out: &mut Actions<S>) {
         let Some(identity) = self.identity else { return };
         let promises = &mut self.promises;
-        if promises.file != File::Idle
-            || !promises.is_news
+        if promises.file != FileState::Idle
+            || !promises.is_dirty
             || !promises.is_open
             || planted!("promises-are-not-written")
         {
             return;
         }
-        (promises.file, promises.is_news) = (File::UnderWay, false);
-        promises.writings += 1;
+        (promises.file, promises.is_dirty) = (FileState::InProgress, false);
+        promises.writes += 1;
         let known = promises.known.iter().map(|(disk, promise)| (*disk, *promise));
-        let write = WritePromises::new(&identity, known, promises.writings, promises.in_place);
+        let write = WritePromises::new(&identity, known, promises.writes, promises.in_place);
         out.push(Action::Job(Job::new(Work::WritePromises(write))));
     }
 
-    /// The file is written, or not.
+    /// The write of the file has ended.
     pub(super) fn promises_written(&mut self, written: Result<(), DiskError>, out: &mut Actions<S>) {
         self.promises.in_place = written.is_ok();
-        self.promises.file = if written.is_ok() { File::Idle } else { File::Failed };
+        self.promises.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
         if let Err(error) = written {
-            self.promises.is_news = true;
-            self.complain(format!("could not store the promises of the members' disks: {error}"), out);
+            self.promises.is_dirty = true;
+            self.warn_once(format!("could not store the promises of the members' disks: {error}"), out);
         }
     }
 
-    /// This node is to halt as soon as the reason is written down. It does nothing else from now on.
-    fn condemn(&mut self, fault: Fault, out: &mut Actions<S>) {
-        self.condemned = Some(fault);
-        self.go_down(out);
+    /// Halts as soon as the reason is stored. The node does nothing else from here on.
+    fn record_and_halt(&mut self, fault: Fault, out: &mut Actions<S>) {
+        self.pending_fault = Some(fault);
+        self.halt_once_recorded(out);
     }
 
-    /// Halts, if the reason is written down or cannot be.
-    pub(super) fn go_down(&mut self, out: &mut Actions<S>) {
+    /// Halts if the reason is stored, or cannot be stored.
+    pub(super) fn halt_once_recorded(&mut self, out: &mut Actions<S>) {
         self.write_promises(out);
-        if self.promises.file != File::UnderWay {
-            self.fault = self.condemned.take();
+        if self.promises.file != FileState::InProgress {
+            self.fault = self.pending_fault.take();
         }
     }
 
-    fn forgets(&self, promise: &Promise) -> Option<Forgotten> {
+    fn broken_promise(&self, promise: &Promise) -> Option<Forgotten> {
         let member = self.member.as_ref().filter(|_| !planted!("rolled-back-disk-is-welcome"))?;
         member.replica.raft().forgets(promise)
     }
 
-    /// `storage_rows` 19: what this directory has forgotten, who says so, and what to do.
-    fn set_back(&self, witness: &str, what: Forgotten) -> Fault {
+    /// The fault of a rolled-back directory: what it has forgotten, who reports that, and what to
+    /// do (`storage_rows` 19).
+    fn rollback_fault(&self, witness: &str, what: Forgotten) -> Fault {
         let what = match what {
             Forgotten::Entries { held: NEVER_KEPT, .. } => "has broken a promise to another member".into(),
             Forgotten::Entries { held, last } => {
@@ -307,13 +313,15 @@ impl<S: StateMachine> Node<S> {
         ))
     }
 
-    /// Whether a peer of release 0.1.0, which hears no evidence, says that its log is shorter than it has proved. Once is a
-    /// suspicion, for a handshake may be late; that it says so again, asked later, is proof.
-    pub(super) fn suspects(&self, speaker: &Speaker, facts: &Facts) -> Option<String> {
-        let held = self.promises.of(speaker.disk)?.held;
-        let is_silent = speaker.said.link_level == 0;
-        let back = is_silent && facts.last < held;
-        back.then(|| {
+    /// The text that rejects a peer of release 0.1.0 whose handshake names a shorter log than it
+    /// has acknowledged. Such a peer cannot check promises itself. The first time is only a
+    /// suspicion, because a handshake may be late. The same answer on a connection that was dialled
+    /// later is proof.
+    pub(super) fn legacy_rollback(&self, incarnation: &Incarnation, facts: &Facts) -> Option<String> {
+        let held = self.promises.of(incarnation.disk)?.held;
+        let is_legacy = incarnation.announcement.link_level == 0;
+        let is_shorter = is_legacy && facts.last < held;
+        is_shorter.then(|| {
             format!(
                 "the directory of node {id} was restored to an earlier state: its last index is \
                  {}, but node {} has a record of {held}; remove node {id} and add it again with an \
@@ -325,22 +333,22 @@ impl<S: StateMachine> Node<S> {
         })
     }
 
-    /// Says by its clocks which entry comes before those of an append, once for each place at which the logs are to agree: the
-    /// peer finds out there that a term has had two leaders.
+    /// Sends the stamp of the entry before an append, once for each position at which the logs are
+    /// expected to match. The peer compares it to detect that a term has had two leaders.
     #[cold]
-    pub(super) fn vouch(&mut self, peer: NodeId, term: Term, previous: LogId, out: &mut Actions<S>) {
-        self.links.vouch(peer, Some(term));
+    pub(super) fn send_stamp(&mut self, peer: NodeId, term: Term, previous: LogId, out: &mut Actions<S>) {
+        self.links.set_stamped_term(peer, Some(term));
         let raft = self.member.as_ref().map(|member| member.replica.raft());
         if let Some(stamp) = raft.and_then(|raft| raft.stamp_of(previous)) {
             self.send(peer, &PeerMessage::Stamped { at: previous, stamp }, out);
         }
     }
 
-    /// A leader says which clocks the entry at `at` has in its log. If they are others here, two leaders have had that term, and
-    /// one disk has forgotten a vote.
+    /// Compares the leader's stamp of the entry at `at` with the local one. If they differ, that
+    /// term has had two leaders, and some disk has forgotten a vote.
     #[cold]
-    pub(super) fn stamped(&mut self, peer: NodeId, at: LogId, stamp: Stamp) {
-        let Some(member) = self.member.as_ref().filter(|_| self.counts(peer)) else { return };
+    pub(super) fn check_stamp(&mut self, peer: NodeId, at: LogId, stamp: Stamp) {
+        let Some(member) = self.member.as_ref().filter(|_| self.is_known_member(peer)) else { return };
         let ours = member.replica.raft().stamp_of(at);
         if ours.is_some_and(|ours| ours != stamp) && !planted!("stamps-are-not-compared") {
             self.fault = Some(Fault::Raft(crate::raft::Fault::TermUsedTwice { leader: peer, at }));

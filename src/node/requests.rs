@@ -7,7 +7,7 @@ mod tags;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
-use self::reads::Asking;
+use self::reads::LocalRead;
 use self::refusals::Refusals;
 use self::tags::Tagged;
 use super::{Action, Actions, LinkId, Node, Phase, RequestId};
@@ -16,53 +16,56 @@ use crate::raft::{self, NodeId, Role, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// Most requests that wait for a leader.
-const HELD: usize = 4096;
+/// The most requests that wait for a leader.
+const MAX_QUEUED: usize = 4096;
 
-/// Most bytes of them.
-const HELD_BYTES: usize = 32 << 20;
+/// The most bytes of requests that wait for a leader.
+const MAX_QUEUED_BYTES: usize = 32 << 20;
 
-/// Requests that wait for a leader do so for so many election timeouts: one to notice, one to elect, and as much again.
-const HOLD_TIMEOUTS: u64 = 4;
+/// Requests wait for a leader for this many election timeouts: one to notice its loss, one to elect
+/// the next, and as much again.
+const QUEUE_TIMEOUTS: u64 = 4;
 
-/// All requests under way.
+/// All requests in progress.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     next: Tag,
-    /// In this node's replica.
+    /// Requests in this node's replica.
     local: Tagged<Origin>,
-    /// Reads among these while another node leads: they wait for its word, and for the next leader's if it does not come.
-    asking: BTreeMap<Tag, Asking>,
-    /// Reads are sent to the leader, until this time.
-    sends_reads: Option<Micros>,
-    /// Waiting for a leader, in order.
+    /// The reads in `local` that wait for a read index from another node. If it does not come, the
+    /// next leader is asked.
+    local_reads: BTreeMap<Tag, LocalRead>,
+    /// Until this time, reads are forwarded to the leader.
+    forward_reads_until: Option<Micros>,
+    /// Requests that wait for a leader, in order.
     held: VecDeque<Held>,
     held_bytes: usize,
-    /// On their way to the leader, by the name that the leader echoes.
+    /// Forwarded requests, by the tag that the leader echoes.
     pub(super) sent: BTreeMap<Tag, Sent>,
-    /// Ended requests of peers' clients, to leave in one frame a peer.
+    /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
     pub(super) answers: BTreeMap<LinkId, Vec<Answered>>,
     refusals: Refusals,
     peer_refusals: BTreeMap<LinkId, Refusals>,
-    /// Connections with writes in this node's replica from before it lost leadership, and how many: what follows them
-    /// must not overtake them at another leader.
+    /// For each connection, the number of its writes that were in the replica when this node lost
+    /// its leadership. Later requests must not overtake them at another leader.
     unsettled: BTreeMap<u64, usize>,
     /// Bytes of the writes in this node's replica.
     write_bytes: usize,
-    /// A write up to this tag was answered as undetermined: its bytes may still count at the core.
-    doubt: Option<Tag>,
-    /// Whether writes in the inbox have waited for room. Earlier ones may have been refused meanwhile.
+    /// A write up to this tag was answered as undetermined. The core may still count its bytes.
+    undetermined_up_to: Option<Tag>,
+    /// Whether writes in the inbox have waited for space. Earlier ones may have been refused
+    /// meanwhile.
     pub(super) have_waited: bool,
-    /// No later than the first deadline of what is held or sent.
+    /// No later than the first deadline of a request that is queued, forwarded or waits for space.
     expires: Option<Micros>,
 }
 
-/// Who is to be answered.
+/// Where a request came from, and so where its reply goes.
 #[derive(Debug, Clone, Copy)]
 struct Origin {
     from: From,
     epoch: u32,
-    /// Bytes of a write, with what an entry adds; 0 for a read.
+    /// The bytes of a write, including the overhead of its entry. 0 for a read.
     write: usize,
 }
 
@@ -73,7 +76,8 @@ enum From {
 }
 
 impl From {
-    /// A number for the client's connection; those of different nodes may happen to share one.
+    /// A number for the client's connection. Connections at different nodes may happen to share
+    /// one.
     const fn client(&self) -> u64 {
         match *self {
             Self::Client(id) => id.connection,
@@ -88,12 +92,12 @@ pub(super) struct Held {
     pub(super) id: RequestId,
     pub(super) epoch: u32,
     pub(super) deadline: Micros,
-    /// When it is refused for want of a leader.
+    /// When it is refused if there is still no leader.
     pub(super) until: Micros,
     pub(super) request: Request,
 }
 
-/// A request on its way to the leader.
+/// A request that was forwarded to the leader.
 #[derive(Debug)]
 pub(super) struct Sent {
     pub(super) id: RequestId,
@@ -101,7 +105,7 @@ pub(super) struct Sent {
     pub(super) deadline: Micros,
     pub(super) link: LinkId,
     pub(super) term: Term,
-    /// A read, which may be asked again.
+    /// The request itself if it is a read, which may be retried.
     pub(super) read: Option<Request>,
 }
 
@@ -113,7 +117,7 @@ pub(super) enum Destination {
         link: LinkId,
         term: Term,
     },
-    /// At this node, but the current one does not forward.
+    /// This other node leads, and forwarding is off.
     Elsewhere(NodeId),
 }
 
@@ -135,7 +139,7 @@ pub(super) fn is_write(request: &Request) -> bool {
     }
 }
 
-/// What is for the leader's own clients to ask: it is not sent on.
+/// Whether only the leader's own clients may send this request. It is never forwarded.
 fn is_administration(request: &Request) -> bool {
     matches!(request, Request::Reconfigure(_) | Request::Transfer(_) | Request::Raise(_))
 }
@@ -145,19 +149,19 @@ fn write_len(request: &Request) -> usize {
 }
 
 impl Requests {
-    pub(super) fn under_way(&self) -> usize {
+    pub(super) fn in_progress(&self) -> usize {
         self.local.len() + self.held.len() + self.sent.len()
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.under_way() == 0
+        self.in_progress() == 0
     }
 
     pub(super) fn expires_at(&self) -> Option<Micros> {
         self.expires
     }
 
-    /// The connection is gone: it will not write again.
+    /// Forgets a client connection that was closed.
     pub(super) fn forget(&mut self, connection: u64) {
         self.refusals.forget(connection);
         self.unsettled.remove(&connection);
@@ -173,17 +177,17 @@ impl Requests {
         self.expires = Some(self.expires.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Leadership is lost: writes that are still in the replica may be answered as not done, even after a later one was
-    /// done elsewhere. Those connections wait.
+    /// This node has lost its leadership. A write that is still in the replica may yet be answered
+    /// as not done, even after a later one was done elsewhere. So its connection waits.
     pub(super) fn leadership_lost(&mut self) {
-        // Counted anew: some may be left from a leadership before.
+        // Count from zero: some writes may be left from an earlier leadership.
         self.unsettled.clear();
         for origin in self.local.values().filter(|origin| origin.write > 0) {
             if let From::Client(id) = origin.from {
                 *self.unsettled.entry(id.connection).or_default() += 1;
             }
         }
-        self.doubt = None;
+        self.undetermined_up_to = None;
     }
 
     fn settle(&mut self, connection: u64) {
@@ -204,9 +208,12 @@ impl Requests {
         events.iter().map(bytes).sum()
     }
 
-    /// Whether the core might take a later write of a batch after it refused an earlier one: when its bound of uncommitted
-    /// bytes or of those not yet on the disk (it holds `held` of either), or the replica's of pending requests is near. Then the batch is stepped one by one.
-    pub(super) fn in_doubt<S: StateMachine>(
+    /// Whether the core might accept a later write of a batch after it refused an earlier one. Then
+    /// the batch is stepped one event at a time.
+    ///
+    /// That can happen near the core's limit of uncommitted or unwritten bytes (`held` is the
+    /// larger of the two), and near the replica's limit of pending requests.
+    pub(super) fn needs_single_steps<S: StateMachine>(
         &self,
         events: &[replica::Event<S>],
         limits: &raft::Config,
@@ -219,7 +226,7 @@ impl Requests {
         if writes.count() < 2 {
             return false;
         }
-        self.doubt.is_some()
+        self.undetermined_up_to.is_some()
             || self.write_bytes.saturating_add(held) > limits.max_uncommitted_bytes / 2
             || self.local.len() > max_pending
     }
@@ -258,8 +265,7 @@ impl Origin {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// A client's request: what cannot be taken is refused here, the rest goes where the leader is when the batch is
-    /// settled.
+    /// Refuses a client's request, or queues it. At the end of the batch it goes to the leader.
     pub(super) fn client_request(
         &mut self,
         id: RequestId,
@@ -281,7 +287,7 @@ impl<S: StateMachine> Node<S> {
             self.step_request(origin, deadline, request);
             return;
         }
-        let hold = self.config.raft.election_timeout.saturating_mul(HOLD_TIMEOUTS);
+        let hold = self.config.raft.election_timeout.saturating_mul(QUEUE_TIMEOUTS);
         let until = deadline.min(now.saturating_add(hold));
         self.hold(Held { id, epoch, deadline, until, request });
     }
@@ -305,9 +311,10 @@ impl<S: StateMachine> Node<S> {
     fn destination(&self) -> Option<Destination> {
         self.member.as_ref()?;
         if self.role == Role::Leader {
-            // While leadership is on its way to another node, requests wait for what comes of it.
-            let hands_over = self.member.as_ref().is_some_and(|m| m.replica.raft().transferring().is_some());
-            return (!hands_over).then_some(Destination::Here);
+            // During a leadership transfer, requests wait for its result.
+            let is_transferring =
+                self.member.as_ref().is_some_and(|m| m.replica.raft().transferring().is_some());
+            return (!is_transferring).then_some(Destination::Here);
         }
         let leader = self.leader.filter(|leader| *leader != self.config.raft.id)?;
         if !self.config.forward {
@@ -316,8 +323,8 @@ impl<S: StateMachine> Node<S> {
         self.links.link_of(leader).map(|link| Destination::Link { link, term: self.term })
     }
 
-    /// Sends what is held to where the leader is, in order, if it can be reached.
-    pub(super) fn release(&mut self, out: &mut Actions<S>) {
+    /// Passes the queued requests to the leader in order, if it can be reached.
+    pub(super) fn dispatch(&mut self, out: &mut Actions<S>) {
         if self.requests.held.is_empty() {
             return;
         }
@@ -325,17 +332,17 @@ impl<S: StateMachine> Node<S> {
             return self.refuse_all_held(Refused::NoLeader, out);
         }
         let Some(destination) = self.destination() else {
-            return if self.is_stranger() {
+            return if self.is_outsider() {
                 self.refuse_all_held(Refused::NoLeader, out)
             } else {
                 self.bound_held(out)
             };
         };
         if matches!(destination, Destination::Link { .. }) {
-            self.take_reads_back();
+            self.resume_local_reads();
         }
         let mut forwards = Vec::new();
-        // Each once: those that have to wait on go to the back, in their order.
+        // Visit each request once. Those that must keep waiting go to the back, in order.
         for _ in 0..self.requests.held.len() {
             let Some(held) = self.requests.held.pop_front() else { break };
             if self.requests.unsettled.contains_key(&held.id.connection) {
@@ -354,7 +361,7 @@ impl<S: StateMachine> Node<S> {
                     let leader = self.leader.map_or(Refused::NoLeader, Refused::NotLeader);
                     self.answer(id, epoch, write, Outcome::Refused(leader), out);
                 }
-                Destination::Here => match self.decided(request) {
+                Destination::Here => match self.resolve_raise(request) {
                     Ok(request) => {
                         let origin = Origin { from: From::Client(id), epoch, write: write_len(&request) };
                         self.step_request(origin, deadline, request);
@@ -364,15 +371,15 @@ impl<S: StateMachine> Node<S> {
                 Destination::Link { .. }
                     if request == Request::ReadIndex
                         || (matches!(request, Request::Read(_) | Request::Barrier)
-                            && self.requests.sends_reads.is_none()) =>
+                            && self.requests.forward_reads_until.is_none()) =>
                 {
                     let origin = Origin { from: From::Client(id), epoch, write: 0 };
                     let tag = self.step_request(origin, deadline, request.clone());
                     let since = self.now.mono;
-                    self.requests.asking.insert(tag, Asking { since, deadline, request });
-                    self.requests.wake_by(since.saturating_add(self.patience()));
+                    self.requests.local_reads.insert(tag, LocalRead { since, deadline, request });
+                    self.requests.wake_by(since.saturating_add(self.slow_read_timeout()));
                 }
-                // This node is too slow for reads, and no other can pass a barrier for it.
+                // This node is too slow for reads, and no other node can pass a barrier for it.
                 Destination::Link { .. } if request == Request::Barrier => {
                     self.answer(id, epoch, write, Outcome::Refused(Refused::TimedOut), out);
                 }
@@ -395,8 +402,8 @@ impl<S: StateMachine> Node<S> {
         self.bound_held(out);
     }
 
-    /// Asks the next leader, or the current one, before later reads of the same connection.
-    pub(super) fn ask_again(&mut self, id: RequestId, epoch: u32, deadline: Micros, request: Request) {
+    /// Queues a read again for the current or next leader, before later reads of its connection.
+    pub(super) fn retry_read(&mut self, id: RequestId, epoch: u32, deadline: Micros, request: Request) {
         let is_later = |held: &Held| held.id.connection == id.connection && held.id.number > id.number;
         let held = &mut self.requests.held;
         let at = held.iter().position(is_later).unwrap_or(held.len());
@@ -404,17 +411,21 @@ impl<S: StateMachine> Node<S> {
         held.insert(at, Held { id, epoch, deadline, until: deadline, request });
     }
 
-    /// Whether this node is no member as far as it or most of its peers know: nobody will tell it who leads.
-    fn is_stranger(&self) -> bool {
-        let Some(member) = &self.member else { return self.phase == Phase::Forming && self.founding.joins() };
+    /// Whether this node or most of its peers consider it a non-member. Then no leader will contact
+    /// it.
+    fn is_outsider(&self) -> bool {
+        let Some(member) = &self.member else {
+            return self.phase == Phase::Forming && self.founding.is_joining();
+        };
         let known = member.replica.raft().acquaintances();
-        let is_none = !known.is_empty() && !known.contains_key(&self.config.raft.id);
-        is_none || 2 * self.strange_to.len() > self.links.peers().count()
+        let is_absent = !known.is_empty() && !known.contains_key(&self.config.raft.id);
+        is_absent || 2 * self.unknown_to.len() > self.links.peers().count()
     }
 
-    /// What waits for a leader is bounded: the newest are refused, so that no stream loses one from its middle.
+    /// Keeps the queue within its limits. The newest requests are refused, so that no pipeline
+    /// loses one from its middle.
     fn bound_held(&mut self, out: &mut Actions<S>) {
-        while self.requests.held.len() > HELD || self.requests.held_bytes > HELD_BYTES {
+        while self.requests.held.len() > MAX_QUEUED || self.requests.held_bytes > MAX_QUEUED_BYTES {
             let Some(Held { id, epoch, request, .. }) = self.requests.held.pop_back() else { break };
             self.requests.held_bytes -= payload(&request).len().min(self.requests.held_bytes);
             self.answer(id, epoch, is_write(&request), Outcome::Refused(Refused::Busy), out);
@@ -424,7 +435,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A request of a peer's client, for this leader.
+    /// Handles a request that a peer has forwarded to this leader.
     pub(super) fn peer_request(
         &mut self,
         (link, connection, id): (LinkId, u64, u64),
@@ -453,7 +464,7 @@ impl<S: StateMachine> Node<S> {
         self.requests.answers.entry(link).or_default().push(answer);
     }
 
-    /// Into the replica, with the rest of the batch.
+    /// Puts a request into the replica's inbox, to be stepped with the rest of the batch.
     fn step_request(&mut self, origin: Origin, deadline: Micros, request: Request) -> Tag {
         let tag = self.requests.tag();
         self.requests.write_bytes += origin.write;
@@ -463,8 +474,9 @@ impl<S: StateMachine> Node<S> {
         tag
     }
 
-    /// Whether a write has to be refused because an earlier one of this very batch was.
-    pub(super) fn refused_meanwhile(&mut self, event: &replica::Event<S>, out: &mut Actions<S>) -> bool {
+    /// Refuses a write if an earlier one of its connection was refused since it entered the inbox.
+    /// Returns whether it did.
+    pub(super) fn refuse_after_refusal(&mut self, event: &replica::Event<S>, out: &mut Actions<S>) -> bool {
         let replica::Event::Request { tag, .. } = event else { return false };
         let Some(origin) = self.requests.local.get(*tag) else { return false };
         let refused = self.requests.refuses(origin);
@@ -476,25 +488,25 @@ impl<S: StateMachine> Node<S> {
 
     /// The replica has ended a request.
     pub(super) fn finish(&mut self, tag: Tag, outcome: Outcome, out: &mut Actions<S>) {
-        if self.is_handed_over(tag) {
+        if self.end_stop_transfer(tag) {
             return;
         }
         let Some(origin) = self.requests.local.remove(tag) else { return };
         let Origin { from, epoch, write } = origin;
-        if let Some(Asking { deadline, request, .. }) = self.requests.asking.remove(&tag)
+        if let Some(LocalRead { deadline, request, .. }) = self.requests.local_reads.remove(&tag)
             && let From::Client(id) = from
-            && self.may_ask_again(&outcome)
+            && self.may_retry_read(&outcome)
         {
-            self.ask_again(id, epoch, deadline, request);
-            return self.give_up_own_reads();
+            self.retry_read(id, epoch, deadline, request);
+            return self.retry_local_reads();
         }
         if write > 0 {
             self.requests.write_bytes -= write.min(self.requests.write_bytes);
             match outcome {
-                Outcome::Undetermined => self.requests.doubt = Some(self.requests.next),
-                // A later entry is committed, and with it everything before.
-                Outcome::Reply(_) if self.requests.doubt.is_some_and(|doubt| tag > doubt) => {
-                    self.requests.doubt = None;
+                Outcome::Undetermined => self.requests.undetermined_up_to = Some(self.requests.next),
+                // A later entry is committed, and so is everything before it.
+                Outcome::Reply(_) if self.requests.undetermined_up_to.is_some_and(|last| tag > last) => {
+                    self.requests.undetermined_up_to = None;
                 }
                 _ => {}
             }
@@ -519,12 +531,12 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Whether a read was not answered because the leader is gone.
-    pub(super) fn may_ask_again(&self, outcome: &Outcome) -> bool {
+    pub(super) fn may_retry_read(&self, outcome: &Outcome) -> bool {
         matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::NotLeader(_)))
             && self.phase == Phase::Running
     }
 
-    /// The one answer to a client's request.
+    /// Emits the single reply to a client's request.
     pub(super) fn answer(
         &mut self,
         id: RequestId,
@@ -541,15 +553,15 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Reply { request: id, outcome });
     }
 
-    /// Ends what has waited for too long.
+    /// Ends the requests that have waited for too long.
     pub(super) fn expire_requests(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
         if self.requests.expires.is_none_or(|at| at > now) {
             return;
         }
         self.requests.expires = None;
-        self.hand_over_reads();
-        self.bound_unroomed(out);
+        self.forward_slow_reads();
+        self.bound_waiting_writes(out);
         for held in core::mem::take(&mut self.requests.held) {
             if held.until > now {
                 self.requests.wake_by(held.until);
@@ -565,7 +577,7 @@ impl<S: StateMachine> Node<S> {
         self.expire_forwards(out);
     }
 
-    /// Ends what is held: this node stops.
+    /// Refuses all queued requests, because this node stops.
     pub(super) fn refuse_held(&mut self, out: &mut Actions<S>) {
         self.refuse_all_held(Refused::Stopping, out);
     }
@@ -578,7 +590,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Ends what is held or sent, and, when the replica cannot any more, what is in it.
+    /// Ends all queued and forwarded requests. With `replica_too` it also ends those in the
+    /// replica, which cannot answer them any more.
     pub(super) fn end_requests(&mut self, replica_too: bool, out: &mut Actions<S>) {
         self.refuse_held(out);
         self.end_forwards(out);
@@ -596,8 +609,8 @@ mod tests {
 
     #[test]
     fn a_write_that_outlives_two_leaderships_holds_its_connection_once() {
-        // Counterexample: leadership was lost, won and lost again before the write was decided. It was counted twice and
-        // settled once, and the connection waited for ever.
+        // Counterexample: leadership was lost, won and lost again before the write was decided. The
+        // write was counted twice and settled once, and the connection waited for ever.
         let mut requests = Requests::default();
         let tag = requests.tag();
         let from = From::Client(RequestId { connection: 9, number: 1 });

@@ -11,52 +11,54 @@ use super::{Actions, Node};
 use crate::raft::{Entries, Message, Role};
 use crate::replica::{self, Outcome, Refused, StateMachine};
 
-/// A log that has no room for so many bytes of entries is full.
-const LITTLE: usize = 64 << 10;
+/// The log counts as full if it has no space for this many bytes of entries.
+const MIN_SPACE: usize = 64 << 10;
 
 impl<S: StateMachine> Node<S> {
-    /// Tells the replica whether the log has room for the writes of its inbox, or lets them wait until that is known.
-    pub(super) fn check_room(&mut self, out: &mut Actions<S>) {
+    /// Notifies the replica whether the log has space for the writes in its inbox, or sets them
+    /// aside until that is known.
+    pub(super) fn check_space(&mut self, out: &mut Actions<S>) {
         let Some(member) = &self.member else { return };
         let bytes = self.requests.write_bytes(&self.inbox);
         if bytes == 0 {
             return;
         }
-        let has_room = self.unroomed.is_empty() && member.log.has_room(bytes) && !self.lane.waits;
+        let has_room = self.waiting_for_space.is_empty() && member.log.has_room(bytes) && !self.lane.waits;
         if has_room || !member.log.makes_room() || self.lane.waits || self.role != Role::Leader {
-            return self.note_room(!has_room);
+            return self.set_log_full(!has_room);
         }
         let writes = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { request, .. } if is_write(request));
-        self.unroomed.extend(self.inbox.extract_if(.., writes));
-        self.bound_unroomed(out);
+        self.waiting_for_space.extend(self.inbox.extract_if(.., writes));
+        self.bound_waiting_writes(out);
     }
 
-    /// The disk has done something that may have given the log room, or has shown that it is full: what waited is looked at again.
-    pub(super) fn look_for_room(&mut self) {
+    /// Returns the waiting writes to the inbox. A disk job has ended, so the log may have space, or
+    /// the disk has turned out to be full.
+    pub(super) fn retry_waiting_writes(&mut self) {
         self.timers.replica_woken |= self.replica().is_some_and(|replica| replica.awaits_log_space());
-        self.requests.have_waited |= !self.unroomed.is_empty();
-        self.inbox.splice(0..0, self.unroomed.drain(..));
+        self.requests.have_waited |= !self.waiting_for_space.is_empty();
+        self.inbox.splice(0..0, self.waiting_for_space.drain(..));
     }
 
-    /// Refuses the writes that have waited for too long, and the newest if too much waits.
-    pub(super) fn bound_unroomed(&mut self, out: &mut Actions<S>) {
-        if self.unroomed.is_empty() {
+    /// Refuses the writes that are past their deadline, and the newest ones if too many bytes wait.
+    pub(super) fn bound_waiting_writes(&mut self, out: &mut Actions<S>) {
+        if self.waiting_for_space.is_empty() {
             return;
         }
         let now = self.now.mono;
         let late = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { deadline, .. } if *deadline <= now);
-        let mut refused: Vec<_> = self.unroomed.extract_if(.., late).collect();
-        // The core takes no more at once.
+        let mut refused: Vec<_> = self.waiting_for_space.extract_if(.., late).collect();
+        // The core accepts no more than this at once.
         let most = self.config.raft.max_uncommitted_bytes / 2;
-        while self.requests.write_bytes(&self.unroomed) > most {
-            refused.extend(self.unroomed.pop());
+        while self.requests.write_bytes(&self.waiting_for_space) > most {
+            refused.extend(self.waiting_for_space.pop());
         }
         for event in refused {
             if let replica::Event::Request { tag, .. } = event {
                 self.finish(tag, Outcome::Refused(Refused::Busy), out);
             }
         }
-        let deadlines = self.unroomed.iter().filter_map(|event| match event {
+        let deadlines = self.waiting_for_space.iter().filter_map(|event| match event {
             replica::Event::Request { deadline, .. } => Some(*deadline),
             _ => None,
         });
@@ -65,22 +67,24 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Also where nobody writes: who has no room is no successor, and may have room again.
-    pub(super) fn look_at_room(&mut self) {
+    /// Checks whether the log is full. Idle nodes check too: a node with a full log is not a
+    /// transfer target, and it may have space again.
+    pub(super) fn refresh_space(&mut self) {
         if let Some(member) = &self.member {
-            let full = member.log.is_starved() && !member.log.has_room(LITTLE);
-            self.note_room(full || self.lane.waits);
+            let full = member.log.is_starved() && !member.log.has_room(MIN_SPACE);
+            self.set_log_full(full || self.lane.waits);
         }
     }
 
-    /// The driver finds that the disk has no room, or has it again.
+    /// The driver reports that the disk is full, or has space again.
     #[cold]
     pub(super) fn disk_room(&mut self, has_room: bool) {
         self.lane.waits = !has_room;
-        self.look_at_room();
+        self.refresh_space();
     }
 
-    /// A node without a replica forgets this: a new report comes before its log takes more space.
+    /// The driver reports the free bytes of the disk. A node without a replica ignores this,
+    /// because a new report comes before its log takes more space.
     #[cold]
     pub(super) fn disk_free(&mut self, bytes: u64) {
         if let Some(member) = &mut self.member {
@@ -88,16 +92,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    fn note_room(&mut self, full: bool) {
+    fn set_log_full(&mut self, full: bool) {
         if full != self.lane.full {
             self.lane.full = full;
             self.inbox.insert(0, replica::Event::DiskRoom(!full));
         }
     }
 
-    /// Whether the log of a follower has no room for the entries that came in this batch and for these (`storage_rows` 7): a full
-    /// disk is no failed disk.
-    pub(super) fn has_no_room_for(&self, entries: &Entries) -> bool {
+    /// Whether a follower's log lacks space for these entries and those that came earlier in this
+    /// batch. A full disk is not a failed disk (`storage_rows` 7).
+    pub(super) fn lacks_space_for(&self, entries: &Entries) -> bool {
         let log = self.member.as_ref().map(|member| &member.log);
         let Some(log) = log.filter(|log| log.is_starved() && !entries.is_empty()) else { return false };
         let bytes = |event: &replica::Event<S>| match event {

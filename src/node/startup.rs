@@ -15,7 +15,7 @@ use crate::storage::{
 };
 
 impl<S: StateMachine> Node<S> {
-    /// The directory is read.
+    /// Recovery has read the directory.
     pub(super) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
         match opened {
             Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
@@ -24,41 +24,43 @@ impl<S: StateMachine> Node<S> {
                 self.identity = Some(identity);
                 self.founding.learn(identity.node, identity.disk, None);
                 self.enter(Phase::Forming);
-                self.tell_of_founders(out);
-                self.meet(out);
+                self.log_missing_founders(out);
+                self.update_peers(out);
                 if !self.is_founder() {
-                    // Nobody knows this node and dials it, whatever its id is.
-                    self.links.hurry(self.now.mono);
+                    // No member knows this node yet, so it dials at once, whatever its id is.
+                    self.links.redial_now(self.now.mono);
                 }
                 self.advance_formation(out);
             }
             Ok(Opened::Formed { identity, recovered, mend, notes }) => {
-                out_notes(notes, out);
+                warn_all(notes, out);
                 self.identity = Some(identity);
                 self.founding.learn(identity.node, identity.disk, identity.cluster);
                 self.loading = Some((recovered, mend));
-                self.find_state(out);
+                self.load_state(out);
             }
         }
     }
 
-    /// The newest snapshot is loaded, if there is one that can be.
+    /// The early load has ended, with or without a usable snapshot.
     pub(super) fn loaded_early(&mut self, early: EarlyLoad<ReplicaRestorer<S>>, out: &mut Actions<S>) {
         self.early = Some(early);
-        self.find_state(out);
+        self.load_state(out);
     }
 
-    /// When the directory is judged and the newest snapshot loaded: the state that the log goes on from is loaded, or is to be.
-    fn find_state(&mut self, out: &mut Actions<S>) {
+    /// Runs once both recovery and the early load have ended. Takes the state that the log
+    /// continues from, or starts a job that loads it.
+    fn load_state(&mut self, out: &mut Actions<S>) {
         let Some((recovered, mend)) = self.loading.take_if(|_| self.early.is_some()) else { return };
         let (Some(early), Some(identity)) = (self.early.take(), self.identity) else { return };
         let Some(snapshot) = recovered.snapshot.clone() else {
-            return self.mend(recovered, None, mend, out);
+            return self.repair(recovered, None, mend, out);
         };
         if let Some(restored) = early.take(&identity, &snapshot) {
-            return self.mend(recovered, Some(restored), mend, out);
+            return self.repair(recovered, Some(restored), mend, out);
         }
-        // It cannot be loaded, and it is to be said why; or a crash came before the log named the newest.
+        // Either the snapshot cannot be loaded, and this job reports why, or a crash came before
+        // the log named the newest snapshot.
         let file = FileName::snapshot(snapshot.id.last);
         let load = LoadSnapshot::new(&identity, snapshot, file, ReplicaRestorer::new());
         self.loading = Some((recovered, mend));
@@ -69,7 +71,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn loaded(&mut self, loaded: Result<Restored<S>, LoadError>, out: &mut Actions<S>) {
         let Some((recovered, mend)) = self.loading.take() else { return };
         match loaded {
-            Ok(restored) => self.mend(recovered, Some(restored), mend, out),
+            Ok(restored) => self.repair(recovered, Some(restored), mend, out),
             Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
             Err(LoadError::Restore(RestoreError::Version(_))) => {
                 self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
@@ -84,23 +86,23 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Nothing on the disk is a reason to refuse it: now it may be written to.
-    fn mend(
+    /// Starts the repair. The directory has passed every check, so it may be written to.
+    fn repair(
         &mut self,
         recovered: Recovered,
         restored: Option<Restored<S>>,
         mend: Mend,
         out: &mut Actions<S>,
     ) {
-        self.mending = Some((recovered, restored));
+        self.repairing = Some((recovered, restored));
         out.push(Action::Job(Job::new(Work::Mend(mend))));
     }
 
-    /// The directory is as if its last life had ended well.
-    pub(super) fn mended(&mut self, log: Result<LogWriter, DiskError>, out: &mut Actions<S>) {
-        let Some((recovered, restored)) = self.mending.take() else { return };
+    /// The repair has ended: the directory looks as it does after a clean stop.
+    pub(super) fn repaired(&mut self, log: Result<LogWriter, DiskError>, out: &mut Actions<S>) {
+        let Some((recovered, restored)) = self.repairing.take() else { return };
         match log {
-            Ok(log) => self.join(recovered, restored, log, out),
+            Ok(log) => self.start_replica(recovered, restored, log, out),
             Err(error) => self.fault = Some(Fault::Disk(error)),
         }
     }
@@ -111,14 +113,14 @@ impl<S: StateMachine> Node<S> {
         if self.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
             return;
         }
-        if let Some((cluster, configuration)) = self.founding.charter() {
+        if let Some((cluster, configuration)) = self.founding.first_configuration() {
             self.form(identity, cluster, Recovered::formed(identity.disk, &configuration), out);
         }
     }
 
-    /// A member that no founder knew of: what it hears from the cluster's core proves that it was added, with this disk.
-    /// Its log begins empty.
-    pub(super) fn be_added(&mut self, peer: NodeId, out: &mut Actions<S>) {
+    /// Makes the directory of a joining node that of a member, with an empty log. A message from
+    /// the core of `peer` proves that this node was added with this disk.
+    pub(super) fn form_as_added_member(&mut self, peer: NodeId, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
         if self.forming.is_some() || self.phase != Phase::Forming || self.is_founder() {
             return;
@@ -130,23 +132,26 @@ impl<S: StateMachine> Node<S> {
         self.form(identity, cluster, empty, out);
     }
 
-    /// A member of a formed cluster knows no such node: the directory of this one was emptied, and it was removed since; or its
-    /// cluster was made anew of another node's data. Whatever its settings say, it founds nothing, and waits to be added.
+    /// Turns an unformed founder into a node that waits to be added, whatever its settings say. A
+    /// member of a formed cluster has said that it does not know this node. Either this directory
+    /// was emptied and the node removed since, or the cluster was founded again from another node's
+    /// data.
     ///
-    /// Not before that is heard: where no cluster is formed yet, all founders have to found it.
-    pub(super) fn is_no_founder_any_more(&mut self, out: &mut Actions<S>) {
+    /// Only such a rejection may cause this: while no cluster exists, every founder has to found
+    /// it.
+    pub(super) fn give_up_founding(&mut self, out: &mut Actions<S>) {
         let is_unformed = self.identity.is_some_and(|identity| identity.cluster.is_none());
         if !is_unformed || self.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
             return;
         }
         self.founding.wait_to_be_added();
         out.push(Action::Note(Note("the cluster exists already; this node waits to be added".into())));
-        self.meet(out);
-        self.links.hurry(self.now.mono);
+        self.update_peers(out);
+        self.links.redial_now(self.now.mono);
     }
 
     fn is_founder(&self) -> bool {
-        !self.founding.joins()
+        !self.founding.is_joining()
     }
 
     fn form(&mut self, identity: Identity, cluster: ClusterId, recovered: Recovered, out: &mut Actions<S>) {
@@ -161,7 +166,7 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::Form(formation))));
     }
 
-    /// The directory is a member's, synced.
+    /// The formation job has ended: the directory belongs to a member, and is synced.
     pub(super) fn formed(&mut self, formed: Result<(Identity, LogWriter), DiskError>, out: &mut Actions<S>) {
         let Some(mut recovered) = self.forming.take() else { return };
         let (identity, log) = match formed {
@@ -178,15 +183,15 @@ impl<S: StateMachine> Node<S> {
         if let Some(cluster) = identity.cluster {
             self.await_amendments_of(cluster);
         }
-        self.join(recovered, None, log, out);
+        self.start_replica(recovered, None, log, out);
         if let Some(cluster) = identity.cluster {
             self.broadcast(&PeerMessage::Formed { cluster }, out);
         }
     }
 
-    /// The core begins. It gets its clock only when every founder is known to be formed: until then it answers, and does
-    /// not campaign (trap 25).
-    fn join(
+    /// Starts the replica. Its timers run only once every founder is known to be formed. Until then
+    /// the core answers messages but does not campaign (trap 25).
+    fn start_replica(
         &mut self,
         recovered: Recovered,
         restored: Option<Restored<S>>,
@@ -194,7 +199,7 @@ impl<S: StateMachine> Node<S> {
         out: &mut Actions<S>,
     ) {
         let last = recovered.entries.last_id().map_or(0, |last| last.index);
-        let proven =
+        let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         self.await_amendment(crate::replica::last_amendment(&recovered.entries));
         let vote = recovered.vote;
@@ -228,15 +233,16 @@ impl<S: StateMachine> Node<S> {
         if self.stopping.is_some() {
             self.inbox.push(crate::replica::Event::Stop);
         }
-        self.meet(out);
-        self.links.hurry(self.now.mono);
-        if proven {
-            self.completed(out);
+        self.update_peers(out);
+        self.links.redial_now(self.now.mono);
+        if is_past_formation {
+            self.complete_formation(out);
         }
-        self.check_complete(out);
+        self.check_formation(out);
     }
 
-    /// The log's addresses win over the flag's: whoever moves a node by its flag alone has to be told.
+    /// Warns if the settings and the log disagree on an address. The log wins, so an operator who
+    /// moves a node by its flag alone needs to know.
     fn compare_addresses(&self, configuration: &Configuration, out: &mut Actions<S>) {
         for (id, member) in &configuration.members {
             let Some(flag) = self.config.founders.get(id) else { continue };
@@ -252,16 +258,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Whether every founder is now known to be formed.
-    pub(super) fn check_complete(&mut self, out: &mut Actions<S>) {
+    /// Completes the formation if every founder is known to be formed.
+    pub(super) fn check_formation(&mut self, out: &mut Actions<S>) {
         let cluster = self.identity.and_then(|identity| identity.cluster);
-        if cluster.is_some_and(|cluster| self.founding.complete(cluster)) {
-            self.completed(out);
+        if cluster.is_some_and(|cluster| self.founding.all_formed(cluster)) {
+            self.complete_formation(out);
         }
     }
 
-    /// Every founder is formed: the core gets its clock.
-    pub(super) fn completed(&mut self, out: &mut Actions<S>) {
+    /// Every founder is formed, so the timers of the core start.
+    pub(super) fn complete_formation(&mut self, out: &mut Actions<S>) {
         if self.complete || self.member.is_none() {
             return;
         }
@@ -274,23 +280,24 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Goes on to the next phase, unless the node is stopping.
+    /// Enters the next phase, unless the node is stopping.
     fn enter(&mut self, phase: Phase) {
         if matches!(self.phase, Phase::Recovering | Phase::Forming) {
             self.phase = phase;
         }
     }
 
-    /// What this node says of itself; `None` while it does not know.
+    /// What this node states about itself in a handshake. `None` while it does not know yet.
     pub(super) fn facts(&self) -> Option<Facts> {
         let identity = self.identity?;
         let last = match (&self.member, identity.cluster) {
-            // Whoever is heard before may have forgotten what it promised.
+            // The stored promises are not read yet, so a rolled-back disk would go unnoticed.
             (Some(_), _) if !self.knows_promises() => return None,
             (Some(member), _) => {
                 let raft = member.replica.raft().status();
-                // While a snapshot takes the place of the log, the old log's entries are still on the disk and not counted
-                // any more; the snapshot, past all that was ever acknowledged, is not counted yet.
+                // While a snapshot replaces the log, `persisted` counts neither the old entries,
+                // which are still on the disk, nor the snapshot, which is past every acknowledged
+                // entry.
                 raft.persisted.max(raft.commit)
             }
             (None, None) => 0,
@@ -308,7 +315,7 @@ impl<S: StateMachine> Node<S> {
     }
 }
 
-fn out_notes<S: StateMachine>(notes: Vec<String>, out: &mut Actions<S>) {
+fn warn_all<S: StateMachine>(notes: Vec<String>, out: &mut Actions<S>) {
     for note in notes {
         out.warn(note);
     }

@@ -15,15 +15,15 @@ use crate::replica::{self, LogSpace, Outcome, Refused, StateMachine};
 use crate::storage::{RaiseIdentity, SaveSnapshot};
 
 impl<S: StateMachine> Node<S> {
-    /// Takes one event. What is the replica's is put into its inbox.
-    pub(super) fn take(&mut self, event: Event<S>, out: &mut Actions<S>) {
+    /// Handles one event. Events for the replica go into its inbox.
+    pub(super) fn handle_event(&mut self, event: Event<S>, out: &mut Actions<S>) {
         if self.phase == Phase::Halted || self.fault.is_some() {
             if let Event::Request { id, .. } = event {
                 out.push(Action::Reply { request: id, outcome: Outcome::Refused(Refused::Stopping) });
             }
             return;
         }
-        if self.condemned.is_some() {
+        if self.pending_fault.is_some() {
             if let Event::JobDone(job) = event {
                 self.job_done(job, out);
             } else if let Event::Request { id, .. } = event {
@@ -54,27 +54,27 @@ impl<S: StateMachine> Node<S> {
             }
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
-            // Before it is a member a node has no state to save.
+            // A node has no state to save before it is a member.
             Event::TakeSnapshot => {}
             Event::Stop => self.stop(out),
             Event::Wake => self.wake(out),
         }
     }
 
-    /// What follows from all events of a batch.
-    pub(super) fn settle(&mut self, out: &mut Actions<S>) {
-        if self.condemned.is_some() {
-            self.go_down(out);
+    /// Does the work that follows from all events of a batch.
+    pub(super) fn finish_batch(&mut self, out: &mut Actions<S>) {
+        if self.pending_fault.is_some() {
+            self.halt_once_recorded(out);
             if let Some(fault) = self.fault.take() {
                 self.halt(fault, out);
             }
             return;
         }
         loop {
-            self.begin_with_newest();
-            self.spread_subscriptions(out);
-            self.release(out);
-            self.go_on_stopping(out);
+            self.raise_new_cluster();
+            self.report_subscription_changes(out);
+            self.dispatch(out);
+            self.advance_stop(out);
             if self.fault.is_some() || !self.step_replica(out) {
                 break;
             }
@@ -91,27 +91,27 @@ impl<S: StateMachine> Node<S> {
             return self.halt(fault, out);
         }
         self.dial(out);
-        self.tend(out);
+        self.start_upkeep(out);
         self.finish_stop(out);
         self.ask_for_wake(out);
     }
 
-    /// Steps the replica with what its inbox holds; `false` when that is nothing.
+    /// Steps the replica with its inbox. Returns `false` if there was nothing to step.
     fn step_replica(&mut self, out: &mut Actions<S>) -> bool {
         let woken = mem::take(&mut self.timers.replica_woken);
         if woken && self.member.is_some() {
             self.inbox.push(replica::Event::Wake);
         }
-        // The first step of a core is one without events.
+        // The first step of a core needs no events.
         let begun = mem::take(&mut self.timers.replica_begun);
         if self.member.is_none() || (self.inbox.is_empty() && !begun) {
             self.inbox.clear();
             return false;
         }
-        self.check_room(out);
+        self.check_space(out);
         let mut inbox = mem::take(&mut self.inbox);
         if mem::take(&mut self.requests.have_waited) && !planted!("waiting-write-passes-a-refusal") {
-            inbox.retain(|event| !self.refused_meanwhile(event, out));
+            inbox.retain(|event| !self.refuse_after_refusal(event, out));
         }
         let bounds = |Member { replica, .. }: &Member<S>| {
             (
@@ -120,16 +120,16 @@ impl<S: StateMachine> Node<S> {
             )
         };
         let (held, max_pending) = self.member.as_ref().map_or((0, 0), bounds);
-        if self.requests.in_doubt(&inbox, &self.config.raft, max_pending, held) {
+        if self.requests.needs_single_steps(&inbox, &self.config.raft, max_pending, held) {
             for event in inbox.drain(..) {
-                if !self.refused_meanwhile(&event, out) {
+                if !self.refuse_after_refusal(&event, out) {
                     self.step_events([event], out);
                 }
             }
         } else {
             self.step_events(inbox.drain(..), out);
         }
-        // What was put into the new inbox meanwhile is stepped next.
+        // Events that were queued during this step go into the next one.
         inbox.append(&mut self.inbox);
         self.inbox = inbox;
         true
@@ -144,7 +144,7 @@ impl<S: StateMachine> Node<S> {
         // Before the replies: a barrier says that all earlier messages are delivered.
         self.deliver(out);
         for action in outbox.drain() {
-            // After a fault only answers count.
+            // After a fault, only replies are performed.
             if self.fault.is_none() || matches!(action, replica::Action::Reply { .. }) {
                 self.perform(action, out);
             }
@@ -160,7 +160,8 @@ impl<S: StateMachine> Node<S> {
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
-                // An earlier build is to find a directory that it refuses by name, not a log that has lost the raise.
+                // Mark the directory first. An older build must refuse it by its version, and not
+                // open a log whose raise was compacted away.
                 let raise = (view.version() != Version::FIRST).then(RaiseIdentity::new);
                 let save = SaveSnapshot::new(identity, *point, *view);
                 out.push(Action::Job(Job::new(Work::Save { raise, save })));
@@ -194,15 +195,18 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Sends a message on the peer's working connection; without one it is lost, as any message may be.
+    /// Sends a message on the peer's open connection. Without one the message is lost, as any
+    /// message may be.
     pub(super) fn send(&mut self, to: NodeId, message: &PeerMessage, out: &mut Actions<S>) {
-        let Some(road) = self.links.road_to(to).filter(|road| road.level >= message.level()) else { return };
+        let Some(route) = self.links.route_to(to).filter(|route| route.level >= message.level()) else {
+            return;
+        };
         if let PeerMessage::Raft(Message::Append { term, previous, .. }) = message
-            && road.vouched != Some(*term)
+            && route.stamped_term != Some(*term)
         {
-            self.vouch(to, *term, *previous, out);
+            self.send_stamp(to, *term, *previous, out);
         }
-        self.say(road.link, message, out);
+        self.send_on(route.link, message, out);
     }
 
     #[cold]
@@ -213,7 +217,7 @@ impl<S: StateMachine> Node<S> {
         }
         if role != Role::Leader && self.role == Role::Leader {
             self.requests.leadership_lost();
-            self.look_for_room();
+            self.retry_waiting_writes();
             self.unpin_all();
         }
         if (leader, role) != (self.leader, self.role) {
@@ -224,27 +228,27 @@ impl<S: StateMachine> Node<S> {
         let former = self.leader.filter(|former| Some(*former) != leader);
         (self.role, self.term, self.leader) = (role, term, leader);
         if former.is_some() {
-            // The connection to a leader that is no member any more was kept for its last word.
-            self.meet(out);
+            // The connection to a removed leader was kept only while it led.
+            self.update_peers(out);
         }
         if let Some(leader) = leader {
             self.removed_since = None;
-            self.subscriptions.deaf_since = None;
+            self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);
         }
         self.check_removed();
     }
 
-    /// Who was removed for certain stops: nobody sends it anything, and nobody listens to it.
+    /// Halts this node once its removal is committed: members no longer send to it or listen to it.
     pub(super) fn check_removed(&mut self) {
         let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
         if raft.is_removed() {
-            self.fault = Some(self.removed());
+            self.fault = Some(self.removal_fault());
         }
     }
 
-    /// Why a node that was removed stops.
-    pub(super) fn removed(&self) -> Fault {
+    /// The fault with which a removed node halts.
+    pub(super) fn removal_fault(&self) -> Fault {
         Fault::Fenced(format!(
             "node {} was removed from the cluster; to bring it back, start it with an empty directory and --join, then add \
              it again",
@@ -252,7 +256,7 @@ impl<S: StateMachine> Node<S> {
         ))
     }
 
-    /// Answers what waits, and does nothing any more.
+    /// Answers all pending requests. The node does nothing afterwards.
     #[cold]
     pub(super) fn halt(&mut self, fault: Fault, out: &mut Actions<S>) {
         self.phase = Phase::Halted;

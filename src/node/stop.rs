@@ -10,79 +10,83 @@ use crate::raft::Role;
 use crate::replica::{self, Request, StateMachine, Tag};
 use crate::time::Micros;
 
-/// How many election timeouts what is under way has to come to its end: one for the handover, one for what waits for the
-/// next leader.
-const PATIENCE: u64 = 2;
+/// Requests in progress have this many election timeouts to end: one for the leadership transfer,
+/// and one for those that wait for the next leader.
+const STOP_TIMEOUTS: u64 = 2;
 
-/// A stop under way.
+/// A stop in progress.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Stopping {
-    /// When it does not wait any longer.
+    /// When the node stops waiting for requests.
     until: Micros,
-    /// The handover under way.
+    /// The leadership transfer in progress.
     transfer: Option<Tag>,
-    /// The replica is told.
-    told: bool,
+    /// Whether the replica was notified.
+    is_replica_stopped: bool,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The node is to stop.
+    /// Begins to stop.
     #[cold]
     pub(super) fn stop(&mut self, out: &mut Actions<S>) {
         if self.phase == Phase::Stopping {
             return;
         }
-        // What came before in this batch was taken.
-        self.release(out);
+        // Requests that came earlier in this batch were accepted, so they are passed on.
+        self.dispatch(out);
         self.phase = Phase::Stopping;
         self.refuse_held(out);
-        let patience = self.config.raft.election_timeout.saturating_mul(PATIENCE);
-        let until = self.now.mono.saturating_add(patience);
+        let wait = self.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS);
+        let until = self.now.mono.saturating_add(wait);
         let leads = self.role == Role::Leader && self.member.is_some();
         let transfer = (leads && !planted!("stopping-leader-keeps-its-office")).then(|| self.requests.tag());
         if let Some(tag) = transfer {
             let request = Request::Transfer(None);
             self.inbox.push(replica::Event::Request { tag, client: 0, deadline: until, request });
         }
-        self.stopping = Some(Stopping { until, transfer, told: false });
+        self.stopping = Some(Stopping { until, transfer, is_replica_stopped: false });
     }
 
-    /// Whether this was the answer to the handover of a stop.
-    pub(super) fn is_handed_over(&mut self, tag: Tag) -> bool {
+    /// Ends the leadership transfer of a stop if `tag` is its request. Returns whether it was.
+    pub(super) fn end_stop_transfer(&mut self, tag: Tag) -> bool {
         let Some(stopping) = self.stopping.as_mut().filter(|stopping| stopping.transfer == Some(tag)) else {
             return false;
         };
-        // If nobody could take over, nobody can.
+        // A failed transfer is not retried: no voter can take over.
         stopping.transfer = None;
         true
     }
 
-    /// Tells the replica to stop, once nothing is under way that could still come to a better end.
-    pub(super) fn go_on_stopping(&mut self, out: &mut Actions<S>) {
-        let Some(stopping) = self.stopping.filter(|stopping| !stopping.told) else { return };
+    /// Stops the replica once the transfer and all requests have ended, or the time is up.
+    pub(super) fn advance_stop(&mut self, out: &mut Actions<S>) {
+        let Some(stopping) = self.stopping.filter(|stopping| !stopping.is_replica_stopped) else { return };
         let done = stopping.transfer.is_none() && self.requests.is_idle();
         if !done && self.now.mono < stopping.until {
             return;
         }
-        self.stopping = Some(Stopping { told: true, ..stopping });
+        self.stopping = Some(Stopping { is_replica_stopped: true, ..stopping });
         self.end_requests(false, out);
-        // Who stops is often copied or restored next.
-        self.keep_promises(out);
+        // A stopped node's directory is often copied or restored next.
+        self.publish_promises(out);
         if self.member.is_some() {
             self.inbox.push(replica::Event::Stop);
         }
     }
 
-    /// When the node does not wait any longer.
+    /// When the node stops waiting for requests.
     pub(super) fn stops_at(&self) -> Option<Micros> {
-        self.stopping.filter(|stopping| !stopping.told).map(|stopping| stopping.until)
+        self.stopping.filter(|stopping| !stopping.is_replica_stopped).map(|stopping| stopping.until)
     }
 
-    /// Nothing that matters is under way any more: requests are answered, the log lane is quiet, promises are written down. Any
-    /// other job may be cut at any operation, so that none needs to be waited for.
+    /// Emits `Stopped` once all requests are answered, the log lane is idle and the promises are
+    /// stored. Other jobs may be interrupted at any operation, so the node does not wait for them.
     pub(super) fn finish_stop(&mut self, out: &mut Actions<S>) {
-        let told = self.stopping.is_some_and(|stopping| stopping.told);
-        if told && !self.stopped && self.lane.is_quiet() && self.requests.is_idle() && !self.writes_promises()
+        let is_replica_stopped = self.stopping.is_some_and(|stopping| stopping.is_replica_stopped);
+        if is_replica_stopped
+            && !self.stopped
+            && self.lane.is_quiet()
+            && self.requests.is_idle()
+            && !self.writes_promises()
         {
             self.stopped = true;
             out.push(Action::Stopped);

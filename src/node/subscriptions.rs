@@ -1,7 +1,9 @@
-//! The subscribers of this node, which get the messages that it applies, and the numbers of all others.
+//! Subscriptions: this node's subscribers, which get the messages that it applies, and the
+//! subscriber counts of its peers.
 //!
-//! A node reports each change to its peers, and all numbers on a new connection. They count while that
-//! connection lasts. A node that may miss messages dismisses its subscribers: silence would be a lie.
+//! A node reports each change to its peers, and all counts on a new connection. The counts are
+//! valid while that connection lasts. A node that may miss messages closes its subscribers'
+//! connections, because they could not notice the gap otherwise.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -16,24 +18,24 @@ use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// Subscribers stay for so many election timeouts without a leader, and for a second at least.
-const PATIENCE: u64 = 6;
+/// Subscribers stay for this many election timeouts without a leader, and for at least a second.
+const LEADERLESS_TIMEOUTS: u64 = 6;
 
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     connections: BTreeMap<Topic, Arc<BTreeSet<u64>>>,
-    /// Of the topics in `connections`.
+    /// The bytes of the topics in `connections`.
     bytes: usize,
     topics: BTreeMap<u64, BTreeSet<Topic>>,
-    /// Topics whose numbers the peers have not been told.
+    /// Topics whose counts have not been reported to the peers.
     changed: BTreeSet<Topic>,
     reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
     pub(super) audience: Audience,
     /// Whether the replica has an older audience.
     is_changed: bool,
-    /// The replica's count of switches to a snapshot, at the last look.
+    /// The replica's count of switches to a snapshot, as of its last step.
     switches: u64,
-    pub(super) deaf_since: Option<Micros>,
+    pub(super) cut_off_since: Option<Micros>,
 }
 
 impl Subscriptions {
@@ -106,7 +108,8 @@ impl<S: StateMachine> Node<S> {
         self.subscriptions.bytes
     }
 
-    /// The gateway refuses what exceeds the limit, but it cannot see the other connections of the same batch.
+    /// Subscribes or unsubscribes a connection. The gateway enforces the limit too, but it cannot
+    /// see the other connections of the same batch.
     pub(super) fn listen(&mut self, connection: u64, topic: Topic, listens: bool, out: &mut Actions<S>) {
         if listens && self.topic_bytes() > MAX_TOPIC_BYTES {
             return out.push(Action::Dismiss { connection });
@@ -123,7 +126,7 @@ impl<S: StateMachine> Node<S> {
     /// Reports changes. They leave before the barrier of the same batch, so the leader counts a subscription
     /// before it is confirmed.
     #[inline]
-    pub(super) fn spread_subscriptions(&mut self, out: &mut Actions<S>) {
+    pub(super) fn report_subscription_changes(&mut self, out: &mut Actions<S>) {
         if !self.subscriptions.is_changed {
             return;
         }
@@ -162,11 +165,13 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Dismisses subscribers if this node gets no entries. Called once a second.
-    pub(super) fn look_after_subscribers(&mut self, out: &mut Actions<S>) {
-        let is_deaf = self.leader.is_none() || (self.is_disk_full() && !self.leads());
-        let since = self.subscriptions.deaf_since.unwrap_or(self.now.mono);
-        self.subscriptions.deaf_since = is_deaf.then_some(since);
-        if is_deaf && self.now.mono - since > self.config.raft.election_timeout.saturating_mul(PATIENCE) {
+    pub(super) fn check_subscribers(&mut self, out: &mut Actions<S>) {
+        let is_cut_off = self.leader.is_none() || (self.is_disk_full() && !self.leads());
+        let since = self.subscriptions.cut_off_since.unwrap_or(self.now.mono);
+        self.subscriptions.cut_off_since = is_cut_off.then_some(since);
+        if is_cut_off
+            && self.now.mono - since > self.config.raft.election_timeout.saturating_mul(LEADERLESS_TIMEOUTS)
+        {
             self.dismiss_subscribers(out);
         }
     }

@@ -6,39 +6,39 @@ use crate::raft::{LogIndex, NodeId, Role};
 use crate::replica::StateMachine;
 use crate::time::Micros;
 
-/// How often slow work is looked at: idle marks, digests, what peers have proved, upkeep that failed.
+/// The interval of slow work: idle marks, digests, promises, and upkeep that failed.
 const HOUSEKEEPING: Micros = 1_000_000;
 
-/// When something has to happen.
+/// The pending wake-up times.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     /// When the replica wants to be woken.
     pub(super) replica_at: Option<Micros>,
-    /// The replica is to be woken in this step.
+    /// Whether the replica gets a `Wake` in this step.
     pub(super) replica_woken: bool,
-    /// The replica has just begun.
+    /// Whether the replica was just created and needs its first step.
     pub(super) replica_begun: bool,
     housekeeping_at: Option<Micros>,
-    /// The last `WakeAt` that was asked for and has not come.
+    /// The last `WakeAt` that was emitted and has not fired.
     asked: Option<Micros>,
-    /// The applied index at the last housekeeping: at rest it does not move.
+    /// The applied index at the last housekeeping. It stays the same on an idle node.
     applied: LogIndex,
-    /// Whether it was told that the state machine does nothing at its deadline.
-    told_in_vain: bool,
+    /// Whether the warning about ticks that change nothing was logged.
+    has_warned_of_ticks: bool,
 }
 
-/// So many ticks that change nothing are no accident.
-const IN_VAIN: u32 = 30;
+/// This many ticks in a row that change nothing indicate a defect.
+const MAX_IDLE_TICKS: u32 = 30;
 
 impl Timers {
-    /// Housekeeping begins.
+    /// Schedules the next housekeeping.
     pub(super) fn housekeep_from(&mut self, now: Micros) {
         self.housekeeping_at = Some(now.saturating_add(HOUSEKEEPING));
     }
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The wake-up that was asked for, or an earlier one.
+    /// Handles a wake-up. It may come earlier than was asked for.
     #[inline(never)]
     pub(super) fn wake(&mut self, out: &mut Actions<S>) {
         let now = self.now.mono;
@@ -46,7 +46,7 @@ impl<S: StateMachine> Node<S> {
         for link in self.links.overdue(now) {
             self.close_link(link, out);
         }
-        self.settle_contests(out);
+        self.resolve_duplicates(out);
         self.expire_requests(out);
         if self.timers.housekeeping_at.is_some_and(|at| at <= now) {
             self.timers.housekeep_from(now);
@@ -62,13 +62,13 @@ impl<S: StateMachine> Node<S> {
         self.housekeep_disk(out);
         let peers: alloc::vec::Vec<NodeId> = self.links.peers().collect();
         for peer in peers {
-            self.remember(peer);
+            self.record_match(peer);
         }
-        self.keep_promises(out);
-        self.tell_of_presence(out);
-        self.tell_of_vain_ticks(out);
-        self.part_with_guests(out);
-        self.look_after_subscribers(out);
+        self.publish_promises(out);
+        self.log_connections(out);
+        self.warn_of_idle_ticks(out);
+        self.close_lingering_guests(out);
+        self.check_subscribers(out);
         if self.role != Role::Leader {
             return;
         }
@@ -79,11 +79,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A defect of the state machine, which costs an entry a second.
-    fn tell_of_vain_ticks(&mut self, out: &mut Actions<S>) {
-        let in_vain = self.member.as_ref().map_or(0, |member| member.replica.ticks_in_vain());
-        if in_vain >= IN_VAIN && !self.timers.told_in_vain {
-            self.timers.told_in_vain = true;
+    /// Warns once about ticks that change nothing. This defect of the state machine costs an entry
+    /// a second.
+    fn warn_of_idle_ticks(&mut self, out: &mut Actions<S>) {
+        let idle_ticks = self.member.as_ref().map_or(0, |member| member.replica.ticks_in_vain());
+        if idle_ticks >= MAX_IDLE_TICKS && !self.timers.has_warned_of_ticks {
+            self.timers.has_warned_of_ticks = true;
             out.warn(
                 "the state machine has a deadline, but expire() changes nothing when it comes; \
                  quorate::sim::check_machine shows it in a test"
@@ -92,7 +93,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Takes note of the state's digest when the step applied something (`storage_rows` 21).
+    /// Records the digest of the state if the step applied something (`storage_rows` 21).
     pub(super) fn sample_digest(&mut self, out: &mut Actions<S>) {
         let Some(member) = &self.member else { return };
         let index = member.replica.context().index;
@@ -136,7 +137,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Asks for the earliest time at which anything has to happen, if that is another than was asked for.
+    /// Emits `WakeAt` for the earliest timer, unless that time was asked for already.
     pub(super) fn ask_for_wake(&mut self, out: &mut Actions<S>) {
         if self.phase == Phase::Halted {
             return;
@@ -148,7 +149,7 @@ impl<S: StateMachine> Node<S> {
             self.timers.housekeeping_at,
             self.requests.expires_at(),
             self.stops_at(),
-            self.contest_ends_at(),
+            self.probe_ends_at(),
         ];
         let at = times.into_iter().flatten().min();
         if let Some(at) = at.filter(|_| at != self.timers.asked) {

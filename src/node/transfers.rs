@@ -19,31 +19,33 @@ use crate::storage::{
     WriteChunk,
 };
 
-/// So many pieces, once they are written, are loaded by one job.
-const LOADED_AT_ONCE: u64 = 8;
+/// One job loads this many written chunks.
+const CHUNKS_PER_LOAD: u64 = 8;
 
-/// A snapshot that a leader sends: its state is loaded while its pieces come, so that the last piece is not waited for with
-/// all of the loading to be done.
+/// A snapshot that is being received. Its state is loaded while the chunks arrive, so that little
+/// is left to load after the last one.
 pub(super) struct Receiving<S: StateMachine> {
     pub(super) snapshot: SnapshotMeta,
-    /// Tells its jobs from those of another reception, even of the same snapshot, whose file was another.
+    /// Distinguishes its jobs from those of another reception, which wrote another file even if the
+    /// snapshot was the same.
     pub(super) number: u64,
     pub(super) written: u64,
     load: Loading<S>,
 }
 
 enum Loading<S: StateMachine> {
-    /// What it has read so far is all that was written when it was sent.
-    Here(Box<LoadSnapshot<ReplicaRestorer<S>>>),
-    /// A job loads on.
-    Away {
-        all_is_there: bool,
+    /// No job runs. The loader has read everything that was written when its last job started.
+    Idle(Box<LoadSnapshot<ReplicaRestorer<S>>>),
+    /// A job has the loader.
+    Running {
+        is_complete: bool,
     },
     Failed,
 }
 
 impl<S: StateMachine> Node<S> {
-    /// A piece for a follower: read beside the log lane, unless there is no connection to send it on; the core asks again.
+    /// Starts a job that reads a chunk for a follower. Does nothing without a connection to it: the
+    /// core asks again.
     #[cold]
     pub(super) fn read_chunk(
         &mut self,
@@ -62,7 +64,7 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::ReadChunk { to, term, snapshot, offset, read })));
     }
 
-    /// The piece is read: it leaves as a message of the core.
+    /// Sends a chunk that was read, as a message of the core.
     pub(super) fn chunk_read(
         &mut self,
         to: NodeId,
@@ -78,12 +80,13 @@ impl<S: StateMachine> Node<S> {
                 self.send(to, &PeerMessage::Raft(message), out);
             }
             Err(error @ DiskError::Io(_, 1..)) => self.fault = Some(Fault::Disk(error)),
-            // It is missing, or shorter than it was.
+            // The file is missing, or shorter than it was.
             Err(_) => self.check_snapshot(to, *snapshot, out),
         }
     }
 
-    /// `peer` could not use a snapshot that it was sent, or was to be sent: is the file still what was written?
+    /// Starts a job that verifies the file of a snapshot, because `peer` could not use it or a
+    /// chunk for `peer` could not be read.
     #[cold]
     pub(super) fn check_snapshot(&mut self, peer: NodeId, snapshot: SnapshotMeta, out: &mut Actions<S>) {
         let Some(identity) = &self.identity else { return };
@@ -94,7 +97,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The file is what was written, and the fault the receiver's; or it is not, and is not sent any more.
+    /// The file was verified. If it is intact, the fault is the receiver's. If not, it is not sent
+    /// again.
     pub(super) fn snapshot_checked(
         &mut self,
         peer: NodeId,
@@ -118,7 +122,7 @@ impl<S: StateMachine> Node<S> {
                 format!("{error}; a new snapshot replaces it")
             }
         };
-        // That an older one is gone is in order.
+        // An older snapshot may rightly have been deleted.
         if self.newest_snapshot() == Some(snapshot) {
             out.warn(note);
         }
@@ -128,7 +132,7 @@ impl<S: StateMachine> Node<S> {
         self.member.as_ref()?.replica.raft().status().snapshot
     }
 
-    /// The file that `peer` is being sent from now on stays; the one before may go.
+    /// Keeps the file of the snapshot that is sent to `peer`, and releases the previous one.
     pub(super) fn pin(&mut self, peer: NodeId, snapshot: Option<SnapshotId>) {
         let Some(member) = &mut self.member else { return };
         if self.sending.get(&peer).copied() == snapshot {
@@ -146,22 +150,23 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// `peer` needs no more of `snapshot`. If that is not the one that it is being sent by now, that one's file stays: all its
-    /// pieces may have been read but one that is lost on the way.
+    /// `peer` has installed `snapshot`. If another snapshot is being sent to it by now, that file
+    /// stays: even after its last chunk was read, a lost chunk may have to be read again.
     pub(super) fn transferred(&mut self, peer: NodeId, snapshot: SnapshotId) {
         if self.sending.get(&peer) == Some(&snapshot) {
             self.pin(peer, None);
         }
     }
 
-    /// The file of `snapshot` is in the directory, whether or not the core has a use for it: upkeep is to remove it one day.
+    /// Registers the file of `snapshot`, so that upkeep removes it later, whether or not the core
+    /// uses it.
     pub(super) fn keep_track(&mut self, snapshot: SnapshotId) {
         if let Some(member) = &mut self.member {
             member.log.keep_track(snapshot);
         }
     }
 
-    /// There is a newer snapshot: the files of older ones are not kept for peers that are not there.
+    /// Releases the files that are kept for disconnected peers, because there is a newer snapshot.
     pub(super) fn unpin_absent(&mut self) {
         let absent = |peer: &&NodeId| self.links.link_of(**peer).is_none();
         let absent: Vec<NodeId> = self.sending.keys().filter(absent).copied().collect();
@@ -170,8 +175,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// There was no room for another snapshot, without which the log only grows: older ones than the newest are given up, though they
-    /// are being sent.
+    /// Releases all snapshots but the newest, even if they are being sent. The disk had no space
+    /// for a new snapshot, and without one the log only grows.
     pub(super) fn unpin_older(&mut self) {
         let newest = self.newest_snapshot();
         let older = self.sending.iter().filter(|(_, snapshot)| Some(**snapshot) != newest);
@@ -182,7 +187,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// This node does not lead any more: it sends nothing.
+    /// Releases all files, because this node has stopped leading and sends no snapshots.
     pub(super) fn unpin_all(&mut self) {
         while let Some((peer, _)) = self.sending.first_key_value() {
             let peer = *peer;
@@ -190,7 +195,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A piece from a leader. The first begins the file anew.
+    /// Starts a job that writes a chunk from the leader. The first chunk begins a new file.
     #[cold]
     pub(super) fn write_chunk(
         &mut self,
@@ -212,18 +217,19 @@ impl<S: StateMachine> Node<S> {
         let Some(identity) = &self.identity else { return };
         self.receptions += 1;
         let load = LoadSnapshot::growing(identity, snapshot.clone(), ReplicaRestorer::new());
-        let load = Loading::Here(Box::new(load));
+        let load = Loading::Idle(Box::new(load));
         self.receiving = Some(Receiving { snapshot, number: self.receptions, written: 0, load });
     }
 
     fn end_reception(&mut self, out: &mut Actions<S>) {
-        if let Some(Receiving { load: Loading::Here(load), .. }) = self.receiving.take() {
+        if let Some(Receiving { load: Loading::Idle(load), .. }) = self.receiving.take() {
             out.push(Action::Discard(Garbage::Leftovers(load)));
         }
     }
 
-    /// A piece is written, or not. Those of a file that was begun anew meanwhile say nothing of it.
-    pub(super) fn piece_done(
+    /// The write of a chunk has ended. Its result counts only if the file was not begun again
+    /// meanwhile.
+    pub(super) fn chunk_write_done(
         &mut self,
         snapshot: SnapshotId,
         reception: u64,
@@ -242,7 +248,8 @@ impl<S: StateMachine> Node<S> {
         if is_current {
             self.chunk_not_written(reception, out);
             let is_lost = matches!(error, DiskError::NotSynced(_)) && !planted!("unsynced-pieces-count");
-            // The leader sends this piece again after a while; or all of them, as those before it may be lost too.
+            // The leader sends this chunk again after a while. After a failed sync it sends all of
+            // them, because earlier ones may be lost too.
             self.inbox.push(if is_lost {
                 self.receptions += 1;
                 replica::Event::SnapshotLost { snapshot }
@@ -250,7 +257,7 @@ impl<S: StateMachine> Node<S> {
                 replica::Event::SnapshotFailed { snapshot }
             });
         }
-        self.disk_trouble("could not write a part of a snapshot", error, out);
+        self.job_failed("could not write a part of a snapshot", error, out);
     }
 
     /// More of a snapshot is written.
@@ -260,35 +267,37 @@ impl<S: StateMachine> Node<S> {
             return;
         };
         receiving.written = receiving.written.max(written);
-        self.load_on(out);
+        self.load_written(out);
     }
 
-    /// There may be a gap, and the pieces behind it say that they are written: what this snapshot is, is seen when it is whole.
+    /// Stops loading after a failed write. The file may have a gap although later chunks are
+    /// reported as written, so it is loaded only when it is complete.
     pub(super) fn chunk_not_written(&mut self, reception: u64, out: &mut Actions<S>) {
         if self.receiving.as_ref().is_some_and(|receiving| receiving.number == reception) {
             self.end_reception(out);
         }
     }
 
-    /// Loads what is written meanwhile, when that is enough to be worth a job. The last of it is for the installation: only the
-    /// core says whether the file is to have its own name.
-    fn load_on(&mut self, out: &mut Actions<S>) {
-        let enough = self.config.raft.snapshot_chunk_bytes.saturating_mul(LOADED_AT_ONCE);
+    /// Starts a job that loads the written chunks, if there are enough for one. The end of the file
+    /// is left to the installation, because only the core decides whether the file gets its final
+    /// name.
+    fn load_written(&mut self, out: &mut Actions<S>) {
+        let enough = self.config.raft.snapshot_chunk_bytes.saturating_mul(CHUNKS_PER_LOAD);
         let Some(Receiving { snapshot, number, written, load }) = &mut self.receiving else { return };
-        let Loading::Here(here) = load else { return };
+        let Loading::Idle(loader) = load else { return };
         if *written >= snapshot.len {
             return;
         }
-        here.go_on(*written);
-        if here.unread() >= enough
-            && let Loading::Here(load) = mem::replace(load, Loading::Away { all_is_there: false })
+        loader.go_on(*written);
+        if loader.unread() >= enough
+            && let Loading::Idle(load) = mem::replace(load, Loading::Running { is_complete: false })
         {
-            out.push(Action::Job(Job::new(Work::LoadOn { reception: *number, load })));
+            out.push(Action::Job(Job::new(Work::LoadWritten { reception: *number, load })));
         }
     }
 
-    /// What was written is loaded.
-    pub(super) fn loaded_on(
+    /// A job has loaded the written chunks.
+    pub(super) fn written_loaded(
         &mut self,
         reception: u64,
         loaded: Box<LoadSnapshot<ReplicaRestorer<S>>>,
@@ -298,17 +307,17 @@ impl<S: StateMachine> Node<S> {
         else {
             return out.push(Action::Discard(Garbage::Leftovers(loaded)));
         };
-        let all_is_there = matches!(receiving.load, Loading::Away { all_is_there: true });
-        // What could not be loaded piece by piece is judged when it is whole.
-        receiving.load = if loaded.has_failed() { Loading::Failed } else { Loading::Here(loaded) };
-        if all_is_there {
+        let is_complete = matches!(receiving.load, Loading::Running { is_complete: true });
+        // After a failure the file is loaded again when it is complete, and that result counts.
+        receiving.load = if loaded.has_failed() { Loading::Failed } else { Loading::Idle(loaded) };
+        if is_complete {
             let snapshot = receiving.snapshot.clone();
             return self.install(snapshot, ReplicaRestorer::new(), out);
         }
-        self.load_on(out);
+        self.load_written(out);
     }
 
-    /// All pieces are there: what is not loaded yet is.
+    /// All chunks are written. Starts a job that loads the rest.
     #[cold]
     pub(super) fn install(
         &mut self,
@@ -319,12 +328,12 @@ impl<S: StateMachine> Node<S> {
         let Some(identity) = &self.identity else { return };
         let id = snapshot.id;
         let begun = self.receiving.as_mut().filter(|receiving| receiving.snapshot == snapshot);
-        if let Some(Receiving { load: Loading::Away { all_is_there }, .. }) = begun {
-            *all_is_there = true;
+        if let Some(Receiving { load: Loading::Running { is_complete }, .. }) = begun {
+            *is_complete = true;
             return;
         }
         let load = match self.receiving.take_if(|receiving| receiving.snapshot == snapshot) {
-            Some(Receiving { load: Loading::Here(mut load), .. }) => {
+            Some(Receiving { load: Loading::Idle(mut load), .. }) => {
                 load.go_on(snapshot.len);
                 *load
             }

@@ -21,20 +21,24 @@ impl<S: StateMachine> Node<S> {
         Version::new(CLUSTER_VERSION, S::LEVEL)
     }
 
-    /// To what a leader may raise the log: what every member can do, learners included, by the handshake of the connection that is
-    /// open to it, with its disk. What was said on an earlier connection does not count: the node may run an older build by now.
+    /// The version to which a leader may raise the cluster: the highest that all members support,
+    /// learners included.
+    ///
+    /// Only the handshake of an open connection with the member's disk counts. Since an earlier
+    /// connection, the node may have been restarted with an older build.
     pub(super) fn next_version(&self, wanted: Version) -> Result<Version, RaiseRefused> {
         let current = self.version();
         let mut next = self.can_do().common(wanted);
         let mut least: Option<(NodeId, Version)> = None;
         let members = self.member.as_ref().map(|member| &member.replica.raft().configuration().members);
         for (&id, member) in members.into_iter().flatten().filter(|(id, _)| **id != self.config.raft.id) {
-            let speaker = self.links.link_of(id).and_then(|_| self.links.speaker(id));
-            let speaker =
-                speaker.filter(|speaker| speaker.disk == member.disk).ok_or(RaiseRefused::Absent(id))?;
-            let common = next.common(speaker.said.can_do);
+            let incarnation = self.links.link_of(id).and_then(|_| self.links.incarnation(id));
+            let incarnation = incarnation
+                .filter(|incarnation| incarnation.disk == member.disk)
+                .ok_or(RaiseRefused::Absent(id))?;
+            let common = next.common(incarnation.announcement.can_do);
             if common != next {
-                least = Some((id, speaker.said.can_do));
+                least = Some((id, incarnation.announcement.can_do));
             }
             next = common;
         }
@@ -45,24 +49,26 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A request as the replica is to have it: to what the log is raised is for the leader's node to say.
+    /// Fills in the version of a `Raise` request, which the leader's node decides. Other requests
+    /// pass unchanged.
     #[inline]
-    pub(super) fn decided(&self, request: Request) -> Result<Request, Refused> {
+    pub(super) fn resolve_raise(&self, request: Request) -> Result<Request, Refused> {
         match request {
             Request::Raise(wanted) => self.next_version(wanted).map(Request::Raise).map_err(Refused::Raise),
             other => Ok(other),
         }
     }
 
-    /// A cluster that this process has founded begins with the newest version: nobody has a reason yet to go back to an older build.
-    /// It is raised right after its first commit, because its first commands are often those that set users and limits.
-    pub(super) fn begin_with_newest(&mut self) {
+    /// Raises a cluster that this process has founded to the newest version, because a new cluster
+    /// has no older build to return to. This happens right after the first commit, since the first
+    /// commands often set users and limits.
+    pub(super) fn raise_new_cluster(&mut self) {
         let Some(asked) = self.founded else { return };
         if self.version() != Version::FIRST {
             self.founded = None;
             return;
         }
-        // Once a term: what a former leader has appended may have been cut off.
+        // Propose once in each term: the entry of a former leader may have been truncated.
         let raft = self.member.as_ref().map(|member| member.replica.raft());
         if !self.leads() || asked == self.term || raft.is_none_or(|raft| raft.status().commit <= 1) {
             return;
@@ -79,16 +85,17 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Why a node cannot belong to this cluster any more: its build is older than what the log holds.
-    pub(super) fn is_too_old(&self, facts: &Facts, said: &Announcement) -> Option<String> {
+    /// The text that rejects a peer whose build is older than the cluster version. `None` if it is
+    /// new enough.
+    pub(super) fn is_too_old(&self, facts: &Facts, announcement: &Announcement) -> Option<String> {
         let version = self.version();
         let is_ours =
             facts.cluster.is_none() || facts.cluster == self.identity.and_then(|identity| identity.cluster);
-        (is_ours && !said.can_do.covers(&version)).then(|| {
+        (is_ours && !announcement.can_do.covers(&version)).then(|| {
             format!(
                 "this cluster is at version {version}, but node {} supports only {}; start it with \
                  a newer build",
-                facts.node, said.can_do
+                facts.node, announcement.can_do
             )
         })
     }

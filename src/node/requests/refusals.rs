@@ -3,9 +3,9 @@
 
 use alloc::collections::BTreeMap;
 
-/// Most streams that are remembered. The oldest connection goes first: what it had in its pipeline has long been
-/// answered by the time so many others were refused.
-const STREAMS: usize = 16 << 10;
+/// The most connections that are remembered. The oldest is dropped first: by the time so many
+/// others were refused, its pipeline has long been answered.
+const MAX_CONNECTIONS: usize = 16 << 10;
 
 /// The epochs in which a write was refused, by connection.
 #[derive(Debug, Default)]
@@ -16,13 +16,13 @@ impl Refusals {
     pub(super) fn note(&mut self, connection: u64, epoch: u32) {
         let refused = self.0.entry(connection).or_insert(epoch);
         *refused = epoch.max(*refused);
-        if self.0.len() > STREAMS {
+        if self.0.len() > MAX_CONNECTIONS {
             self.0.pop_first();
         }
     }
 
-    /// Whether an earlier write of this connection and epoch was refused. An older epoch has been answered before the
-    /// newer one began.
+    /// Whether an earlier write of this connection and epoch was refused. All requests of an older
+    /// epoch were answered before the newer one began.
     pub(super) fn contain(&self, connection: u64, epoch: u32) -> bool {
         let covers =
             |refused| epoch < refused || (epoch == refused && !planted!("pipeline-goes-on-after-a-refusal"));
@@ -55,8 +55,8 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let mut refusals = Refusals::default();
-        (0..STREAMS as u64 * 2).for_each(|connection| refusals.note(connection, 0));
-        assert_eq!(refusals.0.len(), STREAMS);
-        assert!(refusals.contain(STREAMS as u64 * 2 - 1, 0));
+        (0..MAX_CONNECTIONS as u64 * 2).for_each(|connection| refusals.note(connection, 0));
+        assert_eq!(refusals.0.len(), MAX_CONNECTIONS);
+        assert!(refusals.contain(MAX_CONNECTIONS as u64 * 2 - 1, 0));
     }
 }

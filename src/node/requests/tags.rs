@@ -7,18 +7,18 @@ use alloc::collections::{BTreeMap, VecDeque};
 
 use crate::replica::Tag;
 
-/// How many empty places there may be beside as many as are taken.
+/// The queue may have this many more empty slots than used ones.
 const SPARE: usize = 1024;
 
-/// Values by tags that are put in in ascending order.
+/// Values by tag. Tags are inserted in ascending order.
 #[derive(Debug)]
 pub(super) struct Tagged<T> {
-    /// Those before `first`.
+    /// The values of tags before `first`.
     old: BTreeMap<Tag, T>,
-    /// By tag, from `first` on. The first place is taken.
+    /// The values from `first` on, by tag. The first slot is always used.
     recent: VecDeque<Option<T>>,
     first: Tag,
-    /// How many places of `recent` are taken.
+    /// The number of used slots in `recent`.
     taken: usize,
 }
 
@@ -33,7 +33,7 @@ impl<T> Tagged<T> {
         self.old.len() + self.taken
     }
 
-    /// Puts in the value of a tag that is greater than all before.
+    /// Inserts a value. Its tag is greater than all earlier ones.
     pub(super) fn insert(&mut self, tag: Tag, value: T) {
         let next = self.first.saturating_add(self.recent.len() as u64);
         let gap = tag.saturating_sub(next);
@@ -70,7 +70,7 @@ impl<T> Tagged<T> {
         self.old.first_key_value().map(|(&tag, value)| (tag, value)).or_else(recent)
     }
 
-    /// All, in the order of their tags.
+    /// All values, in the order of their tags.
     pub(super) fn values(&self) -> impl Iterator<Item = &T> {
         self.old.values().chain(self.recent.iter().flatten())
     }
@@ -83,7 +83,7 @@ impl<T> Tagged<T> {
         while self.recent.len() > 2 * self.taken + SPARE && self.retire() {}
     }
 
-    /// Moves the first of the queue to the map; `false` if there is none.
+    /// Moves the first value of the queue to the map. Returns `false` if there is none.
     fn retire(&mut self) -> bool {
         let Some(Some(value)) = self.recent.pop_front() else { return false };
         self.old.insert(self.first, value);

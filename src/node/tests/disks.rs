@@ -188,7 +188,7 @@ fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long()
         world.start(1);
         world.settle();
         world.machine(1).jobs_stall = true;
-        while world.node(1).unroomed.is_empty() {
+        while world.node(1).waiting_for_space.is_empty() {
             world.ask_in(1, 7, 0, Request::Write(alloc::vec![b'x'; 16 << 10].into()));
             world.round();
         }

@@ -6,7 +6,7 @@ use alloc::vec;
 use super::world::{World, addresses, config};
 use super::*;
 use crate::codec::peer::Severity;
-use crate::node::links::Speaker;
+use crate::node::links::Incarnation;
 use crate::raft::{Change, ChangeRefused, DiskId, Member, MemberChange, Role};
 
 fn change(world: &mut World, steps: Vec<MemberChange>) -> Outcome {
@@ -286,12 +286,12 @@ pub(super) fn trap_25_the_word_of_another_disk_does_not_count() {
     world.crash(one);
     // Its connection is, as far as the leader knows, another disk's under the same id.
     let node = world.machine(leader).node.as_mut().expect("it runs");
-    let speaker = node.links.speaker(NodeId(other)).expect("they are connected");
-    node.links.introduce(NodeId(other), Speaker { disk: DiskId(99), ..speaker });
+    let incarnation = node.links.incarnation(NodeId(other)).expect("they are connected");
+    node.links.set_incarnation(NodeId(other), Incarnation { disk: DiskId(99), ..incarnation });
     let name = world.write(leader, b"a");
     world.run_for(100_000);
     assert_eq!(world.machines[&leader].replies.get(&name), None);
-    world.machine(leader).node.as_mut().expect("it runs").links.introduce(NodeId(other), speaker);
+    world.machine(leader).node.as_mut().expect("it runs").links.set_incarnation(NodeId(other), incarnation);
     assert_eq!(world.answer(leader, name), reply("1"));
 }
 

@@ -202,7 +202,7 @@ fn a_late_hello_is_no_proof_of_a_disk_that_was_set_back() {
     world.round();
     for id in [leader, follower] {
         let now = world.now;
-        world.machine(id).node.as_mut().unwrap().links.hurry(now);
+        world.machine(id).node.as_mut().unwrap().links.redial_now(now);
         world.tell(id, Event::Wake);
     }
     world.round();

@@ -4,7 +4,7 @@ use super::world::World;
 use super::*;
 use crate::codec::announcement::Announcement;
 use crate::codec::peer::{Facts, PeerMessage};
-use crate::node::links::Speaker;
+use crate::node::links::Incarnation;
 use crate::node::{Event, Fault};
 use crate::raft::{CLUSTER_VERSION, Entries, Entry, EntryKind, LogId, Message, NodeId, Stamp, Version};
 use crate::replica::RaiseRefused;
@@ -18,8 +18,9 @@ fn all_old(world: &mut World) {
         let node = world.machine(id).node.as_mut().unwrap();
         node.founded = None;
         for peer in (1..=3).filter(|peer| *peer != id).map(NodeId) {
-            let speaker = node.links.speaker(peer).expect("they are connected");
-            node.links.introduce(peer, Speaker { said: Announcement::SILENT, ..speaker });
+            let incarnation = node.links.incarnation(peer).expect("they are connected");
+            node.links
+                .set_incarnation(peer, Incarnation { announcement: Announcement::SILENT, ..incarnation });
         }
     }
 }
@@ -56,11 +57,11 @@ fn a_cluster_is_raised_when_every_member_can_do_it() {
     let leader = world.leader();
     let old = NodeId(world.follower());
     let node = world.machine(leader).node.as_mut().unwrap();
-    let speaker = node.links.speaker(old).unwrap();
-    node.links.introduce(old, Speaker { said: Announcement::SILENT, ..speaker });
+    let incarnation = node.links.incarnation(old).unwrap();
+    node.links.set_incarnation(old, Incarnation { announcement: Announcement::SILENT, ..incarnation });
     let refused = Outcome::Refused(Refused::Raise(RaiseRefused::Outdated(old, Version::FIRST)));
     assert_eq!(upgrade(&mut world), refused);
-    world.machine(leader).node.as_mut().unwrap().links.introduce(old, speaker);
+    world.machine(leader).node.as_mut().unwrap().links.set_incarnation(old, incarnation);
 
     let away = [1, 2, 3].into_iter().find(|id| *id != leader && *id != old.0).unwrap();
     world.isolate(away, true);
