@@ -8,7 +8,10 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 
-use crate::raft::{Configuration, LogIndex, NodeId};
+use super::{Actions, Fault, Node};
+use crate::codec::peer::PeerMessage;
+use crate::raft::{Configuration, LogIndex, NodeId, Role};
+use crate::replica::StateMachine;
 
 /// The number of this node's samples that are kept: enough for an announcement to find its index.
 const SAMPLES: usize = 256;
@@ -17,7 +20,7 @@ const SAMPLES: usize = 256;
 const CLAIMS: usize = 8;
 
 /// The leader announces a digest after this many applied entries.
-pub(super) const ANNOUNCE_INTERVAL: LogIndex = 4096;
+const ANNOUNCE_INTERVAL: LogIndex = 4096;
 
 /// This node's samples, and the digests that nodes have announced.
 #[derive(Debug, Default)]
@@ -25,12 +28,14 @@ pub(super) struct Digests {
     samples: VecDeque<(LogIndex, u128)>,
     claims: BTreeMap<LogIndex, BTreeMap<NodeId, u128>>,
     announced: LogIndex,
+    /// The applied index at the last housekeeping. It stays the same on an idle node.
+    applied: LogIndex,
 }
 
 impl Digests {
     /// Records the digest at `index`, which was just applied. Returns it for announcement if
     /// another node has announced this index.
-    pub(super) fn sample(&mut self, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
+    fn sample(&mut self, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
         match self.samples.back() {
             Some((last, _)) if *last == index => return None,
             // A snapshot only moves the state forwards. A lower index means a restart.
@@ -45,13 +50,13 @@ impl Digests {
     }
 
     /// The index of the last sample.
-    pub(super) fn last_index(&self) -> LogIndex {
+    fn last_index(&self) -> LogIndex {
         self.samples.back().map_or(0, |(index, _)| *index)
     }
 
-    /// A leader's next announcement, if one is due: [`ANNOUNCE_INTERVAL`] entries after the last one, or when
-    /// the node is idle (`quiet`).
-    pub(super) fn due(&mut self, quiet: bool) -> Option<(LogIndex, u128)> {
+    /// A leader's next announcement, if one is due: [`ANNOUNCE_INTERVAL`] entries after the last
+    /// one, or when the node is idle (`quiet`).
+    fn due(&mut self, quiet: bool) -> Option<(LogIndex, u128)> {
         let (index, digest) = *self.samples.back()?;
         let passed = index.saturating_sub(self.announced);
         let due = passed >= ANNOUNCE_INTERVAL || (quiet && passed > 0);
@@ -64,7 +69,7 @@ impl Digests {
     /// Records that `node`, which may be this one, has `digest` at `index`. For the first claim of
     /// an index, returns this node's own digest there for announcement. Ignores an index before
     /// those that are kept.
-    pub(super) fn claim(&mut self, node: NodeId, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
+    fn claim(&mut self, node: NodeId, index: LogIndex, digest: u128) -> Option<(LogIndex, u128)> {
         let first = !self.claims.contains_key(&index);
         let oldest = self.claims.first_key_value().map(|(&oldest, _)| oldest);
         if first && self.claims.len() >= CLAIMS && oldest.is_some_and(|oldest| index < oldest) {
@@ -79,7 +84,7 @@ impl Digests {
     }
 
     /// Whether a majority of the voters agree on another digest at `index` than `own` announced there.
-    pub(super) fn diverged(&self, own: NodeId, index: LogIndex, configuration: &Configuration) -> bool {
+    fn diverged(&self, own: NodeId, index: LogIndex, configuration: &Configuration) -> bool {
         let Some(claims) = self.claims.get(&index) else { return false };
         let Some(ours) = claims.get(&own) else { return false };
         let voters = &configuration.voters;
@@ -88,6 +93,64 @@ impl Digests {
             let agree = voters.iter().filter(|id| claims.get(id) == Some(digest)).count();
             2 * agree > voters.len()
         })
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Records the digest of the state if the step applied something (`storage_rows` 21).
+    pub(super) fn sample_digest(&mut self, out: &mut Actions<S>) {
+        let Some(member) = &self.member else { return };
+        let index = member.replica.context().index;
+        if index == self.digests.last_index() {
+            return;
+        }
+        let asked = self.digests.sample(index, member.replica.digest());
+        if let Some((index, digest)) = asked {
+            self.announce(index, digest, out);
+        } else if self.role == Role::Leader
+            && let Some((index, digest)) = self.digests.due(false)
+        {
+            self.announce(index, digest, out);
+        }
+    }
+
+    /// As a leader, announces a digest if one is due. An idle leader announces its last one.
+    pub(super) fn housekeep_digests(&mut self, out: &mut Actions<S>) {
+        if self.role != Role::Leader {
+            return;
+        }
+        let applied = self.member.as_ref().map_or(0, |member| member.replica.context().index);
+        let quiet = core::mem::replace(&mut self.digests.applied, applied) == applied;
+        if let Some((index, digest)) = self.digests.due(quiet) {
+            self.announce(index, digest, out);
+        }
+    }
+
+    fn announce(&mut self, index: LogIndex, digest: u128, out: &mut Actions<S>) {
+        self.digests.claim(self.config.raft.id, index, digest);
+        self.broadcast(&PeerMessage::Digest { index, digest }, out);
+        self.compare(index);
+    }
+
+    /// A peer announces its digest.
+    pub(super) fn digest_claimed(
+        &mut self,
+        peer: NodeId,
+        index: LogIndex,
+        digest: u128,
+        out: &mut Actions<S>,
+    ) {
+        match self.digests.claim(peer, index, digest) {
+            Some((index, digest)) => self.announce(index, digest, out),
+            None => self.compare(index),
+        }
+    }
+
+    fn compare(&mut self, index: LogIndex) {
+        let Some(member) = &self.member else { return };
+        if self.digests.diverged(self.config.raft.id, index, member.replica.raft().configuration()) {
+            self.fault = Some(Fault::Diverged { index });
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Log writes and disk jobs: what is submitted, what is done, and whether there is free space.
+//! Log writes and disk jobs: what is submitted, and what follows when it is done.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -8,22 +8,18 @@ use super::job::Work;
 use super::{Action, Actions, Fault, Job, Member, Node};
 use crate::raft::{LogId, Persist, PersistId};
 use crate::replica::{self, StateMachine};
-use crate::storage::{BatchId, DiskBatch, DiskError};
+use crate::storage::{BatchId, DiskBatch, DiskError, LogWriter};
 
 /// The log writes and the upkeep in progress.
 #[derive(Debug, Default)]
-pub(super) struct Lane {
+pub(super) struct DiskWork {
     /// Batches that were not reported as done, each with the write of the core that it contains.
     in_flight: VecDeque<(BatchId, Option<PersistId>)>,
     /// Whether a batch was submitted since the last housekeeping.
-    busy: bool,
+    is_busy: bool,
     upkeep: UpkeepState,
     /// The durable snapshot when the last upkeep began.
     upkeep_snapshot: Option<LogId>,
-    /// Whether the driver waits for disk space.
-    pub(super) waits: bool,
-    /// Whether the replica was last notified that the log is full.
-    pub(super) full: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -35,10 +31,45 @@ enum UpkeepState {
     Failed,
 }
 
-impl Lane {
+impl DiskWork {
     /// Whether every batch is done.
     pub(super) fn is_quiet(&self) -> bool {
         self.in_flight.is_empty()
+    }
+
+    #[inline]
+    fn submit<S: StateMachine>(
+        &mut self,
+        batch: DiskBatch,
+        persist: Option<PersistId>,
+        out: &mut Actions<S>,
+    ) {
+        self.in_flight.push_back((batch.id, persist));
+        self.is_busy = true;
+        out.push(Action::Log(batch));
+    }
+
+    /// Removes all batches up to `batch`. Returns the last write of the core among them.
+    #[inline]
+    fn complete(&mut self, batch: BatchId) -> Option<PersistId> {
+        let mut persisted = None;
+        while let Some((_, persist)) = self.in_flight.front().filter(|(id, _)| *id <= batch) {
+            persisted = persist.or(persisted);
+            self.in_flight.pop_front();
+        }
+        persisted
+    }
+
+    /// Starts the next upkeep, if one is due.
+    pub(super) fn start_upkeep<S: StateMachine>(&mut self, log: &mut LogWriter, out: &mut Actions<S>) {
+        let may_begin = match self.upkeep {
+            UpkeepState::Idle => true,
+            UpkeepState::InProgress => false,
+            UpkeepState::Failed => log.durable_snapshot() != self.upkeep_snapshot,
+        };
+        let Some(upkeep) = may_begin.then(|| log.upkeep()).flatten() else { return };
+        (self.upkeep, self.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
+        out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 }
 
@@ -51,13 +82,7 @@ impl<S: StateMachine> Node<S> {
         self.counters.log_entries += persist.entries.len() as u64;
         self.counters.log_bytes += packed.len() as u64;
         let batch = member.log.persist_pieces(persist, packed);
-        self.write(batch, Some(persist.id), out);
-    }
-
-    fn write(&mut self, batch: DiskBatch, persist: Option<PersistId>, out: &mut Actions<S>) {
-        self.lane.in_flight.push_back((batch.id, persist));
-        self.lane.busy = true;
-        out.push(Action::Log(batch));
+        self.disk.submit(batch, Some(persist.id), out);
     }
 
     /// A batch of the log lane is done. A failed batch is never retried, and nothing that waited
@@ -70,43 +95,26 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let Some(member) = &mut self.member else { return };
-        let mut persisted = None;
-        while let Some((_, persist)) = self.lane.in_flight.front().filter(|(id, _)| *id <= batch) {
-            persisted = persist.or(persisted);
-            self.lane.in_flight.pop_front();
-        }
+        let persisted = self.disk.complete(batch);
         member.log.done(batch);
         if let Some(id) = persisted {
             self.inbox.push(replica::Event::Persisted { id });
         }
     }
 
-    /// Starts the next upkeep, if one is due.
-    pub(super) fn start_upkeep(&mut self, out: &mut Actions<S>) {
-        let Some(Member { log, .. }) = &mut self.member else { return };
-        let may_begin = match self.lane.upkeep {
-            UpkeepState::Idle => true,
-            UpkeepState::InProgress => false,
-            UpkeepState::Failed => log.durable_snapshot() != self.lane.upkeep_snapshot,
-        };
-        let Some(upkeep) = may_begin.then(|| log.upkeep()).flatten() else { return };
-        (self.lane.upkeep, self.lane.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
-        out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
-    }
-
     /// Marks an idle tail of the log as synced (`storage_rows` 3), and lets an upkeep that found
     /// the disk full run again.
     pub(super) fn housekeep_disk(&mut self, out: &mut Actions<S>) {
-        if self.lane.upkeep == UpkeepState::Failed {
-            self.lane.upkeep = UpkeepState::Idle;
+        if self.disk.upkeep == UpkeepState::Failed {
+            self.disk.upkeep = UpkeepState::Idle;
         }
         self.refresh_space();
-        let quiet = !core::mem::take(&mut self.lane.busy) && self.lane.is_quiet();
+        let quiet = !core::mem::take(&mut self.disk.is_busy) && self.disk.is_quiet();
         let Some(Member { replica, log }) = self.member.as_mut().filter(|_| quiet) else { return };
         log.note_commit(replica.raft().promise().held);
         if let Some(batch) = log.idle_mark() {
-            self.write(batch, None, out);
-            self.lane.busy = false;
+            self.disk.submit(batch, None, out);
+            self.disk.is_busy = false;
         }
     }
 
@@ -158,9 +166,9 @@ impl<S: StateMachine> Node<S> {
             }
             Work::Upkeep(upkeep) => {
                 let Some(Member { log, .. }) = &mut self.member else { return };
-                self.lane.upkeep = UpkeepState::Idle;
+                self.disk.upkeep = UpkeepState::Idle;
                 if let Some(error) = log.upkeep_done(upkeep) {
-                    self.lane.upkeep = UpkeepState::Failed;
+                    self.disk.upkeep = UpkeepState::Failed;
                     self.job_failed("could not create the log's next segment", error, out);
                 }
                 self.retry_waiting_writes();

@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 
 use super::handshake::Rejection;
-use super::links::Incarnation;
+use super::links::{Incarnation, Links};
 use super::{Actions, LinkId, Node};
 use crate::codec::peer::{Facts, PeerMessage, Severity};
 use crate::raft::NodeId;
@@ -20,15 +20,34 @@ const PING_TIMEOUT: Micros = 1_000_000;
 
 /// Processes that wait until it is known whether their predecessor still runs, by the node id that
 /// both claim.
-pub(super) type Duplicates = BTreeMap<NodeId, Newcomer>;
+#[derive(Debug, Default)]
+pub(super) struct Duplicates(BTreeMap<NodeId, Newcomer>);
 
 /// A process that has sent its greeting.
 #[derive(Debug, Clone)]
-pub(super) struct Newcomer {
+struct Newcomer {
     link: LinkId,
     facts: Facts,
     incarnation: Incarnation,
     until: Micros,
+}
+
+impl Duplicates {
+    /// Removes a newcomer whose predecessor has disconnected, or has not answered in time.
+    #[inline]
+    fn pop_successor(&mut self, links: &Links, now: Micros) -> Option<Newcomer> {
+        let (&peer, _) = self
+            .0
+            .iter()
+            .find(|(peer, newcomer)| newcomer.until <= now || links.link_of(**peer).is_none())?;
+        self.0.remove(&peer)
+    }
+
+    /// When the first ping times out.
+    #[inline]
+    pub(super) fn wake_at(&self) -> Option<Micros> {
+        self.0.values().map(|newcomer| newcomer.until).min()
+    }
 }
 
 impl<S: StateMachine> Node<S> {
@@ -53,7 +72,7 @@ impl<S: StateMachine> Node<S> {
         let until = self.now.mono.saturating_add(PING_TIMEOUT);
         let newcomer = Newcomer { link, facts: facts.clone(), incarnation, until };
         // Only the latest newcomer waits. The others dial again.
-        if let Some(other) = self.duplicates.insert(peer, newcomer).filter(|other| other.link != link) {
+        if let Some(other) = self.duplicates.0.insert(peer, newcomer).filter(|other| other.link != link) {
             self.close_link(other.link, out);
         }
         self.send_on(older, &PeerMessage::Ping(link), out);
@@ -63,10 +82,10 @@ impl<S: StateMachine> Node<S> {
     /// The first process has answered the ping, so the newcomer is a copy.
     #[cold]
     pub(super) fn predecessor_answered(&mut self, peer: NodeId, asked: u64, out: &mut Actions<S>) {
-        if self.duplicates.get(&peer).is_none_or(|newcomer| newcomer.link != asked) {
+        if self.duplicates.0.get(&peer).is_none_or(|newcomer| newcomer.link != asked) {
             return;
         }
-        let Some(newcomer) = self.duplicates.remove(&peer) else { return };
+        let Some(newcomer) = self.duplicates.0.remove(&peer) else { return };
         let address = self.links.address_of(peer).unwrap_or_default();
         let text = format!(
             "a copy of this directory is running already as node {peer}, at {address}: stop one of \
@@ -78,25 +97,13 @@ impl<S: StateMachine> Node<S> {
     /// Accepts each newcomer whose predecessor is gone or has not answered: it is the next
     /// incarnation.
     pub(super) fn resolve_duplicates(&mut self, out: &mut Actions<S>) {
-        let now = self.now.mono;
-        while let Some(peer) = self
-            .duplicates
-            .iter()
-            .find(|(peer, newcomer)| newcomer.until <= now || self.links.link_of(**peer).is_none())
-            .map(|(peer, _)| *peer)
+        while let Some(Newcomer { link, facts, incarnation, .. }) =
+            self.duplicates.pop_successor(&self.links, self.now.mono)
         {
-            let Some(Newcomer { link, facts, incarnation, .. }) = self.duplicates.remove(&peer) else {
-                return;
-            };
             // Its connection may have closed meanwhile.
             if self.links.stage(link).is_some() {
                 self.accept_peer(link, &facts, incarnation, out);
             }
         }
-    }
-
-    /// When the first ping times out.
-    pub(super) fn probe_ends_at(&self) -> Option<Micros> {
-        self.duplicates.values().map(|newcomer| newcomer.until).min()
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Founding {
     hash: u128,
     disks: BTreeMap<NodeId, DiskId>,
     formed: BTreeMap<NodeId, ClusterId>,
+    /// Whether all founders are known to be formed, so that the core may campaign.
+    pub(super) is_complete: bool,
 }
 
 impl Founding {
@@ -32,7 +34,14 @@ impl Founding {
             push_founder(&mut input, *id, addresses);
         }
         let (disks, formed) = (BTreeMap::new(), BTreeMap::new());
-        Self { is_joining, founders: founders.clone(), hash: xxh3_128(&input), disks, formed }
+        Self {
+            is_joining,
+            founders: founders.clone(),
+            hash: xxh3_128(&input),
+            disks,
+            formed,
+            is_complete: false,
+        }
     }
 
     /// A hash of ids and addresses. Founders that were started with different lists must not found

@@ -109,7 +109,7 @@ impl<S: StateMachine> Node<S> {
             let Some(sent) = self.requests.sent.remove(&id) else { continue };
             match sent.read {
                 Some(read) if self.may_retry_read(&outcome) => {
-                    self.retry_read(sent.id, sent.epoch, sent.deadline, read);
+                    self.requests.retry_read(sent.id, sent.epoch, sent.deadline, read);
                     // A leader that steps down may still answer later ones, from an older state.
                     self.retry_forwarded_reads();
                 }
@@ -142,7 +142,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn retry_forwarded_reads(&mut self) {
         for (tag, mut sent) in core::mem::take(&mut self.requests.sent) {
             match sent.read.take() {
-                Some(read) => self.retry_read(sent.id, sent.epoch, sent.deadline, read),
+                Some(read) => self.requests.retry_read(sent.id, sent.epoch, sent.deadline, read),
                 None => {
                     self.requests.sent.insert(tag, sent);
                 }
@@ -160,7 +160,7 @@ impl<S: StateMachine> Node<S> {
             let Sent { id, epoch, deadline, .. } = sent;
             match sent.read {
                 // A read changes nothing, so the next leader can be asked.
-                Some(read) => self.retry_read(id, epoch, deadline, read),
+                Some(read) => self.requests.retry_read(id, epoch, deadline, read),
                 None if planted!("lost-forward-is-refused") => {
                     self.answer(id, epoch, true, Outcome::Refused(Refused::NoLeader), out);
                 }

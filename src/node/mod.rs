@@ -5,15 +5,19 @@
 //! for the other.
 //!
 //! ```text
-//!  Request ───────► requests ──────────► replica ──► Persist ─► disk ────► Log(batch)
-//!  LinkFrame ─────► peers ──► Receive ──►   │    ──► Send ────► packing ─► Send(frame)
-//!  DiskDone ──────► disk ───► Persisted ►   │    ──► chunks ──► jobs ────► Job
-//!  JobDone ───────► jobs ───► Saved, … ─►   │    ──► Reply ───► requests ► Reply, or a frame
+//!  Request ───────► requests ──────────► replica ──► Persist ─► disk ──────► Log(batch)
+//!  LinkFrame ─────► peers ──► Receive ──►   │    ──► Send ────► packing ───► Send(frame)
+//!  DiskDone ──────► disk ───► Persisted ►   │    ──► chunks ──► transfers ─► Job
+//!  JobDone ───────► disk ───► Saved, … ─►   │    ──► Reply ───► requests ──► Reply, or a frame
 //!  Wake ──────────► timers ─► Wake ─────►   ▼
 //! ```
 //!
 //! All events of a batch reach the replica in one step. They cause one write to the log, and
 //! messages are sent while it is in progress.
+//!
+//! Each part of a node's state is defined in the file that works on it, such as `startup.rs`,
+//! `standing.rs` or `transfers.rs`. `step.rs` dispatches every event, and every action of the
+//! replica.
 //!
 //! # Phases
 //!
@@ -41,8 +45,8 @@
 //! of that connection wait for them.
 //!
 //! After a refused write, all later writes of the same connection and epoch are refused too, here
-//! and at the leader (`requests/refusals.rs`). This holds within one batch as well: if the core might refuse
-//! some of it, the events are stepped one by one.
+//! and at the leader (`requests/refusals.rs`). This holds within one batch as well: if the core
+//! might refuse some of it, the events are stepped one by one.
 
 mod action;
 mod catalog;
@@ -61,7 +65,9 @@ mod packing;
 mod peers;
 mod promises;
 mod requests;
+mod roster;
 mod space;
+mod standing;
 mod startup;
 mod status;
 mod step;
@@ -81,7 +87,7 @@ pub use job::{Job, Pace};
 pub use status::{Counters, Phase, Roster, Status};
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -89,20 +95,28 @@ use core::fmt;
 
 use crate::codec::forward::{ANSWERED_HEADER, FORWARDED_HEADER};
 use crate::codec::peer::MAX_HEADER;
-use crate::raft::{DiskId, NodeId, PACKED_HEADER, Recovered, Role, SnapshotId, Term};
-use crate::replica::{self, Replica, ReplicaRestorer, Restored, Saves, StateMachine, StateSize};
+use crate::raft::{DiskId, NodeId, PACKED_HEADER, Role, Term};
+use crate::replica::{self, Replica, ReplicaRestorer, Saves, StateMachine, StateSize};
 use crate::rng::Rng;
-use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, Mend, ReadPromises, Recovery, Settings};
+use crate::storage::{Backup, EarlyLoad, Identity, LogWriter, ReadPromises, Recovery, Settings};
 use crate::time::{Micros, Now};
 use digest::Digests;
-use disk::Lane;
+use disk::DiskWork;
 use duplicates::Duplicates;
 use formation::Founding;
 use job::Work;
 use links::Links;
+use notices::Notices;
 use packing::Packing;
 use promises::Promises;
 use requests::Requests;
+use space::Space;
+use standing::Standing;
+use startup::Startup;
+use stop::Stopping;
+use subscriptions::Subscriptions;
+use timers::Timers;
+use transfers::Transfers;
 
 /// The addresses of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -272,76 +286,46 @@ pub struct Node<S: StateMachine> {
     config: Config,
     now: Now,
     phase: Phase,
+    /// The fault with which this node halts at the end of the step.
+    fault: Option<Fault>,
     /// The identity of the directory, once it was read.
     identity: Option<Identity>,
-    founding: Founding,
-    /// What the current formation job writes.
-    forming: Option<Recovered>,
-    /// State that was loaded before recovery knew which snapshot it needs.
-    early: Option<EarlyLoad<ReplicaRestorer<S>>>,
-    /// What [`Self::measure_log_by_restart`] was given.
-    entry_cost: Option<u64>,
-    is_thrifty: bool,
-    /// The result of recovery, while the snapshot is being loaded.
-    loading: Option<(Recovered, Mend)>,
-    /// What the replica starts from, while the directory is being repaired.
-    repairing: Option<(Recovered, Option<Restored<S>>)>,
-    /// Whether all founders are known to be formed, so that the core may campaign.
-    complete: bool,
     member: Option<Member<S>>,
-    links: Links,
-    /// Peers that reject this node's identity.
-    rejected_by: BTreeSet<NodeId>,
-    /// Peers of release 0.1.0 that believe this node's disk was set back.
-    suspected_by: BTreeSet<NodeId>,
-    /// Processes that use the id of a peer whose process may still run.
-    duplicates: Duplicates,
-    /// What the disks of all members must not forget.
-    promises: Promises,
-    /// If this process has founded the cluster: the last term in which it raised the version for
-    /// that.
-    founded: Option<Term>,
-    /// The reason for which this node halts, once it is written to the disk.
-    pending_fault: Option<Fault>,
-    /// Peers for which this node is not a member.
-    unknown_to: BTreeSet<NodeId>,
-    /// Since when peers say that this node was removed, while no leader disagrees.
-    removed_since: Option<Micros>,
-    roster: Arc<Roster>,
-    /// Rejections that were logged already.
-    warnings: VecDeque<String>,
-    presence: notices::Presence,
-    /// The number of missing founders that was logged last.
-    awaited: Option<usize>,
-    /// The newest change of the catalog that the recovered log or a peer has named.
-    awaited_amendment: Option<crate::raft::LogId>,
-    requests: Requests,
-    subscriptions: subscriptions::Subscriptions,
-    /// Until there is a replica.
-    runner: Option<Box<dyn replica::Runner<S>>>,
-    packing: Packing,
-    digests: Digests,
-    lane: Lane,
-    /// The snapshot that each follower receives. Its file is kept.
-    sending: BTreeMap<NodeId, SnapshotId>,
-    /// The snapshot whose file is being verified.
-    checking: Option<SnapshotId>,
-    /// The snapshot that a leader sends, and how many were begun.
-    receiving: Option<transfers::Receiving<S>>,
-    receptions: u64,
+    // As the replica last reported them.
     role: Role,
     term: Term,
     leader: Option<NodeId>,
+
+    // Start and stop.
+    startup: Startup<S>,
+    founding: Founding,
+    stopping: Option<Stopping>,
+
+    // Peers.
+    links: Links,
+    roster: Arc<Roster>,
+    standing: Standing,
+    duplicates: Duplicates,
+    promises: Promises,
+    digests: Digests,
+    packing: Packing,
+
+    // Clients.
+    requests: Requests,
+    subscriptions: Subscriptions,
+    /// The newest change of the catalog that the recovered log or a peer has named.
+    awaited_amendment: Option<crate::raft::LogId>,
+
+    // The disk.
+    disk: DiskWork,
+    space: Space<S>,
+    transfers: Transfers<S>,
+
+    timers: Timers,
+    notices: Notices,
     counters: Counters,
-    applied_at_start: u64,
-    timers: timers::Timers,
-    fault: Option<Fault>,
-    stopping: Option<stop::Stopping>,
-    stopped: bool,
-    // Empty between steps. Kept for its memory.
+    /// Events for the replica. Empty between steps, and kept for its memory.
     inbox: Vec<replica::Event<S>>,
-    /// Writes that wait for the next log segment.
-    waiting_for_space: Vec<replica::Event<S>>,
     /// Taken out while the actions of the replica are performed. Boxed, because they are large.
     outbox: Option<Box<replica::Actions<S>>>,
 }
@@ -375,55 +359,37 @@ impl<S: StateMachine> Node<S> {
         // The core has its own random numbers.
         let rng = Rng::stream(config.raft.seed, own.0.rotate_left(32));
         let configured = config.founders.iter().map(|(id, at)| (*id, at.peer.clone())).collect();
+        let founding = Founding::new(own, &config.founders);
         Ok(Self {
-            founding: Founding::new(own, &config.founders),
             config,
             now,
             phase: Phase::Recovering,
+            fault: None,
             identity: None,
-            forming: None,
-            early: None,
-            entry_cost: None,
-            is_thrifty: false,
-            loading: None,
-            repairing: None,
-            complete: false,
             member: None,
-            links: Links::new(own, configured, rng),
-            rejected_by: BTreeSet::new(),
-            suspected_by: BTreeSet::new(),
-            duplicates: Duplicates::new(),
-            promises: Promises::default(),
-            founded: None,
-            pending_fault: None,
-            unknown_to: BTreeSet::new(),
-            removed_since: None,
-            roster: Arc::default(),
-            warnings: VecDeque::new(),
-            presence: notices::Presence::default(),
-            awaited: None,
-            awaited_amendment: None,
-            requests: Requests::default(),
-            subscriptions: subscriptions::Subscriptions::default(),
-            runner: None,
-            packing: Packing::default(),
-            digests: Digests::default(),
-            lane: Lane::default(),
-            sending: BTreeMap::new(),
-            checking: None,
-            receiving: None,
-            receptions: 0,
             role: Role::Follower,
             term: 0,
             leader: None,
-            counters: Counters::default(),
-            applied_at_start: 0,
-            timers: timers::Timers::default(),
-            fault: None,
+            startup: Startup::new(),
+            founding,
             stopping: None,
-            stopped: false,
+            links: Links::new(own, configured, rng),
+            roster: Arc::default(),
+            standing: Standing::default(),
+            duplicates: Duplicates::default(),
+            promises: Promises::default(),
+            digests: Digests::default(),
+            packing: Packing::default(),
+            requests: Requests::default(),
+            subscriptions: Subscriptions::default(),
+            awaited_amendment: None,
+            disk: DiskWork::default(),
+            space: Space::new(),
+            transfers: Transfers::new(),
+            timers: Timers::default(),
+            notices: Notices::default(),
+            counters: Counters::default(),
             inbox: Vec::new(),
-            waiting_for_space: Vec::new(),
             outbox: None,
         })
     }
@@ -431,13 +397,13 @@ impl<S: StateMachine> Node<S> {
     /// Lets the log on disk grow beyond [`Config::snapshot_log_bytes`] as long as a restart takes no
     /// longer: see [`Replica::measure_log_by_restart`]. Call this before the first step.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
-        self.entry_cost = Some(entry_cost);
+        self.startup.entry_cost = Some(entry_cost);
     }
 
     /// Sends sequential writes to some peers in batches: see
     /// [`Replica::set_thrifty`].
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
-        self.is_thrifty = is_thrifty;
+        self.startup.is_thrifty = is_thrifty;
         if let Some(member) = &mut self.member {
             member.replica.set_thrifty(is_thrifty);
         }
@@ -445,7 +411,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Lets `runner` run scripts: see [`Replica::run_scripts`]. Call this before the first step.
     pub fn run_scripts(&mut self, runner: Box<dyn replica::Runner<S>>) {
-        self.runner = Some(runner);
+        self.startup.runner = Some(runner);
     }
 
     /// Steps a batch of events and adds the actions to `out`.
@@ -481,7 +447,7 @@ impl<S: StateMachine> Node<S> {
     /// Whether the disk has no space for the log. Then a leader refuses writes, and a follower
     /// accepts no entries.
     pub fn is_disk_full(&self) -> bool {
-        self.lane.full
+        self.space.is_full
     }
 
     /// The replica, once the directory belongs to a member.
@@ -501,7 +467,7 @@ impl<S: StateMachine> Node<S> {
             size = replica.state().size();
             load = replica.load();
             saves = replica.saves();
-            counters.applied = replica.context().index.saturating_sub(self.applied_at_start);
+            counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start);
         }
         let own = self.config.raft.id;
         Status {

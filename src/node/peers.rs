@@ -1,28 +1,18 @@
 //! Connections to other nodes: the handshake, and the frames after it.
 
-use alloc::collections::BTreeSet;
 use alloc::format;
-use alloc::string::String;
-use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::handshake::{Known, Rejection, check_peer, foreign_cluster};
 use super::links::{Incarnation, Stage};
-use super::{Action, Actions, Fault, LinkId, Node, Roster};
+use super::{Action, Actions, LinkId, Node};
 use crate::codec::announcement::Announcement;
 use crate::codec::frame::FrameError;
 use crate::codec::peer::{Facts, PeerMessage, Severity};
-use crate::raft::{LogIndex, Message, NodeId, SnapshotProgress};
+use crate::raft::{Message, NodeId, SnapshotProgress};
 use crate::replica::{self, StateMachine};
-
-/// The number of warnings that are remembered, so that they are not repeated.
-const MAX_WARNINGS: usize = 16;
-
-/// The most nodes that are remembered as waiting to be added.
-const MAX_APPLICANTS: usize = 16;
 
 impl<S: StateMachine> Node<S> {
     /// A connection is open. The side that dialled sends the first greeting. This node closes every
@@ -148,7 +138,7 @@ impl<S: StateMachine> Node<S> {
     /// were lost. The connection stays, because it also carries heartbeats and votes.
     #[cold]
     fn unknown_entry_kind(&mut self, peer: NodeId, kind: u32, out: &mut Actions<S>) {
-        self.warn_once(
+        self.notices.warn_once(
             format!(
                 "node {peer} sends entries of kind {kind}, which this build does not know; start \
                  node {} with a newer build",
@@ -184,7 +174,7 @@ impl<S: StateMachine> Node<S> {
         let founders = self.founding.hash();
         let commit = self.member.as_ref().map_or(0, |member| member.replica.raft().status().commit);
         let is_same_cluster = cluster.is_some() && facts.cluster == cluster;
-        let may_be_rolled_back = is_same_cluster && self.may_have_forgotten(facts.disk);
+        let may_be_rolled_back = is_same_cluster && self.promises.may_have_forgotten(facts.disk);
         let is_authoritative = self.member.is_none() || (self.is_member_at(commit) && !may_be_rolled_back);
         let is_joining = self.founding.is_joining() && self.member.is_none();
         let (own, has_leader) = (self.config.raft.id, self.leader.is_some());
@@ -252,14 +242,12 @@ impl<S: StateMachine> Node<S> {
         if self.links.set_incarnation(peer, incarnation) && self.member.is_some() {
             self.inbox.push(replica::Event::Restarted { peer });
         }
-        self.rejected_by.remove(&peer);
-        self.unknown_to.remove(&peer);
-        self.suspected_by.remove(&peer);
-        self.warnings.clear();
-        if !self.complete {
+        self.standing.accepted_by(peer);
+        self.notices.forget_warnings();
+        if !self.founding.is_complete {
             self.founding.learn(peer, facts.disk, facts.cluster);
             if self.member.is_none() {
-                self.log_missing_founders(out);
+                self.notices.log_missing_founders(&self.founding, out);
             }
             self.advance_formation(out);
             if facts.complete && facts.cluster == cluster && cluster.is_some() {
@@ -282,91 +270,11 @@ impl<S: StateMachine> Node<S> {
 
     fn send_rejection(&mut self, link: LinkId, rejection: Rejection, out: &mut Actions<S>) {
         let Rejection { text, severity } = rejection;
-        self.warn_once(format!("refused: {text}"), out);
+        self.notices.warn_once(format!("refused: {text}"), out);
         // Only a member of a formed cluster can make a node halt.
         let formed = self.identity.is_some_and(|identity| identity.cluster.is_some());
         let severity = if formed { severity } else { Severity::Retry };
         self.send_handshake(link, &PeerMessage::Refuse { text, severity }, out);
-    }
-
-    /// Logs a warning unless it was logged recently. Retries would repeat it every second.
-    pub(super) fn warn_once(&mut self, text: String, out: &mut Actions<S>) {
-        if self.warnings.contains(&text) {
-            return;
-        }
-        out.warn(text.clone());
-        self.warnings.push_back(text);
-        if self.warnings.len() > MAX_WARNINGS {
-            self.warnings.pop_front();
-        }
-    }
-
-    /// A peer rejects this node. Decides whether this node halts.
-    ///
-    /// A peer that is behind may be wrong about disks and clusters, so a majority of the peers has
-    /// to agree. One peer is enough if it has committed at least as much as this node, whose
-    /// committed configuration names this disk: there is only one log, so that peer is not behind.
-    ///
-    /// The same holds if the peer says that this node is not a member. But this node may have been
-    /// added again, so a leader gets two election timeouts to make contact.
-    ///
-    /// A proof about this very disk counts by itself. The exception is a peer of release 0.1.0
-    /// (`is_legacy`), which compares a possibly delayed handshake with what it has learned since.
-    /// Only its second rejection in a row counts.
-    #[cold]
-    fn rejected(
-        &mut self,
-        peer: NodeId,
-        text: String,
-        severity: Severity,
-        is_legacy: bool,
-        out: &mut Actions<S>,
-    ) {
-        self.warn_once(format!("node {peer} refuses this node: {text}"), out);
-        let fenced = match severity {
-            Severity::Retry => false,
-            Severity::Stranger(index) => {
-                self.unknown_to.insert(peer);
-                self.give_up_founding(out);
-                if (self.was_member_before(index) || self.is_removal_confirmed()) && self.leader.is_none() {
-                    let since = *self.removed_since.get_or_insert(self.now.mono);
-                    if self.now.mono.saturating_sub(since) >= 2 * self.config.raft.election_timeout {
-                        self.fault = Some(self.removal_fault());
-                    }
-                }
-                false
-            }
-            Severity::Replaced(index) if self.member.is_some() => self.was_member_before(index),
-            Severity::Identity | Severity::Replaced(_) => {
-                self.rejected_by.insert(peer);
-                2 * self.rejected_by.len() > self.links.peers().count()
-            }
-            Severity::Proof => !is_legacy || !self.suspected_by.insert(peer),
-        };
-        if fenced {
-            self.fault = Some(Fault::Fenced(text));
-        }
-    }
-
-    /// Whether this node has seen its removal in the log, and most peers confirm it. Then it was
-    /// not added again, because most of them would know that.
-    fn is_removal_confirmed(&self) -> bool {
-        let was_removed = self.member.as_ref().is_some_and(|member| member.replica.raft().was_removed());
-        was_removed && 2 * self.unknown_to.len() > self.links.peers().count()
-    }
-
-    /// Whether a configuration that is committed at or before `index` names this disk as a member.
-    fn was_member_before(&self, index: LogIndex) -> bool {
-        let Some(member) = &self.member else { return false };
-        let commit = member.replica.raft().status().commit;
-        commit <= index && self.is_member_at(commit)
-    }
-
-    /// Whether the configuration in force at `commit`, which is committed, names this disk.
-    fn is_member_at(&self, commit: LogIndex) -> bool {
-        let Some(member) = &self.member else { return false };
-        let raft = member.replica.raft();
-        raft.configurations(commit).next().is_some_and(|c| c.names(self.config.raft.id, raft.disk()))
     }
 
     /// Handles a message from a peer that has completed the handshake.
@@ -468,85 +376,6 @@ impl<S: StateMachine> Node<S> {
             self.counters.frames_out += 1;
             out.push(Action::Send { link, frame: frame.clone() });
         }
-    }
-
-    /// Updates the table of peers from the configurations in force, or from the founders before
-    /// there is one.
-    pub(super) fn update_peers(&mut self, out: &mut Actions<S>) {
-        self.update_roster();
-        let members = self.member.as_ref().map(|member| member.replica.raft().acquaintances());
-        let now = self.now.mono;
-        let gone = match members.filter(|members| !members.is_empty()) {
-            Some(members) => {
-                let peers = members.iter().map(|(id, member)| (*id, member.peer_address.as_str()));
-                self.links.set_peers(peers, self.leader, now)
-            }
-            None => {
-                let peers = self.config.founders.iter().map(|(id, at)| (*id, at.peer.as_str()));
-                self.links.set_peers(peers, self.leader, now)
-            }
-        };
-        for link in gone {
-            out.push(Action::CloseLink { link });
-            self.forwards_lost(link, out);
-        }
-    }
-
-    /// Records a node whose disk belongs to no cluster and that greets a formed one: it can be
-    /// added.
-    fn note_applicant(&mut self, facts: &Facts) {
-        if facts.cluster.is_some() || self.member.is_none() {
-            return;
-        }
-        let is_member = |member: &crate::raft::Member| member.disk == facts.disk;
-        let known = self.roster.configuration.members.get(&facts.node).is_some_and(is_member);
-        if known || self.roster.applicants.get(&facts.node) == Some(&facts.disk) {
-            return;
-        }
-        let roster = Arc::make_mut(&mut self.roster);
-        if roster.applicants.len() >= MAX_APPLICANTS {
-            roster.applicants.pop_first();
-        }
-        roster.applicants.insert(facts.node, facts.disk);
-    }
-
-    /// Copies the current configuration into the roster, and drops applicants that have become
-    /// members.
-    fn update_roster(&mut self) {
-        let Some(member) = &self.member else { return };
-        let configuration = member.replica.raft().configuration().clone();
-        let waits = |id: &NodeId, disk: &crate::raft::DiskId| {
-            configuration.members.get(id).is_none_or(|member| member.disk != *disk)
-        };
-        let mut applicants = self.roster.applicants.clone();
-        applicants.retain(|id, disk| waits(id, disk));
-        self.roster = Arc::new(Roster { configuration, applicants });
-    }
-
-    /// The membership has changed. Drops the state kept for former peers, and closes connections
-    /// whose disk is not the member's. Such a peer was accepted when this node knew no disks or an
-    /// older one. It is checked again when it reconnects.
-    pub(super) fn configuration_changed(&mut self, out: &mut Actions<S>) {
-        self.update_peers(out);
-        let members = &self.roster.configuration.members;
-        let is_other = |peer: &NodeId| {
-            let disk = self.links.incarnation(*peer).map(|incarnation| incarnation.disk);
-            members.get(peer).is_some_and(|member| disk != Some(member.disk))
-        };
-        let others: Vec<_> =
-            self.links.open().filter(|(peer, _)| is_other(peer)).map(|(_, link)| link).collect();
-        for link in others {
-            self.close_link(link, out);
-        }
-        let peers: BTreeSet<NodeId> = self.links.peers().collect();
-        let gone: Vec<NodeId> = self.sending.keys().filter(|peer| !peers.contains(peer)).copied().collect();
-        for peer in gone {
-            self.pin(peer, None);
-        }
-        self.rejected_by.retain(|peer| peers.contains(peer));
-        self.suspected_by.retain(|peer| peers.contains(peer));
-        self.unknown_to.retain(|peer| peers.contains(peer));
-        self.check_removed();
     }
 
     /// Dials the peers that are due.

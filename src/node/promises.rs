@@ -46,6 +46,8 @@ pub(super) struct Promises {
     began_alone: bool,
     /// The first connection of this process to each disk, up to [`MAX_FIRST_LINKS`] of them.
     first_links: BTreeMap<DiskId, LinkId>,
+    /// The fault with which this node halts as soon as the broken promise is stored.
+    pending_fault: Option<Fault>,
 }
 
 /// The most disks whose first connection is remembered. Further ones count as met before.
@@ -86,6 +88,30 @@ impl Promises {
     fn of(&self, disk: DiskId) -> Option<&Promise> {
         self.known.get(&disk)
     }
+
+    /// Whether the stored promises were read.
+    pub(super) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    /// Whether the file is being written.
+    pub(super) fn is_writing(&self) -> bool {
+        self.file == FileState::InProgress
+    }
+
+    /// Whether the disk `witness` may belong to a member that this node has forgotten. A sole voter
+    /// that was rolled back looks healthy to itself, so it cannot distinguish that from a removal
+    /// before its start.
+    pub(super) fn may_have_forgotten(&self, witness: DiskId) -> bool {
+        planted!("sole-voter-stops-its-witnesses" => return false);
+        self.began_alone && self.is_first(witness, None)
+    }
+
+    /// Whether this node has found a broken promise, and only waits for it to be stored.
+    #[inline]
+    pub(super) fn is_halting(&self) -> bool {
+        self.pending_fault.is_some()
+    }
 }
 
 impl<S: StateMachine> Node<S> {
@@ -93,7 +119,8 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn promises_read(&mut self, found: Result<FoundPromises, DiskError>, out: &mut Actions<S>) {
         // An unreadable file is written again. Peers still report the promises of this disk.
         if let Err(error) = &found {
-            self.warn_once(format!("could not read the stored promises of the members' disks: {error}"), out);
+            self.notices
+                .warn_once(format!("could not read the stored promises of the members' disks: {error}"), out);
         }
         self.promises.found = Some(found.unwrap_or_default());
         self.open_promises();
@@ -114,16 +141,6 @@ impl<S: StateMachine> Node<S> {
         if let Some(what) = self.promises.of(identity.disk).and_then(|promise| self.broken_promise(promise)) {
             self.fault = Some(self.rollback_fault("this directory itself", what));
         }
-    }
-
-    /// Whether the stored promises were read.
-    pub(super) fn knows_promises(&self) -> bool {
-        self.promises.is_open
-    }
-
-    /// Whether the file is being written.
-    pub(super) fn writes_promises(&self) -> bool {
-        self.promises.file == FileState::InProgress
     }
 
     /// Sends the first messages on a new connection: the promise of the peer's disk, and that of
@@ -152,14 +169,6 @@ impl<S: StateMachine> Node<S> {
         if let Some((disk, &promise)) = disk.and_then(|disk| Some((disk, self.promises.of(disk)?))) {
             self.send_on(link, &PeerMessage::Promised { disk, promise }, out);
         }
-    }
-
-    /// Whether the disk `witness` may belong to a member that this node has forgotten. A sole voter
-    /// that was rolled back looks healthy to itself, so it cannot distinguish that from a removal
-    /// before its start.
-    pub(super) fn may_have_forgotten(&self, witness: DiskId) -> bool {
-        planted!("sole-voter-stops-its-witnesses" => return false);
-        self.promises.began_alone && self.promises.is_first(witness, None)
     }
 
     /// A peer reports the promise of a disk: its own, or this node's.
@@ -269,13 +278,14 @@ impl<S: StateMachine> Node<S> {
         self.promises.file = if written.is_ok() { FileState::Idle } else { FileState::Failed };
         if let Err(error) = written {
             self.promises.is_dirty = true;
-            self.warn_once(format!("could not store the promises of the members' disks: {error}"), out);
+            self.notices
+                .warn_once(format!("could not store the promises of the members' disks: {error}"), out);
         }
     }
 
     /// Halts as soon as the reason is stored. The node does nothing else from here on.
     fn record_and_halt(&mut self, fault: Fault, out: &mut Actions<S>) {
-        self.pending_fault = Some(fault);
+        self.promises.pending_fault = Some(fault);
         self.halt_once_recorded(out);
     }
 
@@ -283,7 +293,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn halt_once_recorded(&mut self, out: &mut Actions<S>) {
         self.write_promises(out);
         if self.promises.file != FileState::InProgress {
-            self.fault = self.pending_fault.take();
+            self.fault = self.promises.pending_fault.take();
         }
     }
 

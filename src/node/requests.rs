@@ -1,30 +1,26 @@
 //! Requests from their arrival to their single answer.
+//!
+//! A client's request is in one of three places: in the queue (`queue.rs`), in this node's replica,
+//! or at the leader (`forward.rs`). This file admits requests, records where each one is, and ends
+//! them.
 
+mod queue;
 mod reads;
 mod refusals;
 mod tags;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use self::queue::Queue;
 use self::reads::LocalRead;
 use self::refusals::Refusals;
 use self::tags::Tagged;
 use super::{Action, Actions, LinkId, Node, Phase, RequestId};
 use crate::codec::forward::{Answered, payload};
-use crate::raft::{self, NodeId, Role, Term};
+use crate::raft::{self, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
-
-/// The most requests that wait for a leader.
-const MAX_QUEUED: usize = 4096;
-
-/// The most bytes of requests that wait for a leader.
-const MAX_QUEUED_BYTES: usize = 32 << 20;
-
-/// Requests wait for a leader for this many election timeouts: one to notice its loss, one to elect
-/// the next, and as much again.
-const QUEUE_TIMEOUTS: u64 = 4;
 
 /// All requests in progress.
 #[derive(Debug, Default)]
@@ -37,9 +33,7 @@ pub(super) struct Requests {
     local_reads: BTreeMap<Tag, LocalRead>,
     /// Until this time, reads are forwarded to the leader.
     forward_reads_until: Option<Micros>,
-    /// Requests that wait for a leader, in order.
-    held: VecDeque<Held>,
-    held_bytes: usize,
+    queue: Queue,
     /// Forwarded requests, by the tag that the leader echoes.
     pub(super) sent: BTreeMap<Tag, Sent>,
     /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
@@ -53,9 +47,6 @@ pub(super) struct Requests {
     write_bytes: usize,
     /// A write up to this tag was answered as undetermined. The core may still count its bytes.
     undetermined_up_to: Option<Tag>,
-    /// Whether writes in the inbox have waited for space. Earlier ones may have been refused
-    /// meanwhile.
-    pub(super) have_waited: bool,
     /// No later than the first deadline of a request that is queued, forwarded or waits for space.
     expires: Option<Micros>,
 }
@@ -86,17 +77,6 @@ impl From {
     }
 }
 
-/// A request that waits for a leader.
-#[derive(Debug)]
-pub(super) struct Held {
-    pub(super) id: RequestId,
-    pub(super) epoch: u32,
-    pub(super) deadline: Micros,
-    /// When it is refused if there is still no leader.
-    pub(super) until: Micros,
-    pub(super) request: Request,
-}
-
 /// A request that was forwarded to the leader.
 #[derive(Debug)]
 pub(super) struct Sent {
@@ -107,18 +87,6 @@ pub(super) struct Sent {
     pub(super) term: Term,
     /// The request itself if it is a read, which may be retried.
     pub(super) read: Option<Request>,
-}
-
-/// Where requests go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Destination {
-    Here,
-    Link {
-        link: LinkId,
-        term: Term,
-    },
-    /// This other node leads, and forwarding is off.
-    Elsewhere(NodeId),
 }
 
 pub(super) fn is_write(request: &Request) -> bool {
@@ -139,18 +107,13 @@ pub(super) fn is_write(request: &Request) -> bool {
     }
 }
 
-/// Whether only the leader's own clients may send this request. It is never forwarded.
-fn is_administration(request: &Request) -> bool {
-    matches!(request, Request::Reconfigure(_) | Request::Transfer(_) | Request::Raise(_))
-}
-
 fn write_len(request: &Request) -> usize {
     if is_write(request) { payload(request).len() + ENTRY_OVERHEAD } else { 0 }
 }
 
 impl Requests {
     pub(super) fn in_progress(&self) -> usize {
-        self.local.len() + self.held.len() + self.sent.len()
+        self.local.len() + self.queue.len() + self.sent.len()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -287,9 +250,7 @@ impl<S: StateMachine> Node<S> {
             self.step_request(origin, deadline, request);
             return;
         }
-        let hold = self.config.raft.election_timeout.saturating_mul(QUEUE_TIMEOUTS);
-        let until = deadline.min(now.saturating_add(hold));
-        self.hold(Held { id, epoch, deadline, until, request });
+        self.enqueue(id, epoch, deadline, request);
     }
 
     fn check_request(&self, request: &Request) -> Option<Refused> {
@@ -300,138 +261,6 @@ impl<S: StateMachine> Node<S> {
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
             Request::Amend(_) if !self.version().has_catalog() => Some(Refused::NotRaised),
             _ => long.then_some(Refused::TooLarge),
-        }
-    }
-
-    pub(super) fn hold(&mut self, held: Held) {
-        self.requests.held_bytes += payload(&held.request).len();
-        self.requests.held.push_back(held);
-    }
-
-    fn destination(&self) -> Option<Destination> {
-        self.member.as_ref()?;
-        if self.role == Role::Leader {
-            // During a leadership transfer, requests wait for its result.
-            let is_transferring =
-                self.member.as_ref().is_some_and(|m| m.replica.raft().transferring().is_some());
-            return (!is_transferring).then_some(Destination::Here);
-        }
-        let leader = self.leader.filter(|leader| *leader != self.config.raft.id)?;
-        if !self.config.forward {
-            return Some(Destination::Elsewhere(leader));
-        }
-        self.links.link_of(leader).map(|link| Destination::Link { link, term: self.term })
-    }
-
-    /// Passes the queued requests to the leader in order, if it can be reached.
-    pub(super) fn dispatch(&mut self, out: &mut Actions<S>) {
-        if self.requests.held.is_empty() {
-            return;
-        }
-        if self.awaits_catalog() {
-            return self.refuse_all_held(Refused::NoLeader, out);
-        }
-        let Some(destination) = self.destination() else {
-            return if self.is_outsider() {
-                self.refuse_all_held(Refused::NoLeader, out)
-            } else {
-                self.bound_held(out)
-            };
-        };
-        if matches!(destination, Destination::Link { .. }) {
-            self.resume_local_reads();
-        }
-        let mut forwards = Vec::new();
-        // Visit each request once. Those that must keep waiting go to the back, in order.
-        for _ in 0..self.requests.held.len() {
-            let Some(held) = self.requests.held.pop_front() else { break };
-            if self.requests.unsettled.contains_key(&held.id.connection) {
-                self.requests.held.push_back(held);
-                continue;
-            }
-            self.requests.held_bytes -= payload(&held.request).len().min(self.requests.held_bytes);
-            let Held { id, epoch, deadline, request, .. } = held;
-            let write = is_write(&request);
-            if write && self.requests.refusals.contain(id.connection, epoch) {
-                self.answer(id, epoch, write, Outcome::Refused(Refused::AfterRefusal), out);
-                continue;
-            }
-            match destination {
-                Destination::Link { .. } if is_administration(&request) => {
-                    let leader = self.leader.map_or(Refused::NoLeader, Refused::NotLeader);
-                    self.answer(id, epoch, write, Outcome::Refused(leader), out);
-                }
-                Destination::Here => match self.resolve_raise(request) {
-                    Ok(request) => {
-                        let origin = Origin { from: From::Client(id), epoch, write: write_len(&request) };
-                        self.step_request(origin, deadline, request);
-                    }
-                    Err(refused) => self.answer(id, epoch, write, Outcome::Refused(refused), out),
-                },
-                Destination::Link { .. }
-                    if request == Request::ReadIndex
-                        || (matches!(request, Request::Read(_) | Request::Barrier)
-                            && self.requests.forward_reads_until.is_none()) =>
-                {
-                    let origin = Origin { from: From::Client(id), epoch, write: 0 };
-                    let tag = self.step_request(origin, deadline, request.clone());
-                    let since = self.now.mono;
-                    self.requests.local_reads.insert(tag, LocalRead { since, deadline, request });
-                    self.requests.wake_by(since.saturating_add(self.slow_read_timeout()));
-                }
-                // This node is too slow for reads, and no other node can pass a barrier for it.
-                Destination::Link { .. } if request == Request::Barrier => {
-                    self.answer(id, epoch, write, Outcome::Refused(Refused::TimedOut), out);
-                }
-                Destination::Elsewhere(_) if matches!(request, Request::Barrier | Request::ReadIndex) => {
-                    self.step_request(Origin { from: From::Client(id), epoch, write: 0 }, deadline, request);
-                }
-                Destination::Link { link, term } => {
-                    let read = matches!(request, Request::Read(_)).then(|| request.clone());
-                    let sent = Sent { id, epoch, deadline, link, term, read };
-                    forwards.push(self.forward(sent, request));
-                }
-                Destination::Elsewhere(leader) => {
-                    self.answer(id, epoch, write, Outcome::Refused(Refused::NotLeader(leader)), out);
-                }
-            }
-        }
-        if let Destination::Link { link, term } = destination {
-            self.send_forwards(link, term, forwards, out);
-        }
-        self.bound_held(out);
-    }
-
-    /// Queues a read again for the current or next leader, before later reads of its connection.
-    pub(super) fn retry_read(&mut self, id: RequestId, epoch: u32, deadline: Micros, request: Request) {
-        let is_later = |held: &Held| held.id.connection == id.connection && held.id.number > id.number;
-        let held = &mut self.requests.held;
-        let at = held.iter().position(is_later).unwrap_or(held.len());
-        self.requests.held_bytes += payload(&request).len();
-        held.insert(at, Held { id, epoch, deadline, until: deadline, request });
-    }
-
-    /// Whether this node or most of its peers consider it a non-member. Then no leader will contact
-    /// it.
-    fn is_outsider(&self) -> bool {
-        let Some(member) = &self.member else {
-            return self.phase == Phase::Forming && self.founding.is_joining();
-        };
-        let known = member.replica.raft().acquaintances();
-        let is_absent = !known.is_empty() && !known.contains_key(&self.config.raft.id);
-        is_absent || 2 * self.unknown_to.len() > self.links.peers().count()
-    }
-
-    /// Keeps the queue within its limits. The newest requests are refused, so that no pipeline
-    /// loses one from its middle.
-    fn bound_held(&mut self, out: &mut Actions<S>) {
-        while self.requests.held.len() > MAX_QUEUED || self.requests.held_bytes > MAX_QUEUED_BYTES {
-            let Some(Held { id, epoch, request, .. }) = self.requests.held.pop_back() else { break };
-            self.requests.held_bytes -= payload(&request).len().min(self.requests.held_bytes);
-            self.answer(id, epoch, is_write(&request), Outcome::Refused(Refused::Busy), out);
-        }
-        if let Some(until) = self.requests.held.iter().map(|held| held.until).min() {
-            self.requests.wake_by(until);
         }
     }
 
@@ -497,7 +326,7 @@ impl<S: StateMachine> Node<S> {
             && let From::Client(id) = from
             && self.may_retry_read(&outcome)
         {
-            self.retry_read(id, epoch, deadline, request);
+            self.requests.retry_read(id, epoch, deadline, request);
             return self.retry_local_reads();
         }
         if write > 0 {
@@ -562,38 +391,14 @@ impl<S: StateMachine> Node<S> {
         self.requests.expires = None;
         self.forward_slow_reads();
         self.bound_waiting_writes(out);
-        for held in core::mem::take(&mut self.requests.held) {
-            if held.until > now {
-                self.requests.wake_by(held.until);
-                self.requests.held.push_back(held);
-                continue;
-            }
-            self.requests.held_bytes -= payload(&held.request).len().min(self.requests.held_bytes);
-            let write = is_write(&held.request);
-            let late = !write && held.deadline <= now;
-            let refused = if late { Refused::TimedOut } else { Refused::NoLeader };
-            self.answer(held.id, held.epoch, write, Outcome::Refused(refused), out);
-        }
+        self.expire_queued(out);
         self.expire_forwards(out);
-    }
-
-    /// Refuses all queued requests, because this node stops.
-    pub(super) fn refuse_held(&mut self, out: &mut Actions<S>) {
-        self.refuse_all_held(Refused::Stopping, out);
-    }
-
-    fn refuse_all_held(&mut self, refused: Refused, out: &mut Actions<S>) {
-        self.requests.held_bytes = 0;
-        for held in core::mem::take(&mut self.requests.held) {
-            let write = is_write(&held.request);
-            self.answer(held.id, held.epoch, write, Outcome::Refused(refused), out);
-        }
     }
 
     /// Ends all queued and forwarded requests. With `replica_too` it also ends those in the
     /// replica, which cannot answer them any more.
     pub(super) fn end_requests(&mut self, replica_too: bool, out: &mut Actions<S>) {
-        self.refuse_held(out);
+        self.refuse_queued(Refused::Stopping, out);
         self.end_forwards(out);
         while let Some((tag, origin)) = self.requests.local.first().filter(|_| replica_too) {
             let read = origin.write == 0;

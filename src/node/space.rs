@@ -14,6 +14,24 @@ use crate::replica::{self, Outcome, Refused, StateMachine};
 /// The log counts as full if it has no space for this many bytes of entries.
 const MIN_SPACE: usize = 64 << 10;
 
+/// What is known about the log's space, and the writes that wait for it.
+pub(super) struct Space<S: StateMachine> {
+    /// Writes that wait for the next log segment.
+    pub(super) waiting: Vec<replica::Event<S>>,
+    /// Whether writes in the inbox have waited. Earlier ones may have been refused meanwhile.
+    pub(super) have_waited: bool,
+    /// Whether the driver waits for disk space.
+    is_driver_waiting: bool,
+    /// Whether the replica was last notified that the log is full.
+    pub(super) is_full: bool,
+}
+
+impl<S: StateMachine> Space<S> {
+    pub(super) fn new() -> Self {
+        Self { waiting: Vec::new(), have_waited: false, is_driver_waiting: false, is_full: false }
+    }
+}
+
 impl<S: StateMachine> Node<S> {
     /// Notifies the replica whether the log has space for the writes in its inbox, or sets them
     /// aside until that is known.
@@ -23,12 +41,13 @@ impl<S: StateMachine> Node<S> {
         if bytes == 0 {
             return;
         }
-        let has_room = self.waiting_for_space.is_empty() && member.log.has_room(bytes) && !self.lane.waits;
-        if has_room || !member.log.makes_room() || self.lane.waits || self.role != Role::Leader {
+        let has_room =
+            self.space.waiting.is_empty() && member.log.has_room(bytes) && !self.space.is_driver_waiting;
+        if has_room || !member.log.makes_room() || self.space.is_driver_waiting || self.role != Role::Leader {
             return self.set_log_full(!has_room);
         }
         let writes = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { request, .. } if is_write(request));
-        self.waiting_for_space.extend(self.inbox.extract_if(.., writes));
+        self.space.waiting.extend(self.inbox.extract_if(.., writes));
         self.bound_waiting_writes(out);
     }
 
@@ -36,29 +55,29 @@ impl<S: StateMachine> Node<S> {
     /// the disk has turned out to be full.
     pub(super) fn retry_waiting_writes(&mut self) {
         self.timers.replica_woken |= self.replica().is_some_and(|replica| replica.awaits_log_space());
-        self.requests.have_waited |= !self.waiting_for_space.is_empty();
-        self.inbox.splice(0..0, self.waiting_for_space.drain(..));
+        self.space.have_waited |= !self.space.waiting.is_empty();
+        self.inbox.splice(0..0, self.space.waiting.drain(..));
     }
 
     /// Refuses the writes that are past their deadline, and the newest ones if too many bytes wait.
     pub(super) fn bound_waiting_writes(&mut self, out: &mut Actions<S>) {
-        if self.waiting_for_space.is_empty() {
+        if self.space.waiting.is_empty() {
             return;
         }
         let now = self.now.mono;
         let late = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { deadline, .. } if *deadline <= now);
-        let mut refused: Vec<_> = self.waiting_for_space.extract_if(.., late).collect();
+        let mut refused: Vec<_> = self.space.waiting.extract_if(.., late).collect();
         // The core accepts no more than this at once.
         let most = self.config.raft.max_uncommitted_bytes / 2;
-        while self.requests.write_bytes(&self.waiting_for_space) > most {
-            refused.extend(self.waiting_for_space.pop());
+        while self.requests.write_bytes(&self.space.waiting) > most {
+            refused.extend(self.space.waiting.pop());
         }
         for event in refused {
             if let replica::Event::Request { tag, .. } = event {
                 self.finish(tag, Outcome::Refused(Refused::Busy), out);
             }
         }
-        let deadlines = self.waiting_for_space.iter().filter_map(|event| match event {
+        let deadlines = self.space.waiting.iter().filter_map(|event| match event {
             replica::Event::Request { deadline, .. } => Some(*deadline),
             _ => None,
         });
@@ -72,14 +91,14 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn refresh_space(&mut self) {
         if let Some(member) = &self.member {
             let full = member.log.is_starved() && !member.log.has_room(MIN_SPACE);
-            self.set_log_full(full || self.lane.waits);
+            self.set_log_full(full || self.space.is_driver_waiting);
         }
     }
 
     /// The driver reports that the disk is full, or has space again.
     #[cold]
     pub(super) fn disk_room(&mut self, has_room: bool) {
-        self.lane.waits = !has_room;
+        self.space.is_driver_waiting = !has_room;
         self.refresh_space();
     }
 
@@ -93,8 +112,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn set_log_full(&mut self, full: bool) {
-        if full != self.lane.full {
-            self.lane.full = full;
+        if full != self.space.is_full {
+            self.space.is_full = full;
             self.inbox.insert(0, replica::Event::DiskRoom(!full));
         }
     }

@@ -1,88 +1,55 @@
 //! The start of a node: recovery, formation, and the first step of the core.
 
+use alloc::boxed::Box;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use super::job::Work;
 use super::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::codec::peer::{Facts, PeerMessage};
-use crate::raft::{Configuration, HardState, NodeId, Recovered};
-use crate::replica::{Replica, ReplicaRestorer, RestoreError, Restored, StateMachine};
+use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, Term};
+use crate::replica::{Replica, ReplicaRestorer, RestoreError, Restored, Runner, StateMachine};
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
     OpenError, Opened,
 };
 
-impl<S: StateMachine> Node<S> {
-    /// Recovery has read the directory.
-    pub(super) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
-        match opened {
-            Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
-            Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
-            Ok(Opened::Unformed(identity)) => {
-                self.identity = Some(identity);
-                self.founding.learn(identity.node, identity.disk, None);
-                self.enter(Phase::Forming);
-                self.log_missing_founders(out);
-                self.update_peers(out);
-                if !self.is_founder() {
-                    // No member knows this node yet, so it dials at once, whatever its id is.
-                    self.links.redial_now(self.now.mono);
-                }
-                self.advance_formation(out);
-            }
-            Ok(Opened::Formed { identity, recovered, mend, notes }) => {
-                warn_all(notes, out);
-                self.identity = Some(identity);
-                self.founding.learn(identity.node, identity.disk, identity.cluster);
-                self.loading = Some((recovered, mend));
-                self.load_state(out);
-            }
-        }
-    }
+/// What a node carries from one step of its start to the next.
+pub(super) struct Startup<S: StateMachine> {
+    /// State that was loaded before recovery knew which snapshot it needs.
+    early: Option<EarlyLoad<ReplicaRestorer<S>>>,
+    /// The result of recovery, while the snapshot is being loaded.
+    loading: Option<(Recovered, Mend)>,
+    /// What the replica starts from, while the directory is being repaired.
+    repairing: Option<(Recovered, Option<Restored<S>>)>,
+    /// What the current formation job writes.
+    forming: Option<Recovered>,
+    /// The argument of [`Node::measure_log_by_restart`], for the replica.
+    pub(super) entry_cost: Option<u64>,
+    /// The argument of [`Node::set_thrifty`], for the replica.
+    pub(super) is_thrifty: bool,
+    /// The argument of [`Node::run_scripts`], until the replica takes it.
+    pub(super) runner: Option<Box<dyn Runner<S>>>,
+    /// The applied index with which the replica started.
+    pub(super) applied_at_start: LogIndex,
+    /// `Some` while a cluster that this process has founded is still to be raised to the newest
+    /// version: the last term in which this node proposed that, or 0.
+    pub(super) raised_in_term: Option<Term>,
+}
 
-    /// The early load has ended, with or without a usable snapshot.
-    pub(super) fn loaded_early(&mut self, early: EarlyLoad<ReplicaRestorer<S>>, out: &mut Actions<S>) {
-        self.early = Some(early);
-        self.load_state(out);
-    }
-
-    /// Runs once both recovery and the early load have ended. Takes the state that the log
-    /// continues from, or starts a job that loads it.
-    fn load_state(&mut self, out: &mut Actions<S>) {
-        let Some((recovered, mend)) = self.loading.take_if(|_| self.early.is_some()) else { return };
-        let (Some(early), Some(identity)) = (self.early.take(), self.identity) else { return };
-        let Some(snapshot) = recovered.snapshot.clone() else {
-            return self.repair(recovered, None, mend, out);
-        };
-        if let Some(restored) = early.take(&identity, &snapshot) {
-            return self.repair(recovered, Some(restored), mend, out);
-        }
-        // Either the snapshot cannot be loaded, and this job reports why, or a crash came before
-        // the log named the newest snapshot.
-        let file = FileName::snapshot(snapshot.id.last);
-        let load = LoadSnapshot::new(&identity, snapshot, file, ReplicaRestorer::new());
-        self.loading = Some((recovered, mend));
-        out.push(Action::Job(Job::new(Work::Load(load))));
-    }
-
-    /// The state of the recovered snapshot is loaded.
-    pub(super) fn loaded(&mut self, loaded: Result<Restored<S>, LoadError>, out: &mut Actions<S>) {
-        let Some((recovered, mend)) = self.loading.take() else { return };
-        match loaded {
-            Ok(restored) => self.repair(recovered, Some(restored), mend, out),
-            Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
-            Err(LoadError::Restore(RestoreError::Version(_))) => {
-                self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
-            }
-            Err(error) => {
-                let id = self.config.raft.id;
-                self.fault = Some(Fault::Directory(format!(
-                    "the snapshot before the log cannot be loaded: {error}; \
-                     remove node {id} from the cluster and add it again with an empty directory"
-                )));
-            }
+impl<S: StateMachine> Startup<S> {
+    pub(super) fn new() -> Self {
+        Self {
+            early: None,
+            loading: None,
+            repairing: None,
+            forming: None,
+            entry_cost: None,
+            is_thrifty: false,
+            runner: None,
+            applied_at_start: 0,
+            raised_in_term: None,
         }
     }
 
@@ -98,9 +65,96 @@ impl<S: StateMachine> Node<S> {
         out.push(Action::Job(Job::new(Work::Mend(mend))));
     }
 
+    /// Passes on the settings that the driver made before the replica existed.
+    fn configure(&mut self, replica: &mut Replica<S>) {
+        replica.set_thrifty(self.is_thrifty);
+        if let Some(runner) = self.runner.take() {
+            replica.run_scripts(runner);
+        }
+        if let Some(cost) = self.entry_cost {
+            replica.measure_log_by_restart(cost);
+        }
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Recovery has read the directory.
+    pub(super) fn recovered(&mut self, opened: Result<Opened, OpenError>, out: &mut Actions<S>) {
+        match opened {
+            Err(OpenError::Disk(error)) => self.fault = Some(Fault::Disk(error)),
+            Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
+            Ok(Opened::Unformed(identity)) => {
+                self.identity = Some(identity);
+                self.founding.learn(identity.node, identity.disk, None);
+                self.enter(Phase::Forming);
+                self.notices.log_missing_founders(&self.founding, out);
+                self.update_peers(out);
+                if !self.is_founder() {
+                    // No member knows this node yet, so it dials at once, whatever its id is.
+                    self.links.redial_now(self.now.mono);
+                }
+                self.advance_formation(out);
+            }
+            Ok(Opened::Formed { identity, recovered, mend, notes }) => {
+                for note in notes {
+                    out.warn(note);
+                }
+                self.identity = Some(identity);
+                self.founding.learn(identity.node, identity.disk, identity.cluster);
+                self.startup.loading = Some((recovered, mend));
+                self.load_state(out);
+            }
+        }
+    }
+
+    /// The early load has ended, with or without a usable snapshot.
+    pub(super) fn loaded_early(&mut self, early: EarlyLoad<ReplicaRestorer<S>>, out: &mut Actions<S>) {
+        self.startup.early = Some(early);
+        self.load_state(out);
+    }
+
+    /// Runs once both recovery and the early load have ended. Takes the state that the log
+    /// continues from, or starts a job that loads it.
+    fn load_state(&mut self, out: &mut Actions<S>) {
+        let Startup { loading, early, .. } = &mut self.startup;
+        let Some((recovered, mend)) = loading.take_if(|_| early.is_some()) else { return };
+        let (Some(early), Some(identity)) = (early.take(), self.identity) else { return };
+        let Some(snapshot) = recovered.snapshot.clone() else {
+            return self.startup.repair(recovered, None, mend, out);
+        };
+        if let Some(restored) = early.take(&identity, &snapshot) {
+            return self.startup.repair(recovered, Some(restored), mend, out);
+        }
+        // Either the snapshot cannot be loaded, and this job reports why, or a crash came before
+        // the log named the newest snapshot.
+        let file = FileName::snapshot(snapshot.id.last);
+        let load = LoadSnapshot::new(&identity, snapshot, file, ReplicaRestorer::new());
+        self.startup.loading = Some((recovered, mend));
+        out.push(Action::Job(Job::new(Work::Load(load))));
+    }
+
+    /// The state of the recovered snapshot is loaded.
+    pub(super) fn loaded(&mut self, loaded: Result<Restored<S>, LoadError>, out: &mut Actions<S>) {
+        let Some((recovered, mend)) = self.startup.loading.take() else { return };
+        match loaded {
+            Ok(restored) => self.startup.repair(recovered, Some(restored), mend, out),
+            Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
+            Err(LoadError::Restore(RestoreError::Version(_))) => {
+                self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
+            }
+            Err(error) => {
+                let id = self.config.raft.id;
+                self.fault = Some(Fault::Directory(format!(
+                    "the snapshot before the log cannot be loaded: {error}; \
+                     remove node {id} from the cluster and add it again with an empty directory"
+                )));
+            }
+        }
+    }
+
     /// The repair has ended: the directory looks as it does after a clean stop.
     pub(super) fn repaired(&mut self, log: Result<LogWriter, DiskError>, out: &mut Actions<S>) {
-        let Some((recovered, restored)) = self.repairing.take() else { return };
+        let Some((recovered, restored)) = self.startup.repairing.take() else { return };
         match log {
             Ok(log) => self.start_replica(recovered, restored, log, out),
             Err(error) => self.fault = Some(Fault::Disk(error)),
@@ -110,7 +164,7 @@ impl<S: StateMachine> Node<S> {
     /// Founds the cluster on this disk, as soon as every founder's disk is known.
     pub(super) fn advance_formation(&mut self, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
-        if self.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
+        if self.startup.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
             return;
         }
         if let Some((cluster, configuration)) = self.founding.first_configuration() {
@@ -122,7 +176,7 @@ impl<S: StateMachine> Node<S> {
     /// the core of `peer` proves that this node was added with this disk.
     pub(super) fn form_as_added_member(&mut self, peer: NodeId, out: &mut Actions<S>) {
         let Some(identity) = self.identity.filter(|identity| identity.cluster.is_none()) else { return };
-        if self.forming.is_some() || self.phase != Phase::Forming || self.is_founder() {
+        if self.startup.forming.is_some() || self.phase != Phase::Forming || self.is_founder() {
             return;
         }
         let Some(cluster) = self.founding.cluster_of(peer) else { return };
@@ -141,7 +195,11 @@ impl<S: StateMachine> Node<S> {
     /// it.
     pub(super) fn give_up_founding(&mut self, out: &mut Actions<S>) {
         let is_unformed = self.identity.is_some_and(|identity| identity.cluster.is_none());
-        if !is_unformed || self.forming.is_some() || self.phase != Phase::Forming || !self.is_founder() {
+        if !is_unformed
+            || self.startup.forming.is_some()
+            || self.phase != Phase::Forming
+            || !self.is_founder()
+        {
             return;
         }
         self.founding.wait_to_be_added();
@@ -162,13 +220,13 @@ impl<S: StateMachine> Node<S> {
             out.warn(text.into());
         }
         let formation = Formation::new(self.config.storage(), identity, cluster, &recovered);
-        self.forming = Some(recovered);
+        self.startup.forming = Some(recovered);
         out.push(Action::Job(Job::new(Work::Form(formation))));
     }
 
     /// The formation job has ended: the directory belongs to a member, and is synced.
     pub(super) fn formed(&mut self, formed: Result<(Identity, LogWriter), DiskError>, out: &mut Actions<S>) {
-        let Some(mut recovered) = self.forming.take() else { return };
+        let Some(mut recovered) = self.startup.forming.take() else { return };
         let (identity, log) = match formed {
             Ok(formed) => formed,
             Err(error) => {
@@ -176,7 +234,7 @@ impl<S: StateMachine> Node<S> {
                 return;
             }
         };
-        self.founded = self.is_founder().then_some(0);
+        self.startup.raised_in_term = self.is_founder().then_some(0);
         self.identity = Some(identity);
         recovered.life = identity.boots;
         self.founding.learn(identity.node, identity.disk, identity.cluster);
@@ -204,7 +262,8 @@ impl<S: StateMachine> Node<S> {
         self.await_amendment(crate::replica::last_amendment(&recovered.entries));
         let vote = recovered.vote;
         self.term = vote.term;
-        self.applied_at_start = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
+        self.startup.applied_at_start =
+            recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
         let mut replica = match Replica::new(self.config.replica(), recovered, restored, self.now) {
             Ok(replica) => replica,
             Err(error) => {
@@ -217,13 +276,7 @@ impl<S: StateMachine> Node<S> {
             self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: Some(version) }));
             return;
         }
-        replica.set_thrifty(self.is_thrifty);
-        if let Some(runner) = self.runner.take() {
-            replica.run_scripts(runner);
-        }
-        if let Some(cost) = self.entry_cost {
-            replica.measure_log_by_restart(cost);
-        }
+        self.startup.configure(&mut replica);
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.member = Some(Member { replica, log });
@@ -268,10 +321,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Every founder is formed, so the timers of the core start.
     pub(super) fn complete_formation(&mut self, out: &mut Actions<S>) {
-        if self.complete || self.member.is_none() {
+        if self.founding.is_complete || self.member.is_none() {
             return;
         }
-        self.complete = true;
+        self.founding.is_complete = true;
         self.enter(Phase::Running);
         self.timers.replica_woken = true;
         self.timers.housekeep_from(self.now.mono);
@@ -292,7 +345,7 @@ impl<S: StateMachine> Node<S> {
         let identity = self.identity?;
         let last = match (&self.member, identity.cluster) {
             // The stored promises are not read yet, so a rolled-back disk would go unnoticed.
-            (Some(_), _) if !self.knows_promises() => return None,
+            (Some(_), _) if !self.promises.is_open() => return None,
             (Some(member), _) => {
                 let raft = member.replica.raft().status();
                 // While a snapshot replaces the log, `persisted` counts neither the old entries,
@@ -310,13 +363,7 @@ impl<S: StateMachine> Node<S> {
             boots: identity.boots,
             last,
             founders: self.founding.hash(),
-            complete: self.complete,
+            complete: self.founding.is_complete,
         })
-    }
-}
-
-fn warn_all<S: StateMachine>(notes: Vec<String>, out: &mut Actions<S>) {
-    for note in notes {
-        out.warn(note);
     }
 }

@@ -23,7 +23,7 @@ impl<S: StateMachine> Node<S> {
             }
             return;
         }
-        if self.pending_fault.is_some() {
+        if self.promises.is_halting() {
             if let Event::JobDone(job) = event {
                 self.job_done(job, out);
             } else if let Event::Request { id, .. } = event {
@@ -63,7 +63,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Does the work that follows from all events of a batch.
     pub(super) fn finish_batch(&mut self, out: &mut Actions<S>) {
-        if self.pending_fault.is_some() {
+        if self.promises.is_halting() {
             self.halt_once_recorded(out);
             if let Some(fault) = self.fault.take() {
                 self.halt(fault, out);
@@ -91,7 +91,9 @@ impl<S: StateMachine> Node<S> {
             return self.halt(fault, out);
         }
         self.dial(out);
-        self.start_upkeep(out);
+        if let Some(member) = &mut self.member {
+            self.disk.start_upkeep(&mut member.log, out);
+        }
         self.finish_stop(out);
         self.ask_for_wake(out);
     }
@@ -110,7 +112,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.check_space(out);
         let mut inbox = mem::take(&mut self.inbox);
-        if mem::take(&mut self.requests.have_waited) && !planted!("waiting-write-passes-a-refusal") {
+        if mem::take(&mut self.space.have_waited) && !planted!("waiting-write-passes-a-refusal") {
             inbox.retain(|event| !self.refuse_after_refusal(event, out));
         }
         let bounds = |Member { replica, .. }: &Member<S>| {
@@ -232,28 +234,11 @@ impl<S: StateMachine> Node<S> {
             self.update_peers(out);
         }
         if let Some(leader) = leader {
-            self.removed_since = None;
+            self.standing.leader_found();
             self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);
         }
         self.check_removed();
-    }
-
-    /// Halts this node once its removal is committed: members no longer send to it or listen to it.
-    pub(super) fn check_removed(&mut self) {
-        let Some(raft) = self.member.as_ref().map(|member| member.replica.raft()) else { return };
-        if raft.is_removed() {
-            self.fault = Some(self.removal_fault());
-        }
-    }
-
-    /// The fault with which a removed node halts.
-    pub(super) fn removal_fault(&self) -> Fault {
-        Fault::Fenced(format!(
-            "node {} was removed from the cluster; to bring it back, start it with an empty directory and --join, then add \
-             it again",
-            self.config.raft.id
-        ))
     }
 
     /// Answers all pending requests. The node does nothing afterwards.

@@ -7,7 +7,7 @@
 
 use super::{Action, Actions, Node, Phase};
 use crate::raft::Role;
-use crate::replica::{self, Request, StateMachine, Tag};
+use crate::replica::{self, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
 /// Requests in progress have this many election timeouts to end: one for the leadership transfer,
@@ -21,8 +21,25 @@ pub(super) struct Stopping {
     until: Micros,
     /// The leadership transfer in progress.
     transfer: Option<Tag>,
-    /// Whether the replica was notified.
-    is_replica_stopped: bool,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The leadership transfer and the requests may still end by themselves.
+    Draining,
+    /// The replica was notified. The last replies and disk writes are awaited.
+    Flushing,
+    /// `Action::Stopped` was emitted.
+    Stopped,
+}
+
+impl Stopping {
+    /// When the node stops waiting for requests, if it still waits.
+    #[inline]
+    pub(super) fn wake_at(self) -> Option<Micros> {
+        (self.stage == Stage::Draining).then_some(self.until)
+    }
 }
 
 impl<S: StateMachine> Node<S> {
@@ -35,7 +52,7 @@ impl<S: StateMachine> Node<S> {
         // Requests that came earlier in this batch were accepted, so they are passed on.
         self.dispatch(out);
         self.phase = Phase::Stopping;
-        self.refuse_held(out);
+        self.refuse_queued(Refused::Stopping, out);
         let wait = self.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS);
         let until = self.now.mono.saturating_add(wait);
         let leads = self.role == Role::Leader && self.member.is_some();
@@ -44,7 +61,7 @@ impl<S: StateMachine> Node<S> {
             let request = Request::Transfer(None);
             self.inbox.push(replica::Event::Request { tag, client: 0, deadline: until, request });
         }
-        self.stopping = Some(Stopping { until, transfer, is_replica_stopped: false });
+        self.stopping = Some(Stopping { until, transfer, stage: Stage::Draining });
     }
 
     /// Ends the leadership transfer of a stop if `tag` is its request. Returns whether it was.
@@ -59,12 +76,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Stops the replica once the transfer and all requests have ended, or the time is up.
     pub(super) fn advance_stop(&mut self, out: &mut Actions<S>) {
-        let Some(stopping) = self.stopping.filter(|stopping| !stopping.is_replica_stopped) else { return };
+        let Some(stopping) = self.stopping.filter(|stopping| stopping.stage == Stage::Draining) else {
+            return;
+        };
         let done = stopping.transfer.is_none() && self.requests.is_idle();
         if !done && self.now.mono < stopping.until {
             return;
         }
-        self.stopping = Some(Stopping { is_replica_stopped: true, ..stopping });
+        self.stopping = Some(Stopping { stage: Stage::Flushing, ..stopping });
         self.end_requests(false, out);
         // A stopped node's directory is often copied or restored next.
         self.publish_promises(out);
@@ -73,22 +92,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// When the node stops waiting for requests.
-    pub(super) fn stops_at(&self) -> Option<Micros> {
-        self.stopping.filter(|stopping| !stopping.is_replica_stopped).map(|stopping| stopping.until)
-    }
-
     /// Emits `Stopped` once all requests are answered, the log lane is idle and the promises are
     /// stored. Other jobs may be interrupted at any operation, so the node does not wait for them.
     pub(super) fn finish_stop(&mut self, out: &mut Actions<S>) {
-        let is_replica_stopped = self.stopping.is_some_and(|stopping| stopping.is_replica_stopped);
-        if is_replica_stopped
-            && !self.stopped
-            && self.lane.is_quiet()
-            && self.requests.is_idle()
-            && !self.writes_promises()
-        {
-            self.stopped = true;
+        let Some(stopping) = self.stopping.as_mut().filter(|stopping| stopping.stage == Stage::Flushing)
+        else {
+            return;
+        };
+        if self.disk.is_quiet() && self.requests.is_idle() && !self.promises.is_writing() {
+            stopping.stage = Stage::Stopped;
             out.push(Action::Stopped);
         }
     }

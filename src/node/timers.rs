@@ -1,9 +1,9 @@
 //! Combines all timers into one wake-up time.
 
-use super::{Action, Actions, Fault, Node, Phase};
-use crate::codec::peer::PeerMessage;
-use crate::raft::{LogIndex, NodeId, Role};
-use crate::replica::StateMachine;
+use super::stop::Stopping;
+use super::{Action, Actions, Node, Phase};
+use crate::raft::NodeId;
+use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
 
 /// The interval of slow work: idle marks, digests, promises, and upkeep that failed.
@@ -21,19 +21,28 @@ pub(super) struct Timers {
     housekeeping_at: Option<Micros>,
     /// The last `WakeAt` that was emitted and has not fired.
     asked: Option<Micros>,
-    /// The applied index at the last housekeeping. It stays the same on an idle node.
-    applied: LogIndex,
-    /// Whether the warning about ticks that change nothing was logged.
-    has_warned_of_ticks: bool,
 }
-
-/// This many ticks in a row that change nothing indicate a defect.
-const MAX_IDLE_TICKS: u32 = 30;
 
 impl Timers {
     /// Schedules the next housekeeping.
     pub(super) fn housekeep_from(&mut self, now: Micros) {
         self.housekeeping_at = Some(now.saturating_add(HOUSEKEEPING));
+    }
+
+    /// Whether housekeeping is due. If so, the next one is scheduled.
+    #[inline]
+    fn take_housekeeping(&mut self, now: Micros) -> bool {
+        let is_due = self.housekeeping_at.is_some_and(|at| at <= now);
+        if is_due {
+            self.housekeep_from(now);
+        }
+        is_due
+    }
+
+    /// Marks the replica for a `Wake` if its time has come.
+    #[inline]
+    fn fire_replica(&mut self, now: Micros) {
+        self.replica_woken |= self.replica_at.take_if(|at| *at <= now).is_some();
     }
 }
 
@@ -48,13 +57,11 @@ impl<S: StateMachine> Node<S> {
         }
         self.resolve_duplicates(out);
         self.expire_requests(out);
-        if self.timers.housekeeping_at.is_some_and(|at| at <= now) {
-            self.timers.housekeep_from(now);
+        if self.timers.take_housekeeping(now) {
             self.housekeep(out);
         }
-        if self.complete && self.timers.replica_at.is_some_and(|at| at <= now) {
-            self.timers.replica_at = None;
-            self.timers.replica_woken = true;
+        if self.founding.is_complete {
+            self.timers.fire_replica(now);
         }
     }
 
@@ -65,76 +72,11 @@ impl<S: StateMachine> Node<S> {
             self.record_match(peer);
         }
         self.publish_promises(out);
-        self.log_connections(out);
-        self.warn_of_idle_ticks(out);
+        self.notices.log_connections(&self.links, self.now.mono, out);
+        self.notices.warn_of_idle_ticks(self.replica().map_or(0, Replica::ticks_in_vain), out);
         self.close_lingering_guests(out);
         self.check_subscribers(out);
-        if self.role != Role::Leader {
-            return;
-        }
-        let applied = self.member.as_ref().map_or(0, |member| member.replica.context().index);
-        let quiet = core::mem::replace(&mut self.timers.applied, applied) == applied;
-        if let Some((index, digest)) = self.digests.due(quiet) {
-            self.announce(index, digest, out);
-        }
-    }
-
-    /// Warns once about ticks that change nothing. This defect of the state machine costs an entry
-    /// a second.
-    fn warn_of_idle_ticks(&mut self, out: &mut Actions<S>) {
-        let idle_ticks = self.member.as_ref().map_or(0, |member| member.replica.ticks_in_vain());
-        if idle_ticks >= MAX_IDLE_TICKS && !self.timers.has_warned_of_ticks {
-            self.timers.has_warned_of_ticks = true;
-            out.warn(
-                "the state machine has a deadline, but expire() changes nothing when it comes; \
-                 quorate::sim::check_machine shows it in a test"
-                    .into(),
-            );
-        }
-    }
-
-    /// Records the digest of the state if the step applied something (`storage_rows` 21).
-    pub(super) fn sample_digest(&mut self, out: &mut Actions<S>) {
-        let Some(member) = &self.member else { return };
-        let index = member.replica.context().index;
-        if index == self.digests.last_index() {
-            return;
-        }
-        let asked = self.digests.sample(index, member.replica.digest());
-        if let Some((index, digest)) = asked {
-            self.announce(index, digest, out);
-        } else if self.role == Role::Leader
-            && let Some((index, digest)) = self.digests.due(false)
-        {
-            self.announce(index, digest, out);
-        }
-    }
-
-    fn announce(&mut self, index: LogIndex, digest: u128, out: &mut Actions<S>) {
-        self.digests.claim(self.config.raft.id, index, digest);
-        self.broadcast(&PeerMessage::Digest { index, digest }, out);
-        self.compare(index);
-    }
-
-    /// A peer announces its digest.
-    pub(super) fn digest_claimed(
-        &mut self,
-        peer: NodeId,
-        index: LogIndex,
-        digest: u128,
-        out: &mut Actions<S>,
-    ) {
-        match self.digests.claim(peer, index, digest) {
-            Some((index, digest)) => self.announce(index, digest, out),
-            None => self.compare(index),
-        }
-    }
-
-    fn compare(&mut self, index: LogIndex) {
-        let Some(member) = &self.member else { return };
-        if self.digests.diverged(self.config.raft.id, index, member.replica.raft().configuration()) {
-            self.fault = Some(Fault::Diverged { index });
-        }
+        self.housekeep_digests(out);
     }
 
     /// Emits `WakeAt` for the earliest timer, unless that time was asked for already.
@@ -142,14 +84,14 @@ impl<S: StateMachine> Node<S> {
         if self.phase == Phase::Halted {
             return;
         }
-        let replica = self.timers.replica_at.filter(|_| self.complete);
+        let replica = self.timers.replica_at.filter(|_| self.founding.is_complete);
         let times = [
             self.links.wake_at(),
             replica,
             self.timers.housekeeping_at,
             self.requests.expires_at(),
-            self.stops_at(),
-            self.probe_ends_at(),
+            self.stopping.and_then(Stopping::wake_at),
+            self.duplicates.wake_at(),
         ];
         let at = times.into_iter().flatten().min();
         if let Some(at) = at.filter(|_| at != self.timers.asked) {

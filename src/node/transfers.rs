@@ -3,8 +3,8 @@
 //! decisions into jobs and frames.
 
 use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::vec::Vec;
 use core::mem;
 
 use bytes::Bytes;
@@ -15,12 +15,23 @@ use crate::codec::peer::PeerMessage;
 use crate::raft::{Message, NodeId, SnapshotId, SnapshotMeta, Term};
 use crate::replica::{self, Garbage, ReplicaRestorer, Restored, StateMachine};
 use crate::storage::{
-    CheckSnapshot, DiskError, FileName, LoadError, LoadSnapshot, RaiseIdentity, ReadChunk, RemoveFile,
-    WriteChunk,
+    CheckSnapshot, DiskError, FileName, Identity, LoadError, LoadSnapshot, LogWriter, RaiseIdentity,
+    ReadChunk, RemoveFile, WriteChunk,
 };
 
 /// One job loads this many written chunks.
 const CHUNKS_PER_LOAD: u64 = 8;
+
+/// The snapshots that this node sends and receives.
+pub(super) struct Transfers<S: StateMachine> {
+    /// The snapshot that each follower receives. Its file is pinned, so upkeep does not remove it.
+    pub(super) sending: BTreeMap<NodeId, SnapshotId>,
+    /// The snapshot whose file is being verified.
+    checking: Option<SnapshotId>,
+    pub(super) receiving: Option<Receiving<S>>,
+    /// The number of the current reception. Jobs with another number wrote an abandoned file.
+    receptions: u64,
+}
 
 /// A snapshot that is being received. Its state is loaded while the chunks arrive, so that little
 /// is left to load after the last one.
@@ -43,6 +54,72 @@ enum Loading<S: StateMachine> {
     Failed,
 }
 
+impl<S: StateMachine> Transfers<S> {
+    pub(super) fn new() -> Self {
+        Self { sending: BTreeMap::new(), checking: None, receiving: None, receptions: 0 }
+    }
+
+    /// Keeps the file of the snapshot that is sent to `peer`, and releases the previous one.
+    fn pin(&mut self, log: &mut LogWriter, peer: NodeId, snapshot: SnapshotId) {
+        if self.sending.get(&peer) == Some(&snapshot) {
+            return;
+        }
+        log.pin(snapshot);
+        if let Some(older) = self.sending.insert(peer, snapshot) {
+            log.unpin(older);
+        }
+    }
+
+    /// Releases the files of the transfers that `select` chooses by their peer and snapshot.
+    fn unpin(&mut self, log: &mut LogWriter, select: impl Fn(NodeId, SnapshotId) -> bool) {
+        self.sending.retain(|&peer, &mut snapshot| {
+            let is_selected = select(peer, snapshot);
+            if is_selected {
+                log.unpin(snapshot);
+            }
+            !is_selected
+        });
+    }
+
+    /// The reception in progress, if it has this number.
+    fn reception(&mut self, number: u64) -> Option<&mut Receiving<S>> {
+        self.receiving.as_mut().filter(|receiving| receiving.number == number)
+    }
+
+    fn begin_reception(&mut self, identity: Option<&Identity>, snapshot: SnapshotMeta, out: &mut Actions<S>) {
+        self.end_reception(out);
+        let Some(identity) = identity else { return };
+        self.receptions += 1;
+        let load = LoadSnapshot::growing(identity, snapshot.clone(), ReplicaRestorer::new());
+        let load = Loading::Idle(Box::new(load));
+        self.receiving = Some(Receiving { snapshot, number: self.receptions, written: 0, load });
+    }
+
+    fn end_reception(&mut self, out: &mut Actions<S>) {
+        if let Some(Receiving { load: Loading::Idle(load), .. }) = self.receiving.take() {
+            out.push(Action::Discard(Garbage::Leftovers(load)));
+        }
+    }
+
+    /// Starts a job that loads the written chunks, if there are enough for one. The end of the file
+    /// is left to the installation, because only the core decides whether the file gets its final
+    /// name.
+    fn load_written(&mut self, chunk_bytes: u64, out: &mut Actions<S>) {
+        let enough = chunk_bytes.saturating_mul(CHUNKS_PER_LOAD);
+        let Some(Receiving { snapshot, number, written, load }) = &mut self.receiving else { return };
+        let Loading::Idle(loader) = load else { return };
+        if *written >= snapshot.len {
+            return;
+        }
+        loader.go_on(*written);
+        if loader.unread() >= enough
+            && let Loading::Idle(load) = mem::replace(load, Loading::Running { is_complete: false })
+        {
+            out.push(Action::Job(Job::new(Work::LoadWritten { reception: *number, load })));
+        }
+    }
+}
+
 impl<S: StateMachine> Node<S> {
     /// Starts a job that reads a chunk for a follower. Does nothing without a connection to it: the
     /// core asks again.
@@ -59,7 +136,9 @@ impl<S: StateMachine> Node<S> {
         if self.links.link_of(to).is_none() {
             return;
         }
-        self.pin(to, Some(snapshot.id));
+        if let Some(member) = &mut self.member {
+            self.transfers.pin(&mut member.log, to, snapshot.id);
+        }
         let read = ReadChunk::new(&snapshot, offset, len);
         out.push(Action::Job(Job::new(Work::ReadChunk { to, term, snapshot, offset, read })));
     }
@@ -91,7 +170,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn check_snapshot(&mut self, peer: NodeId, snapshot: SnapshotMeta, out: &mut Actions<S>) {
         let Some(identity) = &self.identity else { return };
         let id = snapshot.id;
-        if self.checking.replace(id) != Some(id) {
+        if self.transfers.checking.replace(id) != Some(id) {
             let check = CheckSnapshot::new(identity, snapshot);
             out.push(Action::Job(Job::new(Work::Check { refused_by: peer, snapshot: id, check })));
         }
@@ -106,7 +185,7 @@ impl<S: StateMachine> Node<S> {
         outcome: Result<(), LoadError>,
         out: &mut Actions<S>,
     ) {
-        self.checking.take_if(|checking| *checking == snapshot);
+        self.transfers.checking.take_if(|checking| *checking == snapshot);
         let note = match outcome {
             Ok(()) => format!(
                 "node {peer} could not use the snapshot up to {:?}, although the file here is \
@@ -132,30 +211,11 @@ impl<S: StateMachine> Node<S> {
         self.member.as_ref()?.replica.raft().status().snapshot
     }
 
-    /// Keeps the file of the snapshot that is sent to `peer`, and releases the previous one.
-    pub(super) fn pin(&mut self, peer: NodeId, snapshot: Option<SnapshotId>) {
-        let Some(member) = &mut self.member else { return };
-        if self.sending.get(&peer).copied() == snapshot {
-            return;
-        }
-        if let Some(snapshot) = snapshot {
-            member.log.pin(snapshot);
-        }
-        let older = match snapshot {
-            Some(snapshot) => self.sending.insert(peer, snapshot),
-            None => self.sending.remove(&peer),
-        };
-        if let Some(older) = older {
-            member.log.unpin(older);
-        }
-    }
-
     /// `peer` has installed `snapshot`. If another snapshot is being sent to it by now, that file
     /// stays: even after its last chunk was read, a lost chunk may have to be read again.
     pub(super) fn transferred(&mut self, peer: NodeId, snapshot: SnapshotId) {
-        if self.sending.get(&peer) == Some(&snapshot) {
-            self.pin(peer, None);
-        }
+        let Some(member) = &mut self.member else { return };
+        self.transfers.unpin(&mut member.log, |to, sent| (to, sent) == (peer, snapshot));
     }
 
     /// Registers the file of `snapshot`, so that upkeep removes it later, whether or not the core
@@ -168,31 +228,30 @@ impl<S: StateMachine> Node<S> {
 
     /// Releases the files that are kept for disconnected peers, because there is a newer snapshot.
     pub(super) fn unpin_absent(&mut self) {
-        let absent = |peer: &&NodeId| self.links.link_of(**peer).is_none();
-        let absent: Vec<NodeId> = self.sending.keys().filter(absent).copied().collect();
-        for peer in absent {
-            self.pin(peer, None);
-        }
+        let Some(member) = &mut self.member else { return };
+        self.transfers.unpin(&mut member.log, |peer, _| self.links.link_of(peer).is_none());
+    }
+
+    /// Releases the files that are kept for other nodes than `peers`.
+    pub(super) fn unpin_former_peers(&mut self, peers: &BTreeSet<NodeId>) {
+        let Some(member) = &mut self.member else { return };
+        self.transfers.unpin(&mut member.log, |peer, _| !peers.contains(&peer));
     }
 
     /// Releases all snapshots but the newest, even if they are being sent. The disk had no space
     /// for a new snapshot, and without one the log only grows.
     pub(super) fn unpin_older(&mut self) {
         let newest = self.newest_snapshot();
-        let older = self.sending.iter().filter(|(_, snapshot)| Some(**snapshot) != newest);
-        let older: Vec<(NodeId, SnapshotId)> = older.map(|(peer, snapshot)| (*peer, *snapshot)).collect();
-        for (peer, snapshot) in older {
-            self.pin(peer, None);
-            self.inbox.push(replica::Event::SnapshotUnreadable { snapshot });
-        }
+        let Some(member) = &mut self.member else { return };
+        let older = self.transfers.sending.values().filter(|snapshot| Some(**snapshot) != newest);
+        self.inbox.extend(older.map(|&snapshot| replica::Event::SnapshotUnreadable { snapshot }));
+        self.transfers.unpin(&mut member.log, |_, snapshot| Some(snapshot) != newest);
     }
 
     /// Releases all files, because this node has stopped leading and sends no snapshots.
     pub(super) fn unpin_all(&mut self) {
-        while let Some((peer, _)) = self.sending.first_key_value() {
-            let peer = *peer;
-            self.pin(peer, None);
-        }
+        let Some(member) = &mut self.member else { return };
+        self.transfers.unpin(&mut member.log, |_, _| true);
     }
 
     /// Starts a job that writes a chunk from the leader. The first chunk begins a new file.
@@ -206,25 +265,14 @@ impl<S: StateMachine> Node<S> {
     ) {
         let id = snapshot.id;
         if offset == 0 {
-            self.begin_reception(snapshot, out);
+            self.transfers.begin_reception(self.identity.as_ref(), snapshot, out);
         }
         let write = WriteChunk::new(id, offset, data);
-        out.push(Action::Job(Job::new(Work::WriteChunk { snapshot: id, reception: self.receptions, write })));
-    }
-
-    fn begin_reception(&mut self, snapshot: SnapshotMeta, out: &mut Actions<S>) {
-        self.end_reception(out);
-        let Some(identity) = &self.identity else { return };
-        self.receptions += 1;
-        let load = LoadSnapshot::growing(identity, snapshot.clone(), ReplicaRestorer::new());
-        let load = Loading::Idle(Box::new(load));
-        self.receiving = Some(Receiving { snapshot, number: self.receptions, written: 0, load });
-    }
-
-    fn end_reception(&mut self, out: &mut Actions<S>) {
-        if let Some(Receiving { load: Loading::Idle(load), .. }) = self.receiving.take() {
-            out.push(Action::Discard(Garbage::Leftovers(load)));
-        }
+        out.push(Action::Job(Job::new(Work::WriteChunk {
+            snapshot: id,
+            reception: self.transfers.receptions,
+            write,
+        })));
     }
 
     /// The write of a chunk has ended. Its result counts only if the file was not begun again
@@ -236,7 +284,7 @@ impl<S: StateMachine> Node<S> {
         outcome: Result<u64, DiskError>,
         out: &mut Actions<S>,
     ) {
-        let is_current = reception == self.receptions;
+        let is_current = reception == self.transfers.receptions;
         let error = match outcome {
             Ok(written) if is_current => {
                 self.chunk_written(reception, written, out);
@@ -251,7 +299,7 @@ impl<S: StateMachine> Node<S> {
             // The leader sends this chunk again after a while. After a failed sync it sends all of
             // them, because earlier ones may be lost too.
             self.inbox.push(if is_lost {
-                self.receptions += 1;
+                self.transfers.receptions += 1;
                 replica::Event::SnapshotLost { snapshot }
             } else {
                 replica::Event::SnapshotFailed { snapshot }
@@ -262,37 +310,18 @@ impl<S: StateMachine> Node<S> {
 
     /// More of a snapshot is written.
     pub(super) fn chunk_written(&mut self, reception: u64, written: u64, out: &mut Actions<S>) {
-        let Some(receiving) = self.receiving.as_mut().filter(|receiving| receiving.number == reception)
-        else {
+        let Some(receiving) = self.transfers.reception(reception) else {
             return;
         };
         receiving.written = receiving.written.max(written);
-        self.load_written(out);
+        self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
     }
 
     /// Stops loading after a failed write. The file may have a gap although later chunks are
     /// reported as written, so it is loaded only when it is complete.
-    pub(super) fn chunk_not_written(&mut self, reception: u64, out: &mut Actions<S>) {
-        if self.receiving.as_ref().is_some_and(|receiving| receiving.number == reception) {
-            self.end_reception(out);
-        }
-    }
-
-    /// Starts a job that loads the written chunks, if there are enough for one. The end of the file
-    /// is left to the installation, because only the core decides whether the file gets its final
-    /// name.
-    fn load_written(&mut self, out: &mut Actions<S>) {
-        let enough = self.config.raft.snapshot_chunk_bytes.saturating_mul(CHUNKS_PER_LOAD);
-        let Some(Receiving { snapshot, number, written, load }) = &mut self.receiving else { return };
-        let Loading::Idle(loader) = load else { return };
-        if *written >= snapshot.len {
-            return;
-        }
-        loader.go_on(*written);
-        if loader.unread() >= enough
-            && let Loading::Idle(load) = mem::replace(load, Loading::Running { is_complete: false })
-        {
-            out.push(Action::Job(Job::new(Work::LoadWritten { reception: *number, load })));
+    fn chunk_not_written(&mut self, reception: u64, out: &mut Actions<S>) {
+        if self.transfers.reception(reception).is_some() {
+            self.transfers.end_reception(out);
         }
     }
 
@@ -303,8 +332,7 @@ impl<S: StateMachine> Node<S> {
         loaded: Box<LoadSnapshot<ReplicaRestorer<S>>>,
         out: &mut Actions<S>,
     ) {
-        let Some(receiving) = self.receiving.as_mut().filter(|receiving| receiving.number == reception)
-        else {
+        let Some(receiving) = self.transfers.reception(reception) else {
             return out.push(Action::Discard(Garbage::Leftovers(loaded)));
         };
         let is_complete = matches!(receiving.load, Loading::Running { is_complete: true });
@@ -314,7 +342,7 @@ impl<S: StateMachine> Node<S> {
             let snapshot = receiving.snapshot.clone();
             return self.install(snapshot, ReplicaRestorer::new(), out);
         }
-        self.load_written(out);
+        self.transfers.load_written(self.config.raft.snapshot_chunk_bytes, out);
     }
 
     /// All chunks are written. Starts a job that loads the rest.
@@ -327,12 +355,12 @@ impl<S: StateMachine> Node<S> {
     ) {
         let Some(identity) = &self.identity else { return };
         let id = snapshot.id;
-        let begun = self.receiving.as_mut().filter(|receiving| receiving.snapshot == snapshot);
+        let begun = self.transfers.receiving.as_mut().filter(|receiving| receiving.snapshot == snapshot);
         if let Some(Receiving { load: Loading::Running { is_complete }, .. }) = begun {
             *is_complete = true;
             return;
         }
-        let load = match self.receiving.take_if(|receiving| receiving.snapshot == snapshot) {
+        let load = match self.transfers.receiving.take_if(|receiving| receiving.snapshot == snapshot) {
             Some(Receiving { load: Loading::Idle(mut load), .. }) => {
                 load.go_on(snapshot.len);
                 *load
@@ -372,8 +400,8 @@ impl<S: StateMachine> Node<S> {
     /// A received snapshot is not needed any more.
     #[cold]
     pub(super) fn drop_incoming(&mut self, snapshot: SnapshotId, out: &mut Actions<S>) {
-        if self.receiving.as_ref().is_some_and(|receiving| receiving.snapshot.id == snapshot) {
-            self.end_reception(out);
+        if self.transfers.receiving.as_ref().is_some_and(|receiving| receiving.snapshot.id == snapshot) {
+            self.transfers.end_reception(out);
         }
         let file = FileName::Incoming { index: snapshot.last.index, term: snapshot.last.term };
         out.push(Action::Job(Job::new(Work::Remove { file, remove: RemoveFile::new(file) })));

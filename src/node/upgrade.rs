@@ -63,9 +63,9 @@ impl<S: StateMachine> Node<S> {
     /// has no older build to return to. This happens right after the first commit, since the first
     /// commands often set users and limits.
     pub(super) fn raise_new_cluster(&mut self) {
-        let Some(asked) = self.founded else { return };
+        let Some(asked) = self.startup.raised_in_term else { return };
         if self.version() != Version::FIRST {
-            self.founded = None;
+            self.startup.raised_in_term = None;
             return;
         }
         // Propose once in each term: the entry of a former leader may have been truncated.
@@ -75,13 +75,13 @@ impl<S: StateMachine> Node<S> {
         }
         match self.next_version(self.can_do()) {
             Ok(version) => {
-                self.founded = Some(self.term);
+                self.startup.raised_in_term = Some(self.term);
                 let (tag, request) = (self.requests.tag(), Request::Raise(version));
                 let deadline = self.now.mono.saturating_add(self.config.request_timeout);
                 self.inbox.push(replica::Event::Request { tag, client: 0, deadline, request });
             }
             Err(RaiseRefused::Absent(_)) => {}
-            Err(_) => self.founded = None,
+            Err(_) => self.startup.raised_in_term = None,
         }
     }
 

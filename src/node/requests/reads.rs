@@ -68,7 +68,7 @@ impl<S: StateMachine> Node<S> {
                 self.requests.local_reads.insert(tag, read);
             } else if let Some(Origin { from: From::Client(id), epoch, .. }) = self.requests.local.remove(tag)
             {
-                self.retry_read(id, epoch, read.deadline, read.request);
+                self.requests.retry_read(id, epoch, read.deadline, read.request);
             }
         }
     }

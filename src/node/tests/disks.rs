@@ -170,7 +170,7 @@ fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches
     let write = world.ask(leader, Request::Write(alloc::vec![b'x'; long].into()));
     assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
     world.run_for(1_000_000);
-    assert!(world.machine(follower).log_waits && world.node(follower).lane.full);
+    assert!(world.machine(follower).log_waits && world.node(follower).space.is_full);
     assert_eq!(world.query(follower, b"size"), world.query(leader, b"size"));
 
     world.machine(follower).disk.full = false;
@@ -188,7 +188,7 @@ fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long()
         world.start(1);
         world.settle();
         world.machine(1).jobs_stall = true;
-        while world.node(1).waiting_for_space.is_empty() {
+        while world.node(1).space.waiting.is_empty() {
             world.ask_in(1, 7, 0, Request::Write(alloc::vec![b'x'; 16 << 10].into()));
             world.round();
         }

@@ -307,7 +307,7 @@ fn the_last_of_a_snapshot_is_loaded_by_its_installation() {
     let (mut world, _, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
-    let receiving = node.receiving.as_ref().expect("pieces come");
+    let receiving = node.transfers.receiving.as_ref().expect("pieces come");
     let (number, len) = (receiving.number, receiving.snapshot.len);
     let mut out = Actions::new();
     node.chunk_written(number, len, &mut out);
@@ -319,15 +319,15 @@ fn what_was_loaded_of_a_file_that_is_begun_anew_counts_for_nothing() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
-    let snapshot = node.receiving.as_ref().expect("pieces come").snapshot.clone();
+    let snapshot = node.transfers.receiving.as_ref().expect("pieces come").snapshot.clone();
     let mut out = Actions::new();
     node.write_chunk(snapshot, 0, Bytes::from_static(b"the first piece, once more"), &mut out);
     assert!(matches!(out.iter().next(), Some(Action::Discard(Garbage::Leftovers(_)))));
-    let receiving = node.receiving.as_ref().expect("anew");
+    let receiving = node.transfers.receiving.as_ref().expect("anew");
     assert_eq!((receiving.written, receiving.number), (0, 2));
     // The writing of pieces of the file before says nothing of this one.
     node.chunk_written(1, 2048, &mut Actions::new());
-    assert_eq!(node.receiving.as_ref().map(|receiving| receiving.written), Some(0));
+    assert_eq!(node.transfers.receiving.as_ref().map(|receiving| receiving.written), Some(0));
     run_until_alike(&mut world, away, leader);
 }
 
@@ -337,8 +337,9 @@ fn what_was_loaded_of_a_file_that_is_begun_anew_counts_for_nothing() {
 fn row_07_a_piece_that_found_no_space_is_no_gap_in_what_is_loaded() {
     let (mut world, leader, away) = catching_up();
     // Five pieces are written and not loaded, and four more wait to be.
-    let written =
-        |world: &World| world.node(away).receiving.as_ref().map_or(0, |receiving| receiving.written);
+    let written = |world: &World| {
+        world.node(away).transfers.receiving.as_ref().map_or(0, |receiving| receiving.written)
+    };
     world.run_until(20_000_000, |world| written(world) == 13 * 256);
     world.machine(away).jobs_stall = true;
     world.run_for(1_000);
@@ -439,18 +440,18 @@ fn row_07_a_follower_whose_disk_is_full_waits_for_room() {
 #[test]
 fn the_end_of_another_transfer_does_not_let_go_of_the_file_that_is_being_sent() {
     let (mut world, leader, away) = catching_up();
-    world.run_until(20_000_000, |world| !world.node(leader).sending.is_empty());
+    world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     world.machine(away).jobs_stall = true;
-    let sending = world.node(leader).sending.clone();
+    let sending = world.node(leader).transfers.sending.clone();
     let (term, link) = (world.node(leader).term, world.link(leader, away));
     let snapshot = SnapshotId { last: LogId::new(0, 1), checksum: 1 };
     let progress = SnapshotProgress::Installed(1);
     world.inject(leader, link, &PeerMessage::Raft(Message::SnapshotReply { term, snapshot, progress }));
     world.run_for(1_000);
-    assert_eq!(world.node(leader).sending, sending);
+    assert_eq!(world.node(leader).transfers.sending, sending);
     world.machine(away).jobs_stall = false;
     run_until_alike(&mut world, away, leader);
-    assert!(world.node(leader).sending.is_empty(), "and the end of this one does");
+    assert!(world.node(leader).transfers.sending.is_empty(), "and the end of this one does");
 }
 
 /// Counterexample: while the switch to a snapshot is on its way to the disk, what the log before it held is not counted as

@@ -71,7 +71,7 @@ fn row_14_a_snapshot_of_the_leader_that_is_gone_is_replaced() {
 #[test]
 fn who_cannot_use_a_sound_snapshot_is_named() {
     let (mut world, leader, away) = catching_up();
-    world.run_until(20_000_000, |world| !world.node(leader).sending.is_empty());
+    world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     let (term, link, snapshot) = (world.node(leader).term, world.link(leader, away), newest(&world, leader));
     let reply = Message::SnapshotReply { term, snapshot, progress: SnapshotProgress::Corrupt };
     world.inject(leader, link, &PeerMessage::Raft(reply));
@@ -121,8 +121,9 @@ fn row_07_pieces_that_a_full_disk_has_lost_are_written_again() {
 /// The leader saves another snapshot while one is being sent to `away`, which takes none of it any more.
 fn overtaken() -> (World, u64, u64, SnapshotId) {
     let (mut world, leader, away) = catching_up();
-    let written =
-        |world: &World| world.node(away).receiving.as_ref().map_or(0, |receiving| receiving.written);
+    let written = |world: &World| {
+        world.node(away).transfers.receiving.as_ref().map_or(0, |receiving| receiving.written)
+    };
     world.run_until(20_000_000, |world| written(world) > 1000);
     world.machine(away).jobs_stall = true;
     let sent = newest(&world, leader);
@@ -180,12 +181,12 @@ fn two_followers_are_sent_different_snapshots() {
         grow(&mut world, leader);
         world.start(id);
         world.run_until(20_000_000, |world| {
-            world.node(id).receiving.as_ref().is_some_and(|receiving| receiving.written > 1000)
+            world.node(id).transfers.receiving.as_ref().is_some_and(|receiving| receiving.written > 1000)
         });
         world.machine(id).jobs_stall = true;
         world.run_for(1000);
     }
-    let sent = &world.node(leader).sending;
+    let sent = &world.node(leader).transfers.sending;
     assert!(sent[&NodeId(away[0])].last < sent[&NodeId(away[1])].last);
     for &id in &away {
         world.machine(id).jobs_stall = false;

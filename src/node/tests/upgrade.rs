@@ -16,7 +16,7 @@ const NEWEST: Version = Version::new(CLUSTER_VERSION, 0);
 fn all_old(world: &mut World) {
     for id in 1..=3 {
         let node = world.machine(id).node.as_mut().unwrap();
-        node.founded = None;
+        node.startup.raised_in_term = None;
         for peer in (1..=3).filter(|peer| *peer != id).map(NodeId) {
             let incarnation = node.links.incarnation(peer).expect("they are connected");
             node.links
@@ -29,8 +29,8 @@ fn all_old(world: &mut World) {
 pub(super) fn first_version() -> World {
     let mut world = World::new(3);
     (1..=3).for_each(|id| world.start(id));
-    world.run_until(30_000_000, |world| (1..=3).all(|id| world.node(id).founded.is_some()));
-    (1..=3).for_each(|id| world.machine(id).node.as_mut().unwrap().founded = None);
+    world.run_until(30_000_000, |world| (1..=3).all(|id| world.node(id).startup.raised_in_term.is_some()));
+    (1..=3).for_each(|id| world.machine(id).node.as_mut().unwrap().startup.raised_in_term = None);
     world.settle();
     assert!((1..=3).all(|id| world.node(id).version() == Version::FIRST));
     world
