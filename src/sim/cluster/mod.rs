@@ -19,6 +19,7 @@ mod majority;
 mod observe;
 mod perform;
 mod pipeline;
+mod processes;
 mod promises;
 mod refounding;
 mod safety;
@@ -44,7 +45,6 @@ use self::clients::{Client, Wire};
 use self::gateways::Gateway;
 use self::promises::Promises;
 use self::safety::Safety;
-use super::census::met;
 use super::disk::Counts;
 use super::network::Network;
 use super::queue::Queue;
@@ -53,7 +53,7 @@ use super::trace::{MessageId, Trace, What};
 use crate::codec::frame::Decoder;
 
 use crate::node::{Event, Fault, LinkId, Node, RequestId, Status};
-use crate::raft::{Configuration, Member, NodeId, Role};
+use crate::raft::{Configuration, NodeId, Role};
 use crate::replica::{Outcome, Replica, Request, StateMachine};
 use crate::rng::Rng;
 use crate::sim::check::Times;
@@ -226,36 +226,6 @@ impl<S: StateMachine> Cluster<S> {
         self.settings.nodes
     }
 
-    /// Starts a machine that is no member, so that it can join the cluster, with an empty disk or
-    /// the one that it has. Returns how it is to be added.
-    pub fn enrol(&mut self, node: NodeId, members: &Configuration, keeps_its_disk: bool) -> Checked<Member> {
-        let was_member = self.machine(node).lives > 0;
-        let keeps = keeps_its_disk
-            && self.machine(node).fault.as_ref().is_none_or(|fault| fault.exit_code() == Fault::FENCED);
-        if was_member && !keeps {
-            self.wipe(node);
-        } else {
-            self.crash(node, Crash::Process);
-        }
-        let others = members.members.keys().filter(|id| **id != node);
-        let founders = others.map(|&id| (id, settings::addresses(id))).collect();
-        let machine = self.machine(node);
-        machine.config.founders = founders;
-        machine.is_enrolled = true;
-        machine.fault = None;
-        self.start(node)?;
-        Ok(self.member(node))
-    }
-
-    /// Removes a machine from the cluster after its process has ended.
-    pub fn dismiss(&mut self, node: NodeId) {
-        let machine = self.machine(node);
-        machine.is_enrolled = false;
-        machine.crash_within = None;
-        machine.crash_at = None;
-        machine.paused_until = 0;
-    }
-
     /// One machine, to set faults of its disk and clocks.
     ///
     /// # Panics
@@ -309,90 +279,6 @@ impl<S: StateMachine> Cluster<S> {
     pub fn told(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
         let machine = self.machines.get(&node);
         machine.into_iter().flat_map(|machine| machine.config.founders.keys().copied())
-    }
-
-    /// Starts the process of a machine that is down, with the contents of its disk. Does nothing
-    /// for a machine that was removed.
-    pub fn start(&mut self, node: NodeId) -> Checked<()> {
-        if self.is_up(node) || !self.machine(node).is_enrolled {
-            return Ok(());
-        }
-        self.launch(node)
-    }
-
-    fn launch(&mut self, node: NodeId) -> Checked<()> {
-        self.count_start(node);
-        let (now, machine) = (self.now, self.machine(node));
-        machine.begin_life();
-        let mut actions = crate::node::Actions::new();
-        let started = Node::new(machine.config.clone(), machine.clock.read(now), &mut actions);
-        let mut started = started.map_err(|error| self.violation(node, std::format!("settings: {error}")))?;
-        self.set_up(&mut started);
-        let life = self.machine(node).lives;
-        self.machine(node).process = Some(machine::Process::new(started));
-        self.trace.event(now, node, || What::Start { life });
-        self.trace.record(now, node, "start", &[], String::new);
-        self.follow_node(node);
-        self.perform(node, &mut actions)
-    }
-
-    /// Starts every machine that is down.
-    pub fn start_all(&mut self) -> Checked<()> {
-        self.nodes().into_iter().try_for_each(|node| self.start(node))
-    }
-
-    /// Continues a paused process.
-    pub fn resume(&mut self, node: NodeId) {
-        self.machine(node).paused_until = 0;
-        self.queue.push(self.now, Happening::Resumes { node });
-    }
-
-    /// Ends a process immediately, whatever its operations are doing. Its connections to nodes and
-    /// clients break.
-    pub fn crash(&mut self, node: NodeId, crash: Crash) {
-        if !self.machine(node).is_up() {
-            return;
-        }
-        self.tally.add(match crash {
-            Crash::Process => met::KILLED,
-            Crash::Power => met::POWER_FAILED,
-        });
-        self.end(node, crash);
-    }
-
-    /// A process is no more, whatever ended it.
-    pub(super) fn end(&mut self, node: NodeId, crash: Crash) {
-        self.trace.record(self.now, node, "crash", &[], || std::format!("{crash:?}"));
-        self.trace.event(self.now, node, || What::Crash(crash));
-        let machine = self.machine(node);
-        machine.paused_until = 0;
-        machine.postponed.clear();
-        if machine.is_busy() {
-            self.tally.add(met::WITHIN_OPERATION);
-        }
-        self.machine(node).crash(crash);
-        self.process_ended(node);
-    }
-
-    /// Replaces the disk of a machine by an empty one. If its process runs, it is killed first.
-    pub fn wipe(&mut self, node: NodeId) {
-        self.crash(node, Crash::Process);
-        let name =
-            crate::raft::DiskId(u128::from(self.rng.next_u64()) << 64 | u128::from(self.rng.next_u64()));
-        let machine = self.machine(node);
-        machine.disk.erase();
-        machine.config.fresh_disk = name;
-        self.trace.event(self.now, node, || What::Wipe);
-        self.disk_changed(node);
-    }
-
-    /// Replaces the disk of a machine by an older image of it. If its process runs, it is killed
-    /// first.
-    pub fn roll_back(&mut self, node: NodeId, image: super::disk::Disk) {
-        self.crash(node, Crash::Process);
-        self.machine(node).disk.restore(image);
-        self.trace.event(self.now, node, || What::RollBack);
-        self.disk_changed(node);
     }
 
     /// Sends a request to a node on a new connection.
@@ -490,15 +376,6 @@ impl<S: StateMachine> Cluster<S> {
         sum
     }
 
-    /// Swaps the disks of two machines. If their processes run, they are killed first.
-    pub fn swap_disks(&mut self, one: NodeId, other: NodeId) {
-        self.crash(one, Crash::Process);
-        self.crash(other, Crash::Process);
-        let disk = core::mem::take(&mut self.machine(one).disk);
-        let disk = core::mem::replace(&mut self.machine(other).disk, disk);
-        self.machine(one).disk = disk;
-    }
-
     /// Whether answers wait to be taken.
     pub(super) fn has_answers(&self) -> bool {
         !self.answers.is_empty()
@@ -577,25 +454,5 @@ impl<S: StateMachine> Cluster<S> {
 
     pub(super) fn violation(&self, node: NodeId, what: String) -> Violation {
         Violation { seed: self.settings.seed, at: self.now, node, what }
-    }
-
-    /// Whatever led to the process of `node` breaks.
-    fn process_ended(&mut self, node: NodeId) {
-        self.safety.process_ended(node);
-        self.observe_end(node);
-        let links: Vec<LinkId> = self.network.links_of(node).collect();
-        for link in links {
-            if let Some((other, at)) = self.network.close(self.now, link) {
-                self.queue.push(at, Happening::Closed { link: other });
-            }
-        }
-        let lost: Vec<RequestId> =
-            self.pending.iter().filter(|(_, at)| **at == node).map(|(&id, _)| id).collect();
-        for id in lost {
-            self.pending.remove(&id);
-            self.observe_answer(id, &Answer::ConnectionLost);
-            self.answers.insert(id, Answer::ConnectionLost);
-        }
-        self.gateways_lost(node);
     }
 }
