@@ -7,34 +7,35 @@ use alloc::collections::VecDeque;
 
 use crate::raft::Entries;
 
-/// Entries that the core handed out and that are not applied, in the log's order.
+/// Entries that the core has emitted and that are not applied yet, in log order.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     runs: VecDeque<Entries>,
-    /// How many of the first run were taken; never all.
+    /// The number of entries taken from the first run. Always less than its length.
     taken: usize,
     /// How many entries wait.
     len: usize,
-    /// How many waited at the end of the last step, or are committed on the disk at the start.
-    stood: usize,
+    /// The length at the end of the last step. At the start, the number of committed entries on the
+    /// disk.
+    last_len: usize,
     /// Whether they wait for the next `Wake`.
     pub(super) is_postponed: bool,
 }
 
 impl Backlog {
-    /// The core is about to hand out at most so many entries that were committed in an earlier life.
+    /// A backlog that expects up to `committed` entries that were committed before this boot.
     pub(super) fn of_recovered(committed: u64) -> Self {
-        Self { stood: usize::try_from(committed).unwrap_or(usize::MAX), ..Self::default() }
+        Self { last_len: usize::try_from(committed).unwrap_or(usize::MAX), ..Self::default() }
     }
 
-    /// Whether more entries wait than are wanted, and more than did at the end of the last step.
+    /// Whether more than `wanted` entries wait, and more than at the end of the last step.
     pub(super) fn has_outgrown(&self, wanted: usize) -> bool {
-        self.len > wanted.max(self.stood)
+        self.len > wanted.max(self.last_len)
     }
 
-    /// A step ends.
-    pub(super) fn stand(&mut self) {
-        self.stood = self.len;
+    /// Records the length at the end of a step.
+    pub(super) fn end_step(&mut self) {
+        self.last_len = self.len;
     }
 
     /// How many entries wait.
@@ -42,7 +43,7 @@ impl Backlog {
         self.len
     }
 
-    /// The core handed these out.
+    /// Appends entries that the core has emitted.
     pub(super) fn push(&mut self, entries: Entries) {
         if !entries.is_empty() {
             self.len += entries.len();
@@ -55,7 +56,7 @@ impl Backlog {
         self.runs.front().map(|run| (run.clone(), self.taken))
     }
 
-    /// The next entry is taken.
+    /// Removes the next entry.
     pub(super) fn take_one(&mut self) {
         let Some(run) = self.runs.front() else { return };
         self.taken += 1;
@@ -66,7 +67,7 @@ impl Backlog {
         }
     }
 
-    /// A snapshot that is newer than all of them took their place.
+    /// Drops all entries, because a newer snapshot has replaced them.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }

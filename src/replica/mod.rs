@@ -167,7 +167,7 @@ pub struct Replica<S: StateMachine> {
     /// The wake-up time of the core.
     core_wake: Option<Micros>,
     done: Done,
-    /// By which times reads are judged once their indexes are applied, ascending.
+    /// The times by which reads are judged once their indexes are applied, in ascending order.
     read_times: VecDeque<ReadTime>,
     /// The last `WakeAt`.
     wake: Option<Micros>,
@@ -200,8 +200,9 @@ struct Done {
 }
 
 impl Done {
-    /// For a step at the same time. An embedder may divide a batch into many steps and send nothing in between, and
-    /// each script may take a good part of an election timeout.
+    /// The counts that carry over to a step at the same time. An embedder may divide a batch into
+    /// many steps and send nothing in between, and each script may take much of an election
+    /// timeout.
     fn continued(self) -> Self {
         let Self { scripting, reading_scripts, .. } = self;
         Self { scripting, reading_scripts, reading: reading_scripts, ..Self::default() }

@@ -22,10 +22,11 @@ use super::{Outcome, Refused, Tag};
 use crate::raft::{LogIndex, ProposalId, ReadId, Term, TransferId};
 use crate::time::Micros;
 
-/// Deadlines are looked at no more often than this, so that many different ones cost no more than equal ones.
+/// The least time between two sweeps for deadlines, so that many different deadlines cost no more
+/// than equal ones.
 const SWEEP_PAUSE: Micros = 1_000;
 
-/// Who waits, whose it is, and until when.
+/// A waiting request: its tag, its client and its deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Waiter {
     pub(super) tag: Tag,
@@ -41,7 +42,7 @@ struct Write {
     waiter: Waiter,
 }
 
-/// A read; `at` is its round's id until the round is over, and the index to wait for from then on.
+/// A read. `at` is the id of its round until the round ends, and then the index to wait for.
 #[derive(Debug)]
 struct Read {
     at: u64,
@@ -50,7 +51,7 @@ struct Read {
     query: Option<Bytes>,
 }
 
-/// What an applied entry means to those who waited at its index.
+/// The result for a request that waited at the index of an applied entry.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Applied {
     /// The entry's reply belongs to this request.
@@ -61,20 +62,23 @@ pub(super) enum Applied {
     Passed(Tag),
 }
 
-/// Requests under way.
+/// Requests in progress.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    /// Handed to the core and not yet appended or refused; answered within the step. In order of their ids.
+    /// Proposals that the core has not yet appended or refused, in order of their ids. It does
+    /// either within the step.
     proposed: VecDeque<(ProposalId, Waiter)>,
     /// In order of (index, term).
     writes: VecDeque<Write>,
-    /// Waiting for their round, in order of the rounds' ids; those of one batch share one.
+    /// Reads that wait for their round, in order of the rounds. The reads of one batch share a
+    /// round.
     reads: VecDeque<Read>,
-    /// Waiting for an index to be applied, in its order.
+    /// Reads that wait for an index to be applied, in order of that index.
     ready: VecDeque<Read>,
-    /// Waiting for the index of their round, and not for its application. In order of the rounds.
+    /// Requests for a read index, in order of their rounds. They do not wait until it is applied.
     indexes: VecDeque<(ReadId, Waiter)>,
-    /// Transfers of leadership under way: few, each ended by the core within an election timeout or so.
+    /// Leadership transfers in progress. There are few, and the core ends each within about an
+    /// election timeout.
     transfers: VecDeque<(TransferId, Waiter)>,
     /// No deadline is earlier than this. It is exact after a sweep, and only ever too early.
     soonest: Option<Micros>,
@@ -83,7 +87,7 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    /// How many wait.
+    /// The number of waiting requests.
     pub(super) fn len(&self) -> usize {
         let reads = self.reads.len() + self.ready.len() + self.indexes.len();
         self.proposed.len() + self.writes.len() + reads + self.transfers.len()
@@ -116,7 +120,7 @@ impl Pending {
         self.writes.insert(at, write);
     }
 
-    /// The core refused a proposal: who waited for it.
+    /// Removes a proposal that the core has answered, and returns its request.
     pub(super) fn take_proposed(&mut self, id: ProposalId) -> Option<Waiter> {
         // Answers come in the order of the proposals, so the first is nearly always the one.
         let at = self.proposed.iter().position(|&(other, _)| other == id)?;
@@ -128,7 +132,8 @@ impl Pending {
         self.proposed.pop_front().map(|(_, waiter)| waiter.tag)
     }
 
-    /// The next of those whose wait ends when the entry (`index`, `term`) is applied; to be called until `None`.
+    /// Removes the next write that the applied entry (`index`, `term`) decides. Call it until it
+    /// returns `None`.
     pub(super) fn applied(&mut self, index: LogIndex, term: Term) -> Option<Applied> {
         if self.writes.front()?.index > index {
             return None;
@@ -144,7 +149,8 @@ impl Pending {
         })
     }
 
-    /// The next of those whose index a snapshot up to `index` has passed; to be called until `None`.
+    /// Removes the next write that a snapshot up to `index` covers. Call it until it returns
+    /// `None`.
     pub(super) fn passed(&mut self, index: LogIndex) -> Option<Tag> {
         if self.writes.front()?.index > index {
             return None;
@@ -160,7 +166,7 @@ impl Pending {
         id
     }
 
-    /// A transfer has ended: who waited for it.
+    /// Removes a transfer that has ended, and returns its request.
     pub(super) fn transfer_ended(&mut self, id: TransferId) -> Option<Tag> {
         let at = self.transfers.iter().position(|&(other, _)| other == id)?;
         self.transfers.remove(at).map(|(_, waiter)| waiter.tag)
@@ -202,7 +208,7 @@ impl Pending {
         let start = self.reads.partition_point(|read| read.at < round);
         let end = self.reads.partition_point(|read| read.at <= round);
         if self.ready.is_empty() && end - start == self.reads.len() {
-            // Mostly all that wait share one round.
+            // Usually all waiting reads share one round.
             mem::swap(&mut self.ready, &mut self.reads);
             self.ready.iter_mut().for_each(|read| read.at = index);
             return;
@@ -239,7 +245,7 @@ impl Pending {
         self.ready.iter().take_while(move |read| read.at <= applied).filter_map(|read| read.query.as_deref())
     }
 
-    /// Puts the answerable reads of `client` behind those of all others: it has had a step's worth of them.
+    /// Moves the answerable reads of `client` behind all others, because it has used up a step.
     pub(super) fn give_way(&mut self, client: u64, applied: LogIndex) {
         let end = self.ready.partition_point(|read| read.at <= applied);
         let answerable = self.ready.make_contiguous().get_mut(..end).unwrap_or_default();
@@ -253,7 +259,7 @@ impl Pending {
         self.ready.front().is_some_and(|read| read.at <= applied)
     }
 
-    /// Takes out all whose deadline has come, with what is true of them.
+    /// Removes all requests whose deadline has passed, each with its outcome.
     pub(super) fn expire(&mut self, now: Micros, ended: &mut Vec<(Tag, Outcome)>) {
         if self.wake_at().is_none_or(|at| at > now) {
             return;
@@ -277,7 +283,8 @@ impl Pending {
         self.swept = now;
     }
 
-    /// Takes out all of them, with what is true of them when nothing more will be learnt.
+    /// Removes all requests, each with the outcome that is certain when nothing more will be
+    /// learned.
     pub(super) fn stop(&mut self, ended: &mut Vec<(Tag, Outcome)>) {
         let unknown = self.proposed.drain(..).map(|(_, waiter)| waiter);
         let unknown = unknown.chain(self.writes.drain(..).map(|write| write.waiter));
@@ -289,7 +296,7 @@ impl Pending {
         self.soonest = None;
     }
 
-    /// A name for a proposal that nobody waits for.
+    /// A new id. Used directly for a proposal that no request waits for.
     pub(super) fn fresh_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
@@ -409,11 +416,11 @@ mod tests {
             pending.round_ready(round, index);
         }
         for applied in [6, 7, 8, 9] {
-            let told: Vec<Vec<u8>> = pending.queries(applied).map(<[u8]>::to_vec).collect();
+            let announced: Vec<Vec<u8>> = pending.queries(applied).map(<[u8]>::to_vec).collect();
             let given: Vec<Vec<u8>> = core::iter::from_fn(|| answered(&mut pending, applied))
                 .map(|(_, query)| query.to_vec())
                 .collect();
-            assert_eq!(told, given);
+            assert_eq!(announced, given);
             assert_eq!(given.len(), [0, 2, 0, 1][applied as usize - 6]);
         }
     }

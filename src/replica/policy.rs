@@ -1,32 +1,34 @@
 //! Decides when to save a snapshot: when the log has grown enough, and no other snapshot is being
 //! saved.
 
-/// How the saving of snapshots stands.
+/// The state of saving snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Saves {
-    /// One is being saved.
+    /// A snapshot is being saved.
     pub under_way: bool,
     /// The last attempt failed, and none has succeeded since.
     pub last_failed: bool,
 }
 
-/// A restart reads and applies a long entry in about an eighth of the time that as many bytes of short ones take.
-const LONG_IS_QUICK: u64 = 8;
+/// A restart reads and applies long entries about eight times as fast, per byte, as short ones.
+const LONG_ENTRY_SPEEDUP: u64 = 8;
 
 /// Decides when a snapshot is due. Bytes are packed bytes of applied entries.
 #[derive(Debug)]
 pub(super) struct SnapshotPolicy {
     log_bytes: Option<u64>,
     growth_percent: u32,
-    /// If `log_bytes` limits what a restart takes: what every entry takes, however short.
+    /// The fixed restart cost of an entry, however short. `Some` if `log_bytes` limits the restart
+    /// cost and not the length.
     entry_cost: Option<u64>,
     /// Free bytes of the disk at the last report.
     free_bytes: u64,
     /// Length of the last snapshot's file.
     last_len: u64,
-    /// Applied since the state of the last snapshot.
+    /// The log that was applied since the last snapshot.
     grown: Log,
-    /// Not before this much has been applied: set after a failure, so that a full disk is not asked again at once.
+    /// After a failure, the next attempt waits until `grown` has this many bytes, so that a full
+    /// disk is not tried again at once.
     retry_at: u64,
     saving: Saving,
 }
@@ -35,7 +37,7 @@ pub(super) struct SnapshotPolicy {
 #[derive(Debug, Clone, Copy, Default)]
 struct Log {
     bytes: u64,
-    /// What a restart takes for it, in bytes of short entries.
+    /// Its restart cost, in bytes of short entries.
     cost: u64,
 }
 
@@ -49,70 +51,74 @@ impl Log {
 #[derive(Debug)]
 enum Saving {
     None,
-    /// Started when the log had grown by this much.
+    /// It was started when the log had grown by this much.
     Since(Log),
     /// A leader's snapshot has replaced the state that is being saved.
     Superseded,
 }
 
 impl SnapshotPolicy {
-    /// With `log_bytes` of `None` it never asks for one. `last_len` is the length of the snapshot that the log follows.
+    /// With `log_bytes` of `None`, no snapshot is ever due. `last_len` is the length of the
+    /// snapshot that the log follows.
     pub(super) fn new(log_bytes: Option<u64>, growth_percent: u32, last_len: u64) -> Self {
         let (grown, saving, free_bytes) = (Log::default(), Saving::None, u64::MAX);
         Self { log_bytes, growth_percent, entry_cost: None, free_bytes, last_len, grown, retry_at: 0, saving }
     }
 
-    /// From now on `log_bytes` limits what a restart takes: see `Replica::measure_log_by_restart`.
+    /// Makes `log_bytes` limit the restart cost: see `Replica::measure_log_by_restart`.
     pub(super) fn measure_by_restart(&mut self, entry_cost: u64) {
         self.entry_cost = Some(entry_cost);
     }
 
-    /// The disk has so many free bytes.
+    /// Records the free bytes of the disk.
     pub(super) fn set_free_bytes(&mut self, bytes: u64) {
         self.free_bytes = bytes;
     }
 
-    /// An entry of so many bytes was applied.
+    /// Records that an entry of this length was applied.
     pub(super) fn applied(&mut self, bytes: usize) {
         let bytes = bytes as u64;
-        let cost = self.entry_cost.map_or(bytes, |cost| bytes.min(cost + bytes / LONG_IS_QUICK));
+        let cost = self.entry_cost.map_or(bytes, |cost| bytes.min(cost + bytes / LONG_ENTRY_SPEEDUP));
         self.grown.bytes = self.grown.bytes.saturating_add(bytes);
         self.grown.cost = self.grown.cost.saturating_add(cost);
     }
 
-    /// Whether one should be taken of the state as it is. The share of the last one's length keeps the cost of
-    /// snapshots in proportion to what is written, however large the state becomes.
+    /// Whether a snapshot is due. The log must also grow by a share of the last snapshot's length.
+    /// That keeps the cost of snapshots in proportion to the writes, however large the state
+    /// becomes.
     pub(super) fn is_due(&self) -> bool {
-        self.is_free() && self.grown.bytes >= self.retry_at && self.is_enough(self.grown)
+        self.is_free() && self.grown.bytes >= self.retry_at && self.exceeds_threshold(self.grown)
     }
 
-    /// Whether one that a person asks for would hold anything new, and no other is being saved.
+    /// Whether a requested snapshot can start: it would hold something new, and no other is being
+    /// saved.
     pub(super) fn could_take(&self) -> bool {
         self.is_free() && self.grown.bytes > 0
     }
 
-    /// Whether the next one is due while this one is still being saved: the log cannot be let go before.
+    /// Whether the next snapshot is due while the current one is still being saved. The log cannot
+    /// be compacted until that ends.
     pub(super) fn is_pressing(&self) -> bool {
         let Saving::Since(covered) = self.saving else { return false };
-        self.is_enough(self.grown.without(covered))
+        self.exceeds_threshold(self.grown.without(covered))
     }
 
-    /// How it stands.
+    /// The state of saving, for the status.
     pub(super) fn saves(&self) -> Saves {
         Saves { under_way: !self.is_free(), last_failed: self.retry_at > 0 }
     }
 
-    /// Whether none is being saved.
+    /// Whether no snapshot is being saved.
     pub(super) fn is_free(&self) -> bool {
         matches!(self.saving, Saving::None)
     }
 
-    /// One of the state as it is now is being saved.
+    /// A snapshot of the current state has started.
     pub(super) fn taken(&mut self) {
         self.saving = Saving::Since(self.grown);
     }
 
-    /// It is saved, with a file of this length.
+    /// The snapshot is saved, in a file of this length.
     pub(super) fn saved(&mut self, len: u64) {
         if let Saving::Since(covered) = self.saving {
             self.grown = self.grown.without(covered);
@@ -122,16 +128,18 @@ impl SnapshotPolicy {
         self.saving = Saving::None;
     }
 
-    /// It could not be saved: the next is tried when another quarter of the threshold has been applied.
+    /// The snapshot could not be saved. The next attempt waits for another quarter of the
+    /// threshold.
     pub(super) fn not_saved(&mut self) {
         if let Saving::Since(_) = self.saving {
-            let pause = self.wanted().unwrap_or(0) / 4;
+            let pause = self.threshold().unwrap_or(0) / 4;
             self.retry_at = self.grown.bytes.saturating_add(pause.max(1));
         }
         self.saving = Saving::None;
     }
 
-    /// The state was replaced by a leader's snapshot. One that is being saved is older, and counts for nothing.
+    /// A leader's snapshot has replaced the state. A snapshot that is being saved is older, so its
+    /// result is ignored.
     pub(super) fn switched(&mut self, len: u64) {
         self.grown = Log::default();
         self.retry_at = 0;
@@ -141,30 +149,31 @@ impl SnapshotPolicy {
         }
     }
 
-    /// Whether a log that has grown by `grown` deserves a snapshot.
-    fn is_enough(&self, grown: Log) -> bool {
+    /// Whether this much growth of the log calls for a snapshot.
+    fn exceeds_threshold(&self, grown: Log) -> bool {
         let measure = if self.is_disk_short() { grown.bytes } else { grown.cost };
-        self.log_bytes.is_some_and(|least| measure >= least.max(1) && grown.bytes >= self.share())
+        self.log_bytes.is_some_and(|limit| measure >= limit.max(1) && grown.bytes >= self.min_growth())
     }
 
-    /// Whether the disk may not hold the next snapshot and as much log again. That snapshot is about as long
-    /// as the last one and the log since, at most.
+    /// Whether the disk may be too small for the next snapshot and as much log again. That snapshot
+    /// is at most about as long as the last one plus the log since.
     fn is_disk_short(&self) -> bool {
         self.free_bytes <= self.last_len.saturating_add(self.grown.bytes.saturating_mul(2))
     }
 
-    /// Bytes of the log that memory is to hold for followers that are behind, if the log may grow beyond that.
+    /// The bytes of the log that memory keeps for lagging followers. `None` unless the log on disk
+    /// may grow beyond that.
     pub(super) fn held_bytes(&self) -> Option<usize> {
-        self.wanted()
+        self.threshold()
             .filter(|_| self.entry_cost.is_some())
             .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
-    fn wanted(&self) -> Option<u64> {
-        self.log_bytes.map(|bytes| bytes.max(self.share()).max(1))
+    fn threshold(&self) -> Option<u64> {
+        self.log_bytes.map(|bytes| bytes.max(self.min_growth()).max(1))
     }
 
-    fn share(&self) -> u64 {
+    fn min_growth(&self) -> u64 {
         let share = u128::from(self.last_len) * u128::from(self.growth_percent) / 100;
         let share = u64::try_from(share).unwrap_or(u64::MAX);
         if planted!("snapshots-ignore-their-size") { 0 } else { share }
@@ -295,12 +304,12 @@ mod tests {
         assert!(policy.is_pressing());
         policy.saved(10);
         assert!(!policy.is_pressing());
-        // What nobody has to let go of presses nobody.
+        // With automatic snapshots off, no next one is due, so none is urgent.
         let mut never = SnapshotPolicy::new(None, 50, 240);
         never.taken();
         never.applied(usize::MAX);
         assert!(!never.is_pressing());
-        // Neither does one that counts for nothing.
+        // A superseded snapshot is not urgent either.
         policy.taken();
         policy.switched(10);
         policy.applied(1000);

@@ -13,7 +13,7 @@ use crate::raft::{ConfigError, Entries, Fault, LogId, SnapshotMeta, Stamp, Versi
 #[derive(Debug)]
 pub struct Replay<S: StateMachine> {
     machine: Machine<S>,
-    /// Replies that nobody reads.
+    /// Replies, which are discarded.
     replies: Vec<u8>,
 }
 
@@ -37,7 +37,7 @@ impl<S: StateMachine> Replay<S> {
         for entry in entries.iter() {
             self.machine.apply(entry, &mut self.replies)?;
             self.replies.clear();
-            // Nobody waits here, so it is dropped at once.
+            // A replay delays no client, so the garbage is dropped at once.
             drop(self.machine.state.take_garbage());
         }
         Ok(())

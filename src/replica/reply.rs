@@ -40,7 +40,7 @@ impl Replies {
         self.space.len()
     }
 
-    /// Nobody waits for what was appended since `start`.
+    /// Drops what was appended since `start`, because no request waits for it.
     pub(super) fn forget(&mut self, start: usize) {
         self.space.truncate(start);
     }
@@ -65,7 +65,7 @@ impl Replies {
 
     /// Hands out all of them.
     pub(super) fn flush<S: StateMachine>(&mut self, out: &mut Actions<S>) {
-        // A long reply that nobody waited for must not stay in the space's capacity.
+        // A long reply that was dropped must not keep the buffer large.
         self.space.shrink_to(2 * SHARED);
         if self.drafts.is_empty() {
             return;

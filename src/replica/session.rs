@@ -19,8 +19,8 @@ use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 use crate::time::Millis;
 
-/// Most sessions that one entry ends, so that no single entry has unbounded work. A session that is due but not yet
-/// ended is treated as ended wherever it is named.
+/// The most sessions that one entry ends, which bounds its work. A session that is due but not yet
+/// removed counts as ended wherever it is named.
 const EXPIRED_PER_ENTRY: usize = 64;
 
 /// What one session may hold, and for how long.
@@ -160,8 +160,8 @@ impl Sessions {
         self.remove(id);
     }
 
-    /// Judges command `seq` of a session by the rules, in their order. `ack` counts before the window is looked at: a
-    /// client whose window is full frees it with the very command that acknowledges.
+    /// Decides whether command `seq` of a session runs. `ack` is applied before the window is
+    /// checked, so a client can free a full window with the command that acknowledges.
     pub(super) fn admit(&mut self, id: SessionId, seq: u64, ack: u64, now: Millis) -> Admission {
         let Some(session) = self.touch(id, now) else {
             return Admission::Refused(SessionError::Expired);
@@ -178,7 +178,7 @@ impl Sessions {
             session.raise_floor(ack);
             return Admission::Ran(reply);
         }
-        // An acknowledgement of the command itself cannot be meant before it has run; `keep` ends with it.
+        // A command cannot be acknowledged before it has run. `keep` applies the full `ack`.
         session.raise_floor(ack.min(seq));
         if seq.saturating_sub(session.floor) >= session.limits.window {
             return Admission::Refused(SessionError::BeyondWindow);
@@ -203,7 +203,7 @@ impl Sessions {
         session.raise_floor(ack);
     }
 
-    /// All sessions as they are now, ascending; shared, not copied.
+    /// A view of all sessions in ascending order. They are shared, not copied.
     pub(super) fn picture(&self) -> Vec<(SessionId, Arc<Session>)> {
         self.live.iter().cloned().collect()
     }
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn a_picture_does_not_change_while_commands_go_on() {
+    fn a_view_does_not_change_while_commands_go_on() {
         let (mut sessions, id) = one(LIMITS);
         send(&mut sessions, id, 1, 0, b"a");
         let picture = sessions.picture();

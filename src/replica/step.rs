@@ -25,7 +25,7 @@ impl<S: StateMachine> Replica<S> {
         self.wall = now.wall;
         self.shorten_log(out);
         if self.life == Life::Running {
-            // Those that earlier steps had no time or no more bytes for come before what asks now.
+            // Reads that earlier steps had no work or bytes left for come before new requests.
             self.answer_reads(out);
         }
         let mut woken = false;
@@ -39,16 +39,16 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         if woken {
-            // Used up: the core asks again if it has another timer.
+            // This timer has fired. The core asks again if it has another one.
             self.core_wake = self.core_wake.filter(|&at| at > self.mono);
             self.propose_tick(now);
             self.inbox.push(raft::Event::Wake);
         }
-        // What earlier steps had no time for goes on when the core has had its say: others wait for its messages.
+        // The backlog continues only after the core's step, because peers wait for its messages.
         let fault = self.step_core(now, out);
         self.backlog.is_postponed &= !woken;
         let fault = fault.or_else(|| self.apply_backlog(out).err());
-        self.backlog.stand();
+        self.backlog.end_step();
         if fault.is_some() {
             self.life = Life::Halted;
         }
@@ -84,11 +84,11 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Takes one event: what is the core's is put into its inbox.
+    /// Handles one event. Events for the core go into its inbox.
     pub(super) fn take(&mut self, event: Event<S>, out: &mut Actions<S>) {
         match event {
-            Event::Receive { from, message } => self.tell(raft::Event::Receive { from, message }),
-            Event::Persisted { id } => self.tell(raft::Event::Persisted { id }),
+            Event::Receive { from, message } => self.notify_core(raft::Event::Receive { from, message }),
+            Event::Persisted { id } => self.notify_core(raft::Event::Persisted { id }),
             Event::Request { tag, client, deadline, request } => {
                 if let Err(refused) = self.admit(Waiter { tag, client, deadline }, request, out) {
                     self.replies.ended(tag, Outcome::Refused(refused));
@@ -96,22 +96,22 @@ impl<S: StateMachine> Replica<S> {
             }
             Event::SnapshotSaved { snapshot } => {
                 self.policy.saved(snapshot.len);
-                self.tell(raft::Event::Snapshotted { snapshot });
+                self.notify_core(raft::Event::Snapshotted { snapshot });
             }
             Event::SnapshotNotSaved => self.policy.not_saved(),
             Event::SnapshotInstalled { snapshot, restored } => self.installed(snapshot, restored, out),
-            Event::SnapshotFailed { snapshot } => self.tell(raft::Event::SnapshotFailed { snapshot }),
-            Event::SnapshotLost { snapshot } => self.tell(raft::Event::SnapshotLost { snapshot }),
+            Event::SnapshotFailed { snapshot } => self.notify_core(raft::Event::SnapshotFailed { snapshot }),
+            Event::SnapshotLost { snapshot } => self.notify_core(raft::Event::SnapshotLost { snapshot }),
             Event::SnapshotUnreadable { snapshot } => {
                 self.done.unreadable = true;
-                self.tell(raft::Event::SnapshotUnreadable { snapshot });
+                self.notify_core(raft::Event::SnapshotUnreadable { snapshot });
             }
             Event::SnapshotChunkWritten { snapshot, written } => {
-                self.tell(raft::Event::SnapshotChunkWritten { snapshot, written });
+                self.notify_core(raft::Event::SnapshotChunkWritten { snapshot, written });
             }
-            Event::Unreachable { peer } => self.tell(raft::Event::Unreachable { peer }),
-            Event::Restarted { peer } => self.tell(raft::Event::Restarted { peer }),
-            Event::Contact { peer } => self.tell(raft::Event::Contact { peer }),
+            Event::Unreachable { peer } => self.notify_core(raft::Event::Unreachable { peer }),
+            Event::Restarted { peer } => self.notify_core(raft::Event::Restarted { peer }),
+            Event::Contact { peer } => self.notify_core(raft::Event::Contact { peer }),
             Event::TakeSnapshot => self.snapshot_asked = true,
             Event::DiskRoom(room) => {
                 self.disk_room = room;
@@ -123,15 +123,15 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Hands the core an event that may move its commit index: later reads need a round of their own.
-    fn tell(&mut self, event: raft::Event) {
+    /// Queues an event for the core. It may move the commit index, so later reads need a new round.
+    fn notify_core(&mut self, event: raft::Event) {
         if self.life != Life::Halted {
             self.round = None;
             self.inbox.push(event);
         }
     }
 
-    /// Takes a request, or says why not.
+    /// Accepts a request, or returns why it is refused.
     fn admit(&mut self, waiter: Waiter, request: Request, out: &mut Actions<S>) -> Result<(), Refused> {
         if self.life != Life::Running {
             return Err(Refused::Stopping);
@@ -258,16 +258,17 @@ impl<S: StateMachine> Replica<S> {
         } else if restored.applied != snapshot.last {
             // The file's name and its contents disagree.
             out.push(Action::Discard(Garbage::State(restored)));
-            self.tell(raft::Event::SnapshotFailed { snapshot });
+            self.notify_core(raft::Event::SnapshotFailed { snapshot });
         } else {
             if let Some(older) = self.aside.insert(snapshot, restored) {
                 out.push(Action::Discard(Garbage::State(older)));
             }
-            self.tell(raft::Event::SnapshotInstalled { snapshot });
+            self.notify_core(raft::Event::SnapshotInstalled { snapshot });
         }
     }
 
-    /// One step of the core for the whole batch, and what it decides. After a fault only its refusals count.
+    /// Steps the core with the whole batch, and performs its actions. After a fault, only its
+    /// refusals are performed.
     fn step_core(&mut self, now: Now, out: &mut Actions<S>) -> Option<Fault> {
         let mut outbox = self.outbox.take().unwrap_or_default();
         if !self.scripts.queue.is_empty() {
@@ -286,7 +287,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         self.outbox = Some(outbox);
-        // Each proposal is answered within its step; if one was not, nothing is known of it.
+        // The core answers each proposal within its step. If it did not, the outcome is unknown.
         while let Some(tag) = self.pending.take_unanswered() {
             self.replies.ended(tag, Outcome::Undetermined);
         }
@@ -390,14 +391,14 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Hands on what the commands of this step left behind.
+    /// Passes the garbage of this step's commands to the embedder.
     fn discard_leftovers(&mut self, out: &mut Actions<S>) {
         if let Some(leftovers) = self.machine.state.take_garbage() {
             out.push(Action::Discard(Garbage::Leftovers(leftovers)));
         }
     }
 
-    /// Lets memory go of old entries that are still on the disk.
+    /// Drops old entries from memory. They stay on the disk.
     fn shorten_log(&mut self, out: &mut Actions<S>) {
         if let Some(keep) = self.policy.held_bytes()
             && let Some(gone) = self.raft.shorten_log(self.machine.applied.index, keep)
@@ -406,12 +407,13 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Takes a picture of the state if the policy, or the embedder, wants one.
+    /// Takes a view of the state for a snapshot, if the policy or the embedder wants one.
     fn take_snapshot(&mut self, out: &mut Actions<S>) {
         let asked = core::mem::take(&mut self.snapshot_asked) && self.policy.could_take();
-        // Clients wait for a node that starts: what its disk knows is applied before a picture makes each write copy.
+        // Clients wait for a starting node. It applies its recovered log first, because a view
+        // makes each write copy.
         let is_due = self.policy.is_due() && self.machine.applied.index >= self.recovered_commit;
-        // In place of one that cannot be read, even if nothing was applied since.
+        // Replace an unreadable snapshot, even if nothing was applied since.
         let renews = self.done.unreadable && self.raft.needs_snapshot() && self.policy.is_free();
         let is_awaited = self.raft.is_snapshot_awaited() && self.policy.is_free();
         if !(asked || is_due || renews || is_awaited) || self.life != Life::Running {
@@ -424,7 +426,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Asks to be woken when the core or a deadline needs it, if that is another time than was asked for.
+    /// Emits `WakeAt` for the earliest time that the core or a deadline needs, unless that was
+    /// asked for already.
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
         let left = self.life == Life::Running
             && (self.backlog.len() > 0 || self.pending.has_answerable(self.machine.applied.index));
@@ -447,7 +450,7 @@ impl<S: StateMachine> Replica<S> {
     /// Why the core refused, in a client's terms.
     pub(super) fn refused(&self, reason: Refusal) -> Refused {
         match reason {
-            // Who leads and yet refuses is no one to be sent to.
+            // A leader that refuses must not redirect the client to itself.
             Refusal::NotLeader(Some(leader)) if leader != self.config.raft.id => Refused::NotLeader(leader),
             Refusal::NotLeader(_) => Refused::NoLeader,
             Refusal::UncommittedFull | Refusal::ReadsFull => Refused::Busy,

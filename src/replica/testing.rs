@@ -99,7 +99,7 @@ impl StateMachine for Tape {
     }
 }
 
-/// The picture of a [`Tape`].
+/// The view of a [`Tape`].
 #[derive(Debug)]
 pub struct TapeView {
     tape: Tape,

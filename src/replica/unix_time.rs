@@ -12,9 +12,9 @@ use crate::time::Millis;
 pub(crate) struct UnixTime {
     /// By how many milliseconds it is ahead of log time.
     pub(super) offset: i64,
-    /// The log time at which the offset was set,
+    /// The log time at which the offset was set.
     pub(super) since: Millis,
-    /// and the Unix time there by the offset before.
+    /// The Unix time at `since`, by the previous offset.
     pub(super) from: Millis,
 }
 
@@ -25,7 +25,7 @@ impl UnixTime {
         log_ms.saturating_add_signed(self.offset).max(slow)
     }
 
-    /// Another offset holds from the log time `log_ms` on.
+    /// Sets the offset from the log time `log_ms` on.
     pub(crate) fn correct(&mut self, log_ms: Millis, offset: i64) {
         *self = Self { offset, since: log_ms, from: self.at(log_ms) };
     }

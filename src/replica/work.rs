@@ -8,14 +8,14 @@ use super::pending::Applied;
 use super::{Actions, Outcome, Replica, StateMachine, Tag};
 use crate::raft::{Entries, Entry, EntryKind, Fault, LogId, Refusal};
 
-/// So many commands the state machine is told of before they are applied, or queries before they are answered.
+/// The number of commands or queries that the state machine may prefetch at once.
 const AHEAD: usize = 32;
 
 /// A thrifty follower postpones a run of this many bytes. Shorter runs are not worth another step.
 const LONG_RUN: usize = 32 << 10;
 
 impl<S: StateMachine> Replica<S> {
-    /// Applies committed entries, as far as this step's work goes, and answers who waited for them.
+    /// Applies committed entries within this step's work limit, and answers their requests.
     pub(super) fn apply_backlog(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
         while self.may_apply()
             && let Some((run, first)) = self.backlog.first_run()
@@ -35,23 +35,26 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Whether this step has work left for another entry. A node that falls far behind does no other work first: its peers
-    /// are to notice that it is slow, and send no more than it can take. What was committed before it was started does not
-    /// count: it is there to vote, to store entries and to send requests on while it applies that.
+    /// Whether this step may apply another entry.
+    ///
+    /// A node that falls far behind applies before it does other work. Its peers then notice that
+    /// it is slow, and send no more than it can take. Entries that were committed before its start
+    /// do not count: while it applies those, it must still vote, store entries and forward
+    /// requests.
     fn may_apply(&self) -> bool {
         (self.done.applying < self.config.step_work && !self.backlog.is_postponed)
             || self.backlog.has_outgrown(self.config.max_pending)
     }
 
-    /// Whether these committed entries wait for the next `Wake`. A follower mostly learns of them with
-    /// newer entries, and the leader waits until it has stored those.
+    /// Whether these committed entries wait for the next `Wake`. A follower usually learns of them
+    /// together with newer entries, and the leader waits until it has stored those.
     pub(super) fn may_postpone(&self, entries: &Entries) -> bool {
         self.raft.is_thrifty()
             && self.leader.is_some_and(|leader| leader != self.config.raft.id)
             && entries.packed_len() >= LONG_RUN
     }
 
-    /// Applies the next entry and answers who waited for it.
+    /// Applies the next entry and answers its request.
     fn apply(&mut self, entry: &Entry, out: &mut Actions<S>) -> Result<(), Fault> {
         self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
         let start = self.replies.mark();
@@ -69,7 +72,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// Tells the core what Unix time is by the applied log.
+    /// Passes the core the offset of Unix time that the applied log has set.
     #[cold]
     pub(super) fn settle_offset(&mut self) {
         if let Some(offset) = self.machine.offset() {
@@ -77,7 +80,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Queries are judged by the latest time whose index is applied.
+    /// Advances the time of queries to the latest one whose index is applied.
     pub(super) fn see_time(&mut self) {
         let applied = self.machine.applied.index;
         while let Some(at) = self.read_times.front().copied().filter(|at| at.index <= applied) {
@@ -90,7 +93,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Answers who waited at the position of an applied entry. Its reply, if it wrote one, begins at `start`.
+    /// Answers the requests that waited at the position of an applied entry. The entry's reply, if
+    /// it wrote one, begins at `start`.
     fn resolve(&mut self, id: LogId, start: usize, effect: Effect, out: &mut Actions<S>) {
         let mut own = None;
         while let Some(applied) = self.pending.applied(id.index, id.term) {
@@ -116,15 +120,15 @@ impl<S: StateMachine> Replica<S> {
         self.done.read_bytes < self.config.read_reply_bytes && self.done.reading < self.config.step_work
     }
 
-    /// Answers the reads whose index is applied, as far as this step's work and bytes go. A later state serves the others
-    /// as well.
+    /// Answers the reads whose index is applied, within this step's limits of work and bytes. The
+    /// others can be answered from a later state.
     pub(super) fn answer_reads(&mut self, out: &mut Actions<S>) {
         let applied = self.machine.applied.index;
         if !self.pending.has_answerable(applied) {
             return;
         }
         self.see_time();
-        let mut untold = 0;
+        let mut prefetched = 0;
         while self.may_answer()
             && let Some(index) = self.pending.next_read_index()
             && let Some((waiter, query)) = self.pending.answerable(applied)
@@ -133,15 +137,15 @@ impl<S: StateMachine> Replica<S> {
                 self.replies.ended(waiter.tag, Outcome::Applied(if index == 0 { applied } else { index }));
                 continue;
             };
-            if untold == 0 {
-                untold = AHEAD;
-                // One alone waits for its memory anyway.
+            if prefetched == 0 {
+                prefetched = AHEAD;
+                // A single query gains nothing from a prefetch.
                 if self.pending.has_answerable(applied) {
                     let ahead = self.pending.queries(applied).take(AHEAD - 1);
                     self.machine.state.prefetch(core::iter::once(&query[..]).chain(ahead));
                 }
             }
-            untold -= 1;
+            prefetched -= 1;
             self.answer(waiter.tag, &query, out);
             if !self.may_answer() {
                 self.pending.give_way(waiter.client, applied);
