@@ -16,7 +16,7 @@ use crate::raft::{
 };
 use crate::time::Millis;
 
-/// What applying an entry means to a client who waits for it.
+/// The result of an entry for the client that waits for it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     /// The reply was appended to the given buffer.
@@ -44,15 +44,15 @@ pub(super) struct Machine<S> {
     pub(super) catalog: Catalog,
     pub(super) applied: LogId,
     pub(super) stamp: Stamp,
-    /// What the log may hold behind that entry.
+    /// The cluster version, which decides what later entries may contain.
     pub(super) version: Version,
     pub(super) unix: UnixTime,
     /// The log time by which queries are judged, if that is later than the last entry's.
     read_time: Millis,
-    /// The time that the state was told last.
-    told: Millis,
-    /// Whether anybody listens to what it publishes.
-    pub(super) is_heard: bool,
+    /// The time that was last passed to the state machine.
+    state_time: Millis,
+    /// Whether the cluster has subscribers, so that published messages are collected.
+    pub(super) has_subscribers: bool,
 }
 
 impl<S: StateMachine> Machine<S> {
@@ -67,8 +67,8 @@ impl<S: StateMachine> Machine<S> {
             version: Version::FIRST,
             unix: UnixTime::default(),
             read_time: 0,
-            told: 0,
-            is_heard: false,
+            state_time: 0,
+            has_subscribers: false,
         }
     }
 
@@ -98,11 +98,12 @@ impl<S: StateMachine> Machine<S> {
             version,
             unix,
             read_time: 0,
-            told: stamp.unix_ms,
-            is_heard: false,
+            state_time: stamp.unix_ms,
+            has_subscribers: false,
         };
         machine.state.limit_memory(machine.catalog.memory_limit());
-        // It learns what time it is; what is due is done at the next entry, as on the other nodes.
+        // This only passes the time to the state. What is due expires at the next entry, as on the
+        // other nodes.
         machine.state.expire(machine.context(), 0);
         if S::LOG_TIME && version.has_steady_time() {
             machine.state.correct_unix_time(unix.offset);
@@ -130,7 +131,7 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    /// Tells the state machine of the commands of the next entries.
+    /// Lets the state machine prefetch for the commands of the next entries.
     pub(super) fn prefetch<'a>(&self, entries: impl Iterator<Item = &'a Entry>) {
         let commands = entries.filter(|entry| entry.kind == EntryKind::Command);
         self.state.prefetch(commands.filter_map(|entry| match Envelope::decode(&entry.data) {
@@ -156,7 +157,7 @@ impl<S: StateMachine> Machine<S> {
             EntryKind::Configuration => {
                 if entry.id.index == FOUNDING_INDEX {
                     self.state = S::empty(seed(&entry.data)?);
-                    self.listen(self.is_heard);
+                    self.listen(self.has_subscribers);
                 }
                 Ok(Effect::Outcome(Outcome::Reconfigured(entry.id.index)))
             }
@@ -171,8 +172,9 @@ impl<S: StateMachine> Machine<S> {
                 Some(envelope) if self.admits(envelope, &entry.data) => {
                     Ok(self.run(envelope, &entry.data, out))
                 }
-                // Release 0.1.0 skips what it does not know, and so it stays in its logs. From version 2 on nothing unknown can stand
-                // here unless a later build knows more: it is to decide.
+                // Release 0.1.0 skips entries that it does not know, so its logs may contain them.
+                // From version 2 on, an unknown entry can only come from a newer build, and this
+                // one must not guess its effect.
                 Some(_) | None if self.version.halts_at_unknown_entries() => {
                     Err(Fault::Outdated { version: None })
                 }
@@ -196,7 +198,7 @@ impl<S: StateMachine> Machine<S> {
     /// Moves on to the entry `id`, and does what is due by then.
     #[inline]
     fn advance(&mut self, id: LogId, stamp: Stamp, most: usize) {
-        (self.applied, self.stamp, self.told) = (id, stamp, stamp.unix_ms);
+        (self.applied, self.stamp, self.state_time) = (id, stamp, stamp.unix_ms);
         self.sessions.expire(stamp.cluster_ms);
         self.state.expire(self.context(), most);
     }
@@ -206,7 +208,7 @@ impl<S: StateMachine> Machine<S> {
             state: self.state.fork_state()?,
             sessions: self.sessions.clone(),
             catalog: self.catalog.clone(),
-            is_heard: false,
+            has_subscribers: false,
             ..*self
         })
     }
@@ -248,9 +250,9 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
-    pub(super) fn listen(&mut self, is_heard: bool) {
-        self.is_heard = is_heard;
-        self.state.keep_published(is_heard.then(|| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
+    pub(super) fn listen(&mut self, has_subscribers: bool) {
+        self.has_subscribers = has_subscribers;
+        self.state.keep_published(has_subscribers.then(|| self.catalog.get(Catalog::KEYSPACE_EVENTS)));
     }
 
     pub(super) fn has_catalog(&self) -> bool {
@@ -274,7 +276,7 @@ impl<S: StateMachine> Machine<S> {
     fn amend(&mut self, amendment: &[u8], out: &mut Vec<u8>) -> Effect {
         self.catalog.amend(self.applied, self.version, amendment, out);
         self.state.limit_memory(self.catalog.memory_limit());
-        self.listen(self.is_heard);
+        self.listen(self.has_subscribers);
         Effect::Written
     }
 
@@ -322,15 +324,15 @@ impl<S: StateMachine> Machine<S> {
         self.state.query_or_share(context, query, out)
     }
 
-    /// The context of a query. The state is told its time.
+    /// The context of a query. Also passes the query's time to the state machine.
     #[inline]
     pub(super) fn context_of_query(&mut self, wall: Millis) -> Context {
         let mut context = self.context();
         if S::LOG_TIME && self.version.has_steady_time() {
             let time = self.read_time.max(self.stamp.unix_ms);
             context = Context::at(self.applied.index, time);
-            if time != self.told {
-                self.told = time;
+            if time != self.state_time {
+                self.state_time = time;
                 self.state.expire(context, 0);
             }
         } else {
@@ -339,9 +341,9 @@ impl<S: StateMachine> Machine<S> {
         context
     }
 
-    /// A picture of all of it.
+    /// A view of the whole replicated state.
     pub(super) fn view(&self) -> ReplicaView<S> {
-        let mut sessions = self.sessions.picture();
+        let mut sessions = self.sessions.view();
         if planted!("snapshot-without-sessions") {
             sessions.clear();
         }
@@ -349,12 +351,12 @@ impl<S: StateMachine> Machine<S> {
         ReplicaView::new(self.applied, clocks, self.version, &self.catalog, sessions, self.state.view())
     }
 
-    /// Where the last applied entry is.
+    /// The context of the last applied entry.
     pub(super) fn context(&self) -> Context {
         Context::at(self.applied.index, self.machine_time(self.stamp.unix_ms))
     }
 
-    /// What the state machine takes for the time at a log time.
+    /// The time that the state machine sees at a log time.
     #[inline]
     pub(super) fn machine_time(&self, log_ms: Millis) -> Millis {
         if S::LOG_TIME { log_ms } else { self.unix.at(log_ms) }
@@ -388,8 +390,7 @@ impl<S: StateMachine> Machine<S> {
     }
 }
 
-/// Whether the data of a command entry may let something live on past the time at which it would have
-/// ended.
+/// Whether a command entry may extend or remove a deadline.
 pub(super) fn prolongs<S: StateMachine>(data: &[u8]) -> bool {
     match Envelope::decode(data) {
         Some(Envelope::Write(command) | Envelope::Once { command, .. }) => {
@@ -405,8 +406,9 @@ pub(super) fn prolongs<S: StateMachine>(data: &[u8]) -> bool {
     }
 }
 
-/// What is due is done in pieces: so many before a client's command, which should not wait for them, and so many when the
-/// entry was appended for nothing else. What a node does at an entry must be the same on all, so these are no settings.
+/// Expiry runs in pieces. A client's command is preceded by few, because it should not wait for
+/// them. A tick does more. All nodes must do the same at each entry, so these numbers are not
+/// settings.
 pub(crate) const EXPIRED_BY_ENTRY: usize = 8;
 pub(crate) const EXPIRED_BY_TICK: usize = 1024;
 

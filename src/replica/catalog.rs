@@ -10,8 +10,9 @@
 //! reply      verdict u8 | catalog
 //! ```
 //!
-//! From cluster version 6 on, a new record `user/NAME` gets a companion `identity/NAME` with the index of
-//! its entry, as `u64`. The two are removed together, so a later user of that name is told from this one.
+//! From cluster version 6 on, a new record `user/NAME` gets a companion `identity/NAME` with the
+//! index of its entry, as `u64`. The two are removed together, so a later user of that name can be
+//! distinguished from this one.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -40,7 +41,7 @@ pub struct Catalog {
 #[derive(Debug, Default)]
 pub struct Amendment(Vec<u8>);
 
-/// What came of an [`Amendment`].
+/// The result of an [`Amendment`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Amended {

@@ -156,7 +156,7 @@ pub struct Replica<S: StateMachine> {
     leader: Option<NodeId>,
     /// The core's count of configuration changes at the last report.
     configuration_changes: u64,
-    life: Life,
+    phase: Phase,
     disk_room: bool,
     snapshot_asked: bool,
     tick: Tick,
@@ -211,7 +211,7 @@ impl Done {
 
 /// The phase of a replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum Phase {
     Running,
     /// It accepts no requests, and its core continues.
     Stopping,
@@ -258,7 +258,7 @@ impl<S: StateMachine> Replica<S> {
             switches: 0,
             aside: BTreeMap::new(),
             leader: None,
-            life: Life::Running,
+            phase: Phase::Running,
             disk_room: true,
             snapshot_asked: false,
             tick: Tick::default(),

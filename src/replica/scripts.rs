@@ -22,20 +22,23 @@ use bytes::Bytes;
 use super::apply::{Machine, Numbered};
 use super::pending::Waiter;
 use super::{
-    Action, Actions, Context, ENTRY_OVERHEAD, Garbage, Life, Outcome, Refused, Replica, Request, StateMachine,
+    Action, Actions, Context, ENTRY_OVERHEAD, Garbage, Outcome, Phase, Refused, Replica, Request,
+    StateMachine,
 };
 use crate::pubsub::{Audience, Message};
 use crate::raft::{self, LogId, LogIndex, Stamp};
 use crate::time::{Micros, Now};
 
-/// A fork is replaced when the state is so many entries past its origin. The two share less with each write.
+/// A fork is replaced when the state is this many entries past its origin. The two share less with
+/// each write.
 const MAX_AGE: u64 = 2048;
 
-/// A fork of more work is dropped by the embedder, where that delays nothing. Roughly nanoseconds.
-const DROPPED_HERE: u64 = 1_000_000;
+/// A fork with more work than this is dropped by the embedder, where that delays nothing. Roughly
+/// nanoseconds.
+const MAX_INLINE_DROP: u64 = 1_000_000;
 
 /// The work of copying the shared memory that one entry changes.
-const COPYING: u64 = 2_000;
+const COPY_WORK: u64 = 2_000;
 
 /// Runs the [scripts](StateMachine::is_script) of a state machine. It need not be deterministic.
 pub trait Runner<S>: Send {
@@ -56,7 +59,7 @@ pub trait Runner<S>: Send {
     }
 }
 
-/// What came of a script.
+/// The result of a script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ran {
     /// A command that changes the state as the script has changed the fork, and has the same reply.
@@ -87,7 +90,7 @@ struct Ahead<S> {
 pub(super) struct Scripts<S> {
     runner: Option<Box<dyn Runner<S>>>,
     audience: Audience,
-    /// Of the entries that were applied since the embedder took them.
+    /// The messages of the entries that were applied since the embedder last took them.
     pub(super) messages: Vec<(LogIndex, Message)>,
     pub(super) queue: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
@@ -97,7 +100,7 @@ pub(super) struct Scripts<S> {
     ahead: Option<Box<Ahead<S>>>,
     /// All writes pass the queue until this index is applied.
     queues_until: LogIndex,
-    /// Replies of the fork, which nobody reads.
+    /// Replies of the fork, which are discarded.
     unread: Vec<u8>,
 }
 
@@ -139,7 +142,8 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queues_until = 2;
     }
 
-    /// Sets who listens in the whole cluster. While anybody does, the caller must take the messages.
+    /// Sets the subscribers of the whole cluster. While there are any, the caller must take the
+    /// messages.
     pub(crate) fn set_audience(&mut self, audience: Audience) {
         self.machine.listen(!audience.is_empty());
         // The subscribers of followers wait for the commit index.
@@ -179,7 +183,7 @@ impl<S: StateMachine> Replica<S> {
     /// log's next segment is being created.
     fn is_queue_held(&self) -> bool {
         let waits = |next: LogId| next.term != self.machine.applied.term || self.scripts.awaits_space;
-        self.life == Life::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
+        self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }
 
     /// When the queue needs a step.
@@ -245,7 +249,8 @@ impl<S: StateMachine> Replica<S> {
         self.inbox.clear();
     }
 
-    /// Refuses what is late with the rest of its pipeline, and the newest if too much waits.
+    /// Refuses each late request with the rest of its pipeline, and the newest ones if the queue is
+    /// too long.
     fn bound_queue(&mut self) {
         let (now, mut late) = (self.mono, alloc::collections::BTreeSet::new());
         self.refuse_queued(Refused::Busy, |waiter| {
@@ -280,7 +285,7 @@ impl<S: StateMachine> Replica<S> {
         request: &mut Request,
         out: &mut Actions<S>,
     ) -> Result<bool, Refused> {
-        if self.life != Life::Running {
+        if self.phase != Phase::Running {
             return Err(Refused::Stopping);
         }
         self.check_admission(waiter.deadline).map_err(|_| Refused::Busy)?;
@@ -292,7 +297,7 @@ impl<S: StateMachine> Replica<S> {
             }
             _ => return Ok(true),
         };
-        // A core that does not lead refuses it as it is.
+        // A core that does not lead refuses the unchanged request.
         let Some((id, stamp)) = self.raft.next_entry().filter(|_| S::is_script(script)) else {
             return Ok(true);
         };
@@ -331,10 +336,10 @@ impl<S: StateMachine> Replica<S> {
             if self.done.scripting >= self.config.step_work {
                 return Ok(false);
             }
-            let work = ahead.machine.work(entry).saturating_add(COPYING);
+            let work = ahead.machine.work(entry).saturating_add(COPY_WORK);
             (ahead.work, self.done.scripting) =
                 (ahead.work.saturating_add(work), self.done.scripting.saturating_add(work));
-            // The state meets the same fault, and halts.
+            // The real state meets the same fault, and halts.
             ahead.machine.apply(entry, &mut self.scripts.unread).map_err(|_| Refused::Busy)?;
             self.scripts.unread.clear();
         }
@@ -376,7 +381,7 @@ impl<S: StateMachine> Replica<S> {
         let Some(mut ahead) = self.scripts.ahead.take() else { return };
         self.scripts.unread.shrink_to(64 << 10);
         let leftovers = ahead.machine.state.take_garbage();
-        if ahead.work > DROPPED_HERE || leftovers.is_some() {
+        if ahead.work > MAX_INLINE_DROP || leftovers.is_some() {
             out.push(Action::Discard(Garbage::Leftovers(Box::new((ahead, leftovers)))));
         }
     }

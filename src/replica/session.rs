@@ -204,7 +204,7 @@ impl Sessions {
     }
 
     /// A view of all sessions in ascending order. They are shared, not copied.
-    pub(super) fn picture(&self) -> Vec<(SessionId, Arc<Session>)> {
+    pub(super) fn view(&self) -> Vec<(SessionId, Arc<Session>)> {
         self.live.iter().cloned().collect()
     }
 
@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(send(&mut sessions, id, 4, 0, b""), Admission::Refused(SessionError::BeyondWindow));
         assert_eq!(send(&mut sessions, id, u64::MAX, 0, b""), Admission::Refused(SessionError::BeyondWindow));
         assert_eq!(send(&mut sessions, id, 3, 0, b""), Admission::Run);
-        assert_eq!(sessions.picture()[0].1.replies.len(), 1);
+        assert_eq!(sessions.view()[0].1.replies.len(), 1);
     }
 
     #[test]
@@ -346,14 +346,14 @@ mod tests {
         assert_eq!(send(&mut sessions, id, 2, 0, b"b"), Admission::Refused(SessionError::RepliesFull));
         assert_eq!(send(&mut sessions, id, 1, 0, b""), ran(&[0; 10]), "what is kept stays kept");
         assert_eq!(send(&mut sessions, id, 2, 2, b"b"), Admission::Run);
-        assert_eq!(sessions.picture()[0].1.kept_bytes, 1);
+        assert_eq!(sessions.view()[0].1.kept_bytes, 1);
     }
 
     #[test]
     fn an_ack_past_its_own_number_gives_the_reply_once_and_never_runs_again() {
         let (mut sessions, id) = one(LIMITS);
         assert_eq!(send(&mut sessions, id, 1, 9, b"a"), Admission::Run);
-        let session = &sessions.picture()[0].1;
+        let session = &sessions.view()[0].1;
         assert_eq!((session.floor, session.replies.len(), session.kept_bytes), (9, 0, 0));
         assert_eq!(send(&mut sessions, id, 1, 9, b"a"), Admission::Refused(SessionError::Stale));
         assert_eq!(send(&mut sessions, id, 1, u64::MAX, b"a"), Admission::Refused(SessionError::Stale));
@@ -407,7 +407,7 @@ mod tests {
         }
         sessions.expire(5000);
         assert_eq!(sessions.len(), 10);
-        assert_eq!(sessions.picture()[0].0, EXPIRED_PER_ENTRY as u64 + 1);
+        assert_eq!(sessions.view()[0].0, EXPIRED_PER_ENTRY as u64 + 1);
         sessions.expire(5000);
         assert_eq!(sessions, Sessions::default());
     }
@@ -425,11 +425,11 @@ mod tests {
     fn a_view_does_not_change_while_commands_go_on() {
         let (mut sessions, id) = one(LIMITS);
         send(&mut sessions, id, 1, 0, b"a");
-        let picture = sessions.picture();
-        let before = picture.clone();
+        let view = sessions.view();
+        let before = view.clone();
         send(&mut sessions, id, 2, 2, b"b");
         sessions.close(id);
-        assert_eq!(picture[0].1.replies, before[0].1.replies);
-        assert_eq!(picture[0].1.replies[0].1, Bytes::from_static(b"a"));
+        assert_eq!(view[0].1.replies, before[0].1.replies);
+        assert_eq!(view[0].1.replies[0].1, Bytes::from_static(b"a"));
     }
 }

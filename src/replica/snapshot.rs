@@ -26,13 +26,13 @@ use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine,
 use crate::raft::{CLUSTER_VERSION, LogId, Stamp, Version};
 use crate::time::Millis;
 
-/// The form of a log that was never raised.
+/// The format for a cluster that was never raised.
 const FIRST: u32 = 1;
-/// The form that says to what it was.
+/// The format that adds the cluster version.
 const RAISED: u32 = 2;
-/// The form that also says what Unix time is.
+/// The format that adds the offset of Unix time.
 const TIMED: u32 = 3;
-/// The form that also has the catalog.
+/// The format that adds the catalog.
 const WITH_CATALOG: u32 = 4;
 
 const HEADER: usize = 44;
@@ -163,9 +163,9 @@ pub struct ReplicaRestorer<S: StateMachine> {
 #[derive(Debug, Clone, Copy)]
 enum Stage {
     Header,
-    /// So many sessions follow it.
+    /// The catalog is next, followed by this many sessions.
     Catalog(u64),
-    /// So many are still to come.
+    /// This many sessions are still to come.
     Sessions(u64),
     State,
 }
@@ -293,7 +293,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
         Ok(())
     }
 
-    /// Bytes of the header, by the form in its first four.
+    /// The length of the header, which depends on the format in its first four bytes.
     fn header_len(&self) -> usize {
         match Fields(&self.partial).u32() {
             Ok(RAISED) => RAISED_HEADER,

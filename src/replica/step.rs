@@ -10,7 +10,7 @@ use super::envelope::{Envelope, OWNER_LEN, wrap_in_place};
 use super::pending::Waiter;
 use super::session::Limits;
 use super::{
-    Action, Actions, Done, Event, Garbage, Life, Outcome, Refused, Replica, ReplicaRestorer, Request,
+    Action, Actions, Done, Event, Garbage, Outcome, Phase, Refused, Replica, ReplicaRestorer, Request,
     Restored, StateMachine,
 };
 use crate::raft::{self, Fault, Refusal, SnapshotId, SnapshotMeta, TransferFailed};
@@ -24,7 +24,7 @@ impl<S: StateMachine> Replica<S> {
         self.mono = self.mono.max(now.mono);
         self.wall = now.wall;
         self.shorten_log(out);
-        if self.life == Life::Running {
+        if self.phase == Phase::Running {
             // Reads that earlier steps had no work or bytes left for come before new requests.
             self.answer_reads(out);
         }
@@ -34,7 +34,7 @@ impl<S: StateMachine> Replica<S> {
             self.take(event, out);
         }
         self.round = self.round.filter(|_| planted!("round-outlives-its-batch"));
-        if self.life == Life::Halted {
+        if self.phase == Phase::Halted {
             self.replies.flush(out);
             return;
         }
@@ -50,12 +50,12 @@ impl<S: StateMachine> Replica<S> {
         let fault = fault.or_else(|| self.apply_backlog(out).err());
         self.backlog.end_step();
         if fault.is_some() {
-            self.life = Life::Halted;
+            self.phase = Phase::Halted;
         }
         if woken {
             self.pending.expire(self.mono, &mut self.ended);
         }
-        if self.life != Life::Running {
+        if self.phase != Phase::Running {
             self.refuse_queued(Refused::Stopping, |_| true);
             self.pending.stop(&mut self.ended);
         }
@@ -117,7 +117,9 @@ impl<S: StateMachine> Replica<S> {
                 self.disk_room = room;
                 self.inbox.push(raft::Event::DiskRoom(room));
             }
-            Event::Stop => self.life = if self.life == Life::Halted { Life::Halted } else { Life::Stopping },
+            Event::Stop => {
+                self.phase = if self.phase == Phase::Halted { Phase::Halted } else { Phase::Stopping }
+            }
             // The caller puts it last.
             Event::Wake => {}
         }
@@ -125,7 +127,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Queues an event for the core. It may move the commit index, so later reads need a new round.
     fn notify_core(&mut self, event: raft::Event) {
-        if self.life != Life::Halted {
+        if self.phase != Phase::Halted {
             self.round = None;
             self.inbox.push(event);
         }
@@ -133,7 +135,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Accepts a request, or returns why it is refused.
     fn admit(&mut self, waiter: Waiter, request: Request, out: &mut Actions<S>) -> Result<(), Refused> {
-        if self.life != Life::Running {
+        if self.phase != Phase::Running {
             return Err(Refused::Stopping);
         }
         let deadline = waiter.deadline;
@@ -253,7 +255,7 @@ impl<S: StateMachine> Replica<S> {
     /// A received snapshot is loaded: it is kept aside until the core has decided about it.
     #[cold]
     fn installed(&mut self, snapshot: SnapshotId, restored: Box<Restored<S>>, out: &mut Actions<S>) {
-        if self.life == Life::Halted {
+        if self.phase == Phase::Halted {
             out.push(Action::Discard(Garbage::State(restored)));
         } else if restored.applied != snapshot.last {
             // The file's name and its contents disagree.
@@ -374,7 +376,7 @@ impl<S: StateMachine> Replica<S> {
         let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
         self.retired = self.usage();
         let old = core::mem::replace(&mut self.machine, Machine::restored(*restored));
-        self.machine.listen(old.is_heard);
+        self.machine.listen(old.has_subscribers);
         self.switches += 1;
         out.push(Action::Discard(Garbage::State(Box::new(old.into_restored()))));
         self.settle_offset();
@@ -416,7 +418,7 @@ impl<S: StateMachine> Replica<S> {
         // Replace an unreadable snapshot, even if nothing was applied since.
         let renews = self.done.unreadable && self.raft.needs_snapshot() && self.policy.is_free();
         let is_awaited = self.raft.is_snapshot_awaited() && self.policy.is_free();
-        if !(asked || is_due || renews || is_awaited) || self.life != Life::Running {
+        if !(asked || is_due || renews || is_awaited) || self.phase != Phase::Running {
             return;
         }
         if let Some(point) = self.raft.snapshot_point(self.machine.applied.index) {
@@ -429,7 +431,7 @@ impl<S: StateMachine> Replica<S> {
     /// Emits `WakeAt` for the earliest time that the core or a deadline needs, unless that was
     /// asked for already.
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
-        let left = self.life == Life::Running
+        let left = self.phase == Phase::Running
             && (self.backlog.len() > 0 || self.pending.has_answerable(self.machine.applied.index));
         let times = [
             self.core_wake,

@@ -4,7 +4,7 @@
 //! There is at most one tick in progress. Only the leader appends them. All nodes apply them.
 
 use super::envelope::Envelope;
-use super::{Life, Replica, StateMachine};
+use super::{Phase, Replica, StateMachine};
 use crate::raft::{self, LogIndex, ProposalId, Term};
 use crate::time::{Micros, Millis, Now};
 
@@ -86,7 +86,7 @@ impl<S: StateMachine> Replica<S> {
     fn tick_at(&self, now: Now) -> Option<Micros> {
         let deadline = self.machine.state.next_deadline()?;
         let (term, stamp) =
-            self.raft.reading(now).filter(|_| self.life == Life::Running && self.disk_room)?;
+            self.raft.reading(now).filter(|_| self.phase == Phase::Running && self.disk_room)?;
         let is_in_progress = |(index, of): (LogIndex, Term)| of == term && index > self.machine.applied.index;
         if self.tick.proposal.is_some() || self.tick.appended.is_some_and(is_in_progress) {
             return None;

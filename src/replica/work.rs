@@ -59,7 +59,7 @@ impl<S: StateMachine> Replica<S> {
         self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
         let start = self.replies.mark();
         let effect = self.machine.apply(entry, self.replies.space())?;
-        if self.machine.is_heard {
+        if self.machine.has_subscribers {
             self.scripts
                 .messages
                 .extend(self.machine.state.take_published().into_iter().map(|it| (entry.id.index, it)));

@@ -20,12 +20,12 @@ fn session(cluster: &mut Cluster, leader: u64) -> u64 {
 
 /// All running nodes have the same state and sessions at the same index.
 fn assert_equal(cluster: &Cluster) {
-    let picture = |id: u64| {
+    let view = |id: u64| {
         let machine = &cluster.replica(id).machine;
         (machine.applied, machine.state.clone(), machine.sessions.clone())
     };
     for id in 2..=3 {
-        assert_eq!(picture(id), picture(1), "node {id} differs from node 1");
+        assert_eq!(view(id), view(1), "node {id} differs from node 1");
     }
 }
 
