@@ -14,11 +14,11 @@ use core::mem;
 
 use bytes::{Bytes, BytesMut};
 
-use super::arguments::Call;
-use super::operation::Done;
-use super::packing::{Malformed, Packer, Unpacker};
-use super::sources::Sources;
+use super::encoding::operation::Done;
+use super::encoding::packing::{Malformed, Packer, Unpacker};
+use super::encoding::parser::Call;
 use super::store::KvStore;
+use super::store::sources::Sources;
 use super::{pipeline, table};
 use crate::pubsub::Scope;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};

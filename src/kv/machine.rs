@@ -8,12 +8,12 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::operation::{Operation, whole};
-use super::packing::READ;
-use super::snapshot::{KvRestorer, KvView};
+use super::encoding::operation::{Operation, whole};
+use super::encoding::packing::READ;
+use super::encoding::words::Words;
+use super::store::snapshot::{KvRestorer, KvView};
 use super::store::{Keyed, KvStore};
-use super::values::Get;
-use super::words::Words;
+use super::strings::ranges::Get;
 use super::{Classes, effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;

@@ -5,8 +5,8 @@
 
 use alloc::vec::Vec;
 
-use super::record::{HEADER, Record};
 use super::store::KvStore;
+use super::store::record::{HEADER, Record};
 use super::{reply, table, transaction};
 
 /// What a key counts besides its name and value, in bytes: header, allocator and tree take 72 to 130.

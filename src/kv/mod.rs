@@ -37,59 +37,38 @@
 //! row in `OPERATIONS` names the type that runs its encoded form. Everything else is found from
 //! there: `COMMAND`, `SLOWLOG`, the cost of a transaction, and what may be joined.
 
-mod arguments;
-mod bits;
-mod counters;
-mod deadlines;
 mod effects;
-mod events;
-mod expiry;
-mod float;
-mod keyspace;
-mod lcs;
-mod lifetime;
+mod encoding;
+mod keys;
 mod limits;
-mod long_record;
 mod machine;
-mod many;
 mod memory;
-mod meter;
 mod number;
-mod operation;
-mod packing;
 mod pipeline;
-mod record;
 mod reply;
-mod scan;
-mod scanner;
 pub(crate) mod scripted;
-mod set;
-mod snapshot;
-mod sources;
 mod store;
+mod strings;
 mod table;
 mod transaction;
-mod tree;
-mod values;
-mod words;
 
 #[cfg(test)]
 mod tests;
 
 pub use crate::command::{Call, CommandError, CommandInfo, Group, KeyPositions, Pack};
 pub(crate) use effects::{Draft, Effects};
-pub(crate) use events::Classes;
-pub(crate) use keyspace::TOO_MANY_TO_LIST;
+pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
 pub use limits::{MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE};
 pub use machine::words;
 pub(crate) use memory::OOM;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
-pub use scanner::{Item, Scanner};
-pub use snapshot::{KvRestorer, KvView};
-pub(crate) use sources::{Sha, sha_of};
 pub use store::KvStore;
+pub(crate) use store::events::Classes;
+pub use store::snapshot::scanner::{Item, Scanner};
+pub use store::snapshot::{KvRestorer, KvView};
+pub(crate) use store::sources::{Sha, sha_of};
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::limit_reply;
 #[cfg(feature = "sim")]

@@ -9,10 +9,10 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+use super::encoding::meter::{STORE, bytes};
+use super::encoding::operation::Done;
+use super::encoding::packing::{Fields, Malformed, Packer, READ, Unpacker};
 use super::limits::MAX_PIPELINE;
-use super::meter::{STORE, bytes};
-use super::operation::Done;
-use super::packing::{Fields, Malformed, Packer, READ, Unpacker};
 use super::store::{KvStore, Placed};
 use super::table;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};

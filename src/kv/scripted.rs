@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::arguments::Call;
-use super::packing::{Packer, READ, Unpacker};
+use super::encoding::packing::{Packer, READ, Unpacker};
+use super::encoding::parser::Call;
 use super::pipeline;
 
 const WORDS: u8 = 0x44;

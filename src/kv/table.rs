@@ -4,12 +4,13 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::arguments::Call;
-use super::meter::Meter;
-use super::operation::{Done, Row, Run};
-use super::packing::{Malformed, Unpacker};
+use super::encoding::meter::Meter;
+use super::encoding::operation::{Done, Row, Run};
+use super::encoding::packing::{Malformed, Unpacker};
+use super::encoding::parser::Call;
+use super::keys::{expiry, keyspace, scan};
 use super::store::KvStore;
-use super::{bits, counters, expiry, keyspace, lcs, many, scan, set, values};
+use super::strings::{assign, bits, counters, lcs, multi_key, ranges};
 use crate::command::CommandError;
 use crate::command::{CommandInfo, position_by_name};
 use crate::replica::Context;
@@ -21,10 +22,10 @@ const FAMILIES: [(&[CommandInfo], &[Row]); 9] = [
     (expiry::COMMANDS, expiry::OPERATIONS),
     (keyspace::COMMANDS, keyspace::OPERATIONS),
     (lcs::COMMANDS, lcs::OPERATIONS),
-    (many::COMMANDS, many::OPERATIONS),
+    (multi_key::COMMANDS, multi_key::OPERATIONS),
     (scan::COMMANDS, scan::OPERATIONS),
-    (set::COMMANDS, set::OPERATIONS),
-    (values::COMMANDS, values::OPERATIONS),
+    (assign::COMMANDS, assign::OPERATIONS),
+    (ranges::COMMANDS, ranges::OPERATIONS),
 ];
 
 /// All commands of the state machine, sorted by name.
@@ -174,8 +175,8 @@ pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv::encoding::packing::Packer;
     use crate::kv::limits::{MAX_KEY, MAX_VALUE};
-    use crate::kv::packing::Packer;
     use alloc::string::String;
 
     /// What running packed bytes as a write comes to.
@@ -363,6 +364,6 @@ mod tests {
             4194804, 4195304, 4980000, 187500, 6000,
         ];
         assert_eq!(costs, expected);
-        assert_eq!(crate::kv::meter::MOST, 50_000_000);
+        assert_eq!(crate::kv::encoding::meter::MOST, 50_000_000);
     }
 }

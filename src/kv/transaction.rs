@@ -8,12 +8,12 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::arguments::{Call, pack_keys};
-use super::keyspace::Versions;
+use super::encoding::meter::{MOST, Meter};
+use super::encoding::operation::{Done, Operation};
+use super::encoding::packing::{Fields, Malformed, Packer, READ, Unpacker};
+use super::encoding::parser::{Call, pack_keys};
+use super::keys::keyspace::Versions;
 use super::limits::MAX_REPLY;
-use super::meter::{MOST, Meter};
-use super::operation::{Done, Operation};
-use super::packing::{Fields, Malformed, Packer, READ, Unpacker};
 use super::store::KvStore;
 use super::{Draft, OOM, reply, scripted, table};
 use crate::command::CommandError;

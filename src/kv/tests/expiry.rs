@@ -1,8 +1,8 @@
 //! Keys that die: the index of deadlines, pieces, snapshots, and what reads see.
 
 use super::*;
-use crate::kv::deadlines::Deadlines;
 use crate::kv::store::Keyed;
+use crate::kv::store::deadlines::Deadlines;
 use crate::replica::Restorer;
 use crate::rng::Rng;
 

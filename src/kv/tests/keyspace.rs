@@ -1,7 +1,7 @@
 //! Commands about many keys: bounds, choices, and what FLUSHALL leaves behind.
 
 use super::*;
-use crate::kv::record::{ALL, Meta};
+use crate::kv::store::record::{ALL, Meta};
 use crate::kv::{MAX_LISTED_KEYS, MAX_VALUE};
 use crate::rng::Rng;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -87,8 +87,9 @@ fn a_flushed_tree_is_handed_over_whole_and_once() {
     }
     assert_eq!((client.store.len(), client.store.digest()), (0, 0));
     let garbage = client.store.take_garbage().expect("two trees");
-    let trees =
-        garbage.downcast::<Vec<(crate::kv::tree::Tree, crate::kv::deadlines::Deadlines)>>().expect("trees");
+    let trees = garbage
+        .downcast::<Vec<(crate::kv::store::tree::Tree, crate::kv::store::deadlines::Deadlines)>>()
+        .expect("trees");
     assert_eq!(trees.iter().map(|(tree, _)| tree.len()).collect::<Vec<_>>(), [2, 2]);
     assert!(client.store.take_garbage().is_none());
     let before = read_all(client.store.view(), 100);
@@ -172,7 +173,7 @@ fn a_value_is_made_no_longer_than_its_limit() {
     assert_eq!(client.say("setbit k 67108863 1"), ":0|");
     // A packed command that no parser wrote.
     for offset in [67_108_864_u64, u64::MAX] {
-        use crate::kv::packing::Packer;
+        use crate::kv::encoding::packing::Packer;
         let mut out = Vec::new();
         let packed = Packer::new(&mut BytesMut::new(), 0x11, 0).bytes(b"k").varint(offset).byte(1).finish();
         client.store.apply(client.context(), &packed, &mut out);

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::codec::resp::reply_length;
-use crate::kv::packing::Packer;
+use crate::kv::encoding::packing::Packer;
 use crate::kv::pipeline;
-use crate::kv::record::{ALL, Meta};
 use crate::kv::store::Keyed;
+use crate::kv::store::record::{ALL, Meta};
 use crate::kv::{MAX_KEY, MAX_VALUE};
 use crate::rng::Rng;
 use alloc::collections::BTreeMap;

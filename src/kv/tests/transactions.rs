@@ -1,7 +1,7 @@
 //! EXEC: one entry, all or nothing, and only over the versions that were watched.
 
 use super::*;
-use crate::kv::packing::Packer;
+use crate::kv::encoding::packing::Packer;
 use crate::kv::transaction::{READS, WRITES};
 use crate::kv::{MAX_VALUE, transaction, versions};
 

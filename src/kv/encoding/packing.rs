@@ -1,0 +1,302 @@
+//! The encoding of commands, in the log and in queries.
+//!
+//! ```text
+//! command  = opcode (1 byte) arguments
+//! argument = a byte of flags | a varint | a zigzag varint | a varint length and that many bytes
+//! ```
+//!
+//! Opcodes below 0x80 are writes, the others are reads. 0 is not used, 0x40–0x4f and 0xc0–0xcf are
+//! for commands that contain commands (transactions, pipelines), and 0x7f and 0xff are reserved for
+//! opcodes of two bytes.
+
+use alloc::vec::Vec;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+use crate::kv::reply;
+use crate::replica::ENVELOPE_ROOM;
+
+/// Set in the opcodes of reads.
+pub(in crate::kv) const READ: u8 = 0x80;
+
+/// Why packed bytes are not a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::kv) enum Malformed {
+    /// No command of this build has the opcode.
+    Opcode(u8),
+    /// The arguments are cut off, too long, or not the opcode's.
+    Arguments(u8),
+    /// There are no bytes.
+    Empty,
+}
+
+impl Malformed {
+    /// The reply to what no parser of this build has packed. Every node must give the same one.
+    pub(in crate::kv) fn reply(self, out: &mut Vec<u8>) {
+        let text = match self {
+            Self::Opcode(op) => alloc::format!("ERR no command of this version has the opcode {op:#04x}"),
+            Self::Arguments(op) => alloc::format!("ERR malformed arguments of the opcode {op:#04x}"),
+            Self::Empty => alloc::string::String::from("ERR empty command"),
+        };
+        reply::error(out, text.as_bytes());
+    }
+}
+
+/// Several byte strings, each known to be whole and within its limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::kv) struct Fields<'a> {
+    rest: &'a [u8],
+    len: usize,
+}
+
+impl Fields<'_> {
+    /// How many are left.
+    pub(in crate::kv) const fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Their bytes, and those that tell how long they are.
+    pub(in crate::kv) const fn packed_len(&self) -> usize {
+        self.rest.len()
+    }
+}
+
+impl<'a> Iterator for Fields<'a> {
+    type Item = &'a [u8];
+
+    fn next(&mut self) -> Option<&'a [u8]> {
+        self.len = self.len.checked_sub(1)?;
+        let mut from = Unpacker(self.rest);
+        let field = from.bytes(usize::MAX)?;
+        self.rest = from.0;
+        Some(field)
+    }
+}
+
+/// Takes arguments from the front of what is left.
+pub(in crate::kv) struct Unpacker<'a>(&'a [u8]);
+
+impl<'a> Unpacker<'a> {
+    pub(in crate::kv) const fn new(bytes: &'a [u8]) -> Self {
+        Self(bytes)
+    }
+
+    /// What is left.
+    pub(in crate::kv) const fn rest(&self) -> &'a [u8] {
+        self.0
+    }
+
+    /// Everything that is left, as byte strings.
+    pub(in crate::kv) fn all_bytes(&mut self) -> Option<Fields<'a>> {
+        let all = self.0;
+        let mut len = 0;
+        while !self.0.is_empty() {
+            self.bytes(all.len())?;
+            len += 1;
+        }
+        Some(Fields { rest: all, len })
+    }
+
+    /// A byte string of any length.
+    pub(in crate::kv) fn field(&mut self) -> Option<&'a [u8]> {
+        self.bytes(usize::MAX)
+    }
+
+    pub(in crate::kv) fn byte(&mut self) -> Option<u8> {
+        let (&byte, rest) = self.0.split_first()?;
+        self.0 = rest;
+        Some(byte)
+    }
+
+    pub(in crate::kv) fn varint(&mut self) -> Option<u64> {
+        let mut value = 0;
+        for shift in (0..64).step_by(7) {
+            let byte = self.byte()?;
+            let part = u64::from(byte & 0x7f);
+            if shift == 63 && part > 1 {
+                return None;
+            }
+            value |= part << shift;
+            if byte & 0x80 == 0 {
+                return Some(value);
+            }
+        }
+        None
+    }
+
+    pub(in crate::kv) fn signed(&mut self) -> Option<i64> {
+        let coded = self.varint()?;
+        Some((coded >> 1) as i64 ^ -((coded & 1) as i64))
+    }
+
+    fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
+        let len = usize::try_from(self.varint()?).ok().filter(|&len| len <= most)?;
+        let (bytes, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(bytes)
+    }
+
+    pub(in crate::kv) fn key(&mut self) -> Option<&'a [u8]> {
+        self.bytes(MAX_KEY)
+    }
+
+    pub(in crate::kv) fn value(&mut self) -> Option<&'a [u8]> {
+        self.bytes(MAX_VALUE)
+    }
+
+    /// Everything that is left, as keys, of which there must be one.
+    pub(in crate::kv) fn keys(&mut self) -> Option<Fields<'a>> {
+        let all = self.0;
+        let mut len = 0;
+        while !self.0.is_empty() {
+            self.key()?;
+            len += 1;
+        }
+        (len > 0).then_some(Fields { rest: all, len })
+    }
+
+    /// Everything that is left, as keys and values in turn.
+    pub(in crate::kv) fn pairs(&mut self) -> Option<Fields<'a>> {
+        let all = self.0;
+        let mut len = 0;
+        while !self.0.is_empty() {
+            self.key()?;
+            self.value()?;
+            len += 2;
+        }
+        (len > 0).then_some(Fields { rest: all, len })
+    }
+
+    /// A byte that is 0 or 1.
+    pub(in crate::kv) fn flag(&mut self) -> Option<bool> {
+        match self.byte()? {
+            0 => Some(false),
+            1 => Some(true),
+            _ => None,
+        }
+    }
+
+    /// So many bytes.
+    pub(in crate::kv) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let (bytes, rest) = self.0.split_first_chunk()?;
+        self.0 = rest;
+        Some(*bytes)
+    }
+}
+
+/// Writes a command, into space that others' commands share.
+pub(in crate::kv) struct Packer<'a>(&'a mut BytesMut);
+
+impl<'a> Packer<'a> {
+    /// Room that any argument's length, or number, needs at most.
+    pub(in crate::kv) const VARINT: usize = 10;
+
+    /// The command `op`, whose arguments need about `room` bytes of `space`.
+    pub(in crate::kv) fn new(space: &'a mut BytesMut, op: u8, room: usize) -> Self {
+        // What was begun and not finished.
+        space.clear();
+        if space.capacity() <= room {
+            // A long command then becomes its log entry without another allocation.
+            space.reserve(1 + room + ENVELOPE_ROOM);
+        }
+        space.put_u8(op);
+        Self(space)
+    }
+
+    pub(in crate::kv) fn byte(self, byte: u8) -> Self {
+        self.0.put_u8(byte);
+        self
+    }
+
+    pub(in crate::kv) fn varint(self, mut value: u64) -> Self {
+        while value >= 0x80 {
+            self.0.put_u8(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.0.put_u8(value as u8);
+        self
+    }
+
+    pub(in crate::kv) fn signed(self, value: i64) -> Self {
+        self.varint((value << 1 ^ value >> 63) as u64)
+    }
+
+    pub(in crate::kv) fn bytes(self, bytes: &[u8]) -> Self {
+        let to = self.varint(bytes.len() as u64);
+        to.0.put_slice(bytes);
+        to
+    }
+
+    /// Byte strings, one after the other.
+    pub(in crate::kv) fn all(self, fields: &[Bytes]) -> Self {
+        fields.iter().fold(self, |to, field| to.bytes(field))
+    }
+
+    /// What is packed already.
+    pub(in crate::kv) fn raw(self, packed: &[u8]) -> Self {
+        self.0.put_slice(packed);
+        self
+    }
+
+    /// Room for one byte string.
+    pub(in crate::kv) fn room(bytes: &[u8]) -> usize {
+        let bits = (usize::BITS - bytes.len().leading_zeros()).max(1) as usize;
+        bits.div_ceil(7) + bytes.len()
+    }
+
+    pub(in crate::kv) fn finish(self) -> Bytes {
+        self.0.split().freeze()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+    use alloc::vec::Vec;
+
+    #[test]
+    fn numbers_come_back() {
+        let mut rng = Rng::new(3);
+        let edges = [0, 1, -1, 63, 64, -64, -65, i64::MAX, i64::MIN];
+        let drawn = (0..1000).map(|i| rng.next_u64() as i64 >> (i % 64));
+        for value in edges.into_iter().chain(drawn.collect::<Vec<_>>()) {
+            let packed = Packer::new(&mut BytesMut::new(), 1, 20).signed(value).varint(value as u64).finish();
+            let mut from = Unpacker(&packed[1..]);
+            assert_eq!((from.signed(), from.varint()), (Some(value), Some(value as u64)));
+            assert!(from.0.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_varint_of_more_than_64_bits_is_refused() {
+        let mut long = alloc::vec![0xff; 9];
+        long.push(2);
+        assert_eq!(Unpacker(&long).varint(), None);
+        assert_eq!(Unpacker(&[0xff; 11]).varint(), None);
+        assert_eq!(Unpacker(&[0x80]).varint(), None);
+    }
+
+    #[test]
+    fn commands_share_space_and_what_was_not_finished_is_in_none() {
+        let mut space = BytesMut::with_capacity(64);
+        let at = space.as_ptr();
+        let one = Packer::new(&mut space, 1, 10).bytes(b"one").finish();
+        let _ = Packer::new(&mut space, 2, 10).bytes(b"given up");
+        let other = Packer::new(&mut space, 3, 10).bytes(b"other").finish();
+        assert_eq!((&one[..], &other[..]), (&b"\x01\x03one"[..], &b"\x03\x05other"[..]));
+        assert_eq!((one.as_ptr(), other.as_ptr()), (at, at.wrapping_add(one.len())));
+    }
+
+    #[test]
+    fn room_is_exact() {
+        for len in [0, 1, 127, 128, 16_383, 16_384] {
+            let bytes = alloc::vec![7; len];
+            assert_eq!(
+                Packer::new(&mut BytesMut::new(), 1, 0).bytes(&bytes).finish().len(),
+                1 + Packer::room(&bytes)
+            );
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The deadlines of all expiring keys in order, to find the expired ones.
+//!
+//! A deadline is a log time, at which a lifetime ends, or a *date*: a Unix time. The first bit tells
+//! them apart. Dates exist from cluster version 3 on. Before, log time was Unix time.
+//!
+//! A deadline refers to its key by the key's hash, which takes 16 bytes in all, however long the
+//! key is. Two keys with the same deadline and hash share one entry.
+
+use alloc::vec::Vec;
+
+use crate::cow_map::CowMap;
+use crate::time::Millis;
+
+/// Set in a deadline that is a date.
+const DATE: u64 = 1 << 63;
+
+/// The deadline of a key that dies at a Unix time.
+pub(in crate::kv) const fn date(unix_ms: Millis) -> Millis {
+    unix_ms | DATE
+}
+
+/// What the store takes for the time: log time, and by how much Unix time is ahead of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(in crate::kv) struct Time {
+    pub(in crate::kv) log_ms: Millis,
+    pub(in crate::kv) offset: i64,
+}
+
+impl Time {
+    /// When a key with this deadline dies, in log time. 0 for never.
+    pub(in crate::kv) fn end(self, deadline: Millis) -> Millis {
+        if deadline & DATE == 0 {
+            return deadline;
+        }
+        (deadline & !DATE).saturating_add_signed(self.offset.saturating_neg()).max(1)
+    }
+
+    /// Whether a key with this deadline, which is not 0, is dead.
+    #[inline]
+    pub(in crate::kv) fn is_over(self, deadline: Millis) -> bool {
+        self.end(deadline) <= self.log_ms
+    }
+
+    /// The Unix time at which a key with this deadline dies.
+    pub(in crate::kv) const fn unix_end(self, deadline: Millis) -> Millis {
+        if deadline & DATE == 0 { deadline.saturating_add_signed(self.offset) } else { deadline & !DATE }
+    }
+}
+
+/// The deadlines of a state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(in crate::kv) struct Deadlines {
+    lifetimes: CowMap<u128, ()>,
+    dates: CowMap<u128, ()>,
+}
+
+/// One number compares without a branch.
+fn joined(deadline: Millis, place: u64) -> u128 {
+    u128::from(deadline) << 64 | u128::from(place)
+}
+
+fn parted(&(joined, ()): &(u128, ())) -> (Millis, u64) {
+    ((joined >> 64) as u64, joined as u64)
+}
+
+impl Deadlines {
+    /// Those of a state that is built, in any order.
+    pub(in crate::kv) fn of(mut all: Vec<(Millis, u64)>) -> Self {
+        // In order they fill each node, and touch little memory.
+        all.sort_unstable();
+        let mut deadlines = Self::default();
+        all.into_iter().for_each(|(deadline, place)| deadlines.insert(deadline, place));
+        deadlines
+    }
+
+    fn like(&mut self, deadline: Millis) -> &mut CowMap<u128, ()> {
+        if deadline & DATE == 0 { &mut self.lifetimes } else { &mut self.dates }
+    }
+
+    /// A key at `place` dies at `deadline`, or never if that is 0.
+    pub(in crate::kv) fn insert(&mut self, deadline: Millis, place: u64) {
+        if deadline != 0 {
+            self.like(deadline).insert(joined(deadline, place), ());
+        }
+    }
+
+    /// No key at `place` dies at `deadline` any more.
+    pub(in crate::kv) fn remove(&mut self, deadline: Millis, place: u64) {
+        if deadline != 0 {
+            self.like(deadline).remove(&joined(deadline, place));
+        }
+    }
+
+    /// The deadline that comes first, with its place.
+    pub(in crate::kv) fn first(&self, time: Time) -> Option<(Millis, u64)> {
+        let lifetime = self.lifetimes.first().map(parted);
+        let Some(date) = self.dates.first().map(parted) else { return lifetime };
+        lifetime.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
+    }
+
+    /// The first date.
+    pub(in crate::kv) fn first_date(&self) -> Option<Millis> {
+        self.dates.first().map(|first| parted(first).0)
+    }
+
+    /// How many there are.
+    pub(in crate::kv) fn len(&self) -> usize {
+        self.lifetimes.len() + self.dates.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec;
+
+    #[test]
+    fn the_first_deadline_depends_on_what_unix_time_is() {
+        let deadlines = Deadlines::of(vec![(date(1_000), 1), (1_500, 2), (date(9_000), 3)]);
+        let first = |offset| deadlines.first(Time { log_ms: 0, offset });
+        assert_eq!(first(0), Some((date(1_000), 1)));
+        assert_eq!(first(-600), Some((1_500, 2)), "log time is ahead: the date comes at 1600");
+        assert_eq!((deadlines.len(), deadlines.first_date()), (3, Some(date(1_000))));
+    }
+
+    #[test]
+    fn a_date_ends_by_the_offset_and_a_lifetime_whatever_it_is() {
+        let time = Time { log_ms: 5_000, offset: -1_000 };
+        assert!(time.is_over(5_000) && !time.is_over(5_001));
+        assert!(time.is_over(date(4_000)) && !time.is_over(date(4_001)));
+        assert_eq!((time.unix_end(5_000), time.unix_end(date(4_000))), (4_000, 4_000));
+        for offset in [i64::MIN, i64::MAX] {
+            let time = Time { log_ms: 5, offset };
+            assert!(time.end(date(7)) > 0 && time.end(date(i64::MAX as u64)) > 0);
+        }
+    }
+}

@@ -1,0 +1,433 @@
+//! A key with its value, version and deadline, in one allocation.
+//!
+//! ```text
+//! record = version u64 · deadline u64 · key length u32 · key · value        (little-endian)
+//! ```
+//!
+//! A snapshot contains the same bytes. The state and its views share records. A record is changed
+//! in place only if it is not shared.
+
+pub(in crate::kv) mod long;
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use crate::checksum;
+use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+use crate::kv::store::record::long::LongRecord;
+
+/// Bytes before the key.
+pub(in crate::kv) const HEADER: usize = 20;
+
+/// Longest record.
+pub(in crate::kv) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_VALUE;
+
+/// From this many bytes on a record that APPEND touches has room to grow, so that a value that is built piece by piece
+/// is not copied for every piece.
+const GROWING_FROM: usize = 256;
+
+/// From this many bytes on a new record is a [`LongRecord`], and GET shares a value instead of copying it.
+const LARGE: usize = 4096;
+
+/// The digest covers a record in blocks of so many bytes, so that a change at the end of a long value costs two blocks.
+const DIGEST_BLOCK: usize = 1024;
+
+/// All bytes of a record, however long.
+pub(in crate::kv) const ALL: Range<usize> = 0..usize::MAX;
+
+/// A key and what belongs to it. A clone shares the bytes.
+#[derive(Clone)]
+pub(in crate::kv) enum Record {
+    /// Exactly its bytes; the second pointer-sized word is their length.
+    Exact(Arc<[u8]>),
+    /// Long, or appended to: with room to grow.
+    Long(Arc<LongRecord>),
+}
+
+/// What a record holds besides its key and value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::kv) struct Meta {
+    /// The index of the log entry that wrote it last.
+    pub(in crate::kv) version: u64,
+    /// When it dies, in milliseconds of Unix time; 0 for never.
+    pub(in crate::kv) deadline: u64,
+}
+
+impl Record {
+    /// A record of a key and a value within their limits. `scratch` is overwritten.
+    pub(in crate::kv) fn new(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
+        scratch.clear();
+        write_head(scratch, meta, key);
+        if scratch.len() + value.len() >= LARGE {
+            return Self::long(scratch, value, 0);
+        }
+        scratch.extend_from_slice(value);
+        Self::Exact(Arc::from(scratch.as_slice()))
+    }
+
+    fn long(head: &[u8], value: &[u8], spare: usize) -> Self {
+        Self::Long(Arc::new(LongRecord::new(head, value, spare)))
+    }
+
+    /// A record of bytes from outside; `None` when they are not a record.
+    pub(in crate::kv) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let value = bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_VALUE);
+        value.filter(|_| key_len(bytes) <= MAX_KEY)?;
+        if bytes.len() >= LARGE {
+            let (head, value) = bytes.split_at_checked(HEADER + key_len(bytes))?;
+            return Some(Self::long(head, value, 0));
+        }
+        Some(Self::Exact(Arc::from(bytes)))
+    }
+
+    /// All of it, as a snapshot has it, in two pieces.
+    pub(in crate::kv) fn pieces(&self) -> [&[u8]; 2] {
+        match self {
+            Self::Exact(bytes) => [bytes, &[]],
+            Self::Long(long) => [long.head(), long.value()],
+        }
+    }
+
+    /// The length of both pieces.
+    pub(in crate::kv) fn len(&self) -> usize {
+        let [front, back] = self.pieces();
+        front.len() + back.len()
+    }
+
+    /// The first piece, which has header and key.
+    fn front(&self) -> &[u8] {
+        match self {
+            Self::Exact(bytes) => bytes,
+            Self::Long(long) => long.head(),
+        }
+    }
+
+    pub(in crate::kv) fn key(&self) -> &[u8] {
+        let bytes = self.front();
+        bytes.get(HEADER..HEADER + key_len(bytes)).unwrap_or_default()
+    }
+
+    pub(in crate::kv) fn value(&self) -> &[u8] {
+        match self {
+            Self::Exact(bytes) => bytes.get(HEADER + key_len(bytes)..).unwrap_or_default(),
+            Self::Long(long) => long.value(),
+        }
+    }
+
+    /// The value as a bulk string, if sharing it is cheaper than copying it.
+    pub(in crate::kv) fn shared_reply(&self) -> Option<Bytes> {
+        match self {
+            Self::Long(long) if long.value().len() >= LARGE => Some(long.reply()),
+            Self::Long(_) | Self::Exact(_) => None,
+        }
+    }
+
+    pub(in crate::kv) fn meta(&self) -> Meta {
+        let word = |at: usize| self.front().get(at..).and_then(|b| b.first_chunk()).copied();
+        Meta {
+            version: u64::from_le_bytes(word(0).unwrap_or_default()),
+            deadline: u64::from_le_bytes(word(8).unwrap_or_default()),
+        }
+    }
+
+    /// Reads as much of it as a write of a short record does, to have it near.
+    pub(in crate::kv) fn touch(&self) -> u8 {
+        const LINE: usize = 64;
+        self.front().iter().step_by(LINE).take(4).fold(0, |sum, byte| sum ^ byte)
+    }
+
+    /// Replaces the value: in place when nobody shares the record and the length stays.
+    pub(in crate::kv) fn set_value(&mut self, meta: Meta, value: &[u8], scratch: &mut Vec<u8>) {
+        match self.unshared() {
+            Some((head, old)) if old.len() == value.len() => {
+                old.copy_from_slice(value);
+                write_meta(head, meta);
+            }
+            Some(_) | None => *self = Self::new(meta, self.key(), value, scratch),
+        }
+    }
+
+    /// Replaces version and deadline: in place when nobody shares the record.
+    pub(in crate::kv) fn set_meta(&mut self, meta: Meta) {
+        write_meta(self.owned().0, meta);
+    }
+
+    /// Adds `tail` to the value, whose length with it must be within its limit.
+    pub(in crate::kv) fn append(&mut self, meta: Meta, tail: &[u8], scratch: &mut Vec<u8>) {
+        let len = self.len() + tail.len();
+        if matches!(self, Self::Exact(_)) && len >= GROWING_FROM {
+            let head = self.front().get(..self.value_start()).unwrap_or_default();
+            *self = Self::long(head, self.value(), tail.len() + len / 4);
+        }
+        match self {
+            Self::Long(long) => Arc::make_mut(long).append(tail),
+            Self::Exact(bytes) => {
+                scratch.clear();
+                scratch.extend_from_slice(bytes);
+                scratch.extend_from_slice(tail);
+                *bytes = Arc::from(scratch.as_slice());
+            }
+        }
+        self.set_meta(meta);
+    }
+
+    /// Puts `part` into the value from byte `at` on; what is missing before it becomes zeros. The length with it must be
+    /// within its limit.
+    pub(in crate::kv) fn patch(&mut self, meta: Meta, at: usize, part: &[u8], scratch: &mut Vec<u8>) {
+        let end = at + part.len();
+        let missing = end.saturating_sub(self.value().len());
+        if missing > 0 {
+            self.append(meta, &alloc::vec![0; missing], scratch);
+        }
+        let (head, value) = self.owned();
+        if let Some(place) = value.get_mut(at..end) {
+            place.copy_from_slice(part);
+        }
+        write_meta(head, meta);
+    }
+
+    /// Where in its [`pieces`](Self::pieces) the value begins.
+    pub(in crate::kv) fn value_start(&self) -> usize {
+        HEADER + key_len(self.front())
+    }
+
+    /// The part of the record's digest that a change of these bytes of the record may change: its first block, which has
+    /// the version, and all blocks that have one of them. For [`ALL`] it is the whole digest.
+    ///
+    /// The digest of a record is the wrapping sum of its blocks' hashes, each keyed by `seed`, the key's own hash and
+    /// the block's number.
+    pub(in crate::kv) fn digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
+        if let Self::Exact(bytes) = self
+            && bytes.len() <= DIGEST_BLOCK
+        {
+            return checksum::wide(bytes, seed ^ key_hash);
+        }
+        let first = (changed.start / DIGEST_BLOCK).max(1);
+        let end = changed.end.min(self.len()).div_ceil(DIGEST_BLOCK);
+        let hash = |number: usize| {
+            let key = seed ^ key_hash.wrapping_add((number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            match self.range(number * DIGEST_BLOCK..(number + 1) * DIGEST_BLOCK) {
+                [block, []] | [[], block] => checksum::wide(block, key),
+                both => checksum::wide(&both.concat(), key),
+            }
+        };
+        (first..end).fold(hash(0), |sum, number| sum.wrapping_add(hash(number)))
+    }
+
+    /// These bytes of its [`pieces`](Self::pieces), as far as they exist.
+    pub(in crate::kv) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
+        let [front, back] = self.pieces();
+        let in_back = start.saturating_sub(front.len())..end.saturating_sub(front.len()).min(back.len());
+        [front.get(start..end.min(front.len())).unwrap_or_default(), back.get(in_back).unwrap_or_default()]
+    }
+
+    /// The whole digest, if it was [noted](Self::note_digest) since the record was changed.
+    pub(in crate::kv) fn noted_digest(&self) -> Option<u128> {
+        match self {
+            Self::Long(long) if long.digest != 0 => Some(long.digest),
+            Self::Long(_) | Self::Exact(_) => None,
+        }
+    }
+
+    /// Notes the whole digest of a long record that nobody shares.
+    pub(in crate::kv) fn note_digest(&mut self, digest: u128) {
+        if let Self::Long(long) = self
+            && let Some(long) = Arc::get_mut(long)
+        {
+            long.digest = digest;
+        }
+    }
+
+    /// Header with key, and value, if nobody shares them.
+    fn unshared(&mut self) -> Option<(&mut [u8], &mut [u8])> {
+        match self {
+            Self::Exact(bytes) => Arc::get_mut(bytes).map(parts_mut),
+            Self::Long(long) => Arc::get_mut(long).map(LongRecord::parts_mut),
+        }
+    }
+
+    /// The same, of a copy if they are shared.
+    fn owned(&mut self) -> (&mut [u8], &mut [u8]) {
+        match self {
+            Self::Exact(bytes) => parts_mut(Arc::make_mut(bytes)),
+            Self::Long(long) => Arc::make_mut(long).parts_mut(),
+        }
+    }
+}
+
+fn parts_mut(record: &mut [u8]) -> (&mut [u8], &mut [u8]) {
+    record.split_at_mut_checked(HEADER + key_len(record)).unwrap_or_default()
+}
+
+fn key_len(record: &[u8]) -> usize {
+    let word = record.get(16..).and_then(|b| b.first_chunk()).copied();
+    word.map_or(0, |word| u32::from_le_bytes(word) as usize)
+}
+
+fn write_head(out: &mut Vec<u8>, meta: Meta, key: &[u8]) {
+    out.extend_from_slice(&meta.version.to_le_bytes());
+    out.extend_from_slice(&meta.deadline.to_le_bytes());
+    out.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    out.extend_from_slice(key);
+}
+
+fn write_meta(record: &mut [u8], meta: Meta) {
+    if let Some((version, rest)) = record.split_first_chunk_mut()
+        && let Some((deadline, _)) = rest.split_first_chunk_mut()
+    {
+        *version = meta.version.to_le_bytes();
+        *deadline = meta.deadline.to_le_bytes();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn meta(version: u64) -> Meta {
+        Meta { version, deadline: version * 10 }
+    }
+
+    #[test]
+    fn a_record_is_two_words() {
+        assert_eq!(size_of::<Record>(), 16);
+    }
+
+    #[test]
+    fn parts_come_back_whatever_the_lengths() {
+        for (key, value) in [(0, 0), (0, 5), (5, 0), (16, 100), (300, 1), (10, 5000), (MAX_KEY, MAX_VALUE)] {
+            let (key, value) = (alloc::vec![b'k'; key], alloc::vec![b'v'; value]);
+            let record = Record::new(meta(7), &key, &value, &mut Vec::new());
+            assert_eq!((record.key(), record.value(), record.meta()), (&key[..], &value[..], meta(7)));
+            let again = Record::from_bytes(&record.pieces().concat()).unwrap();
+            assert_eq!(again.pieces().concat(), record.pieces().concat());
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_record_are_refused() {
+        let good = Record::new(meta(1), b"key", b"", &mut Vec::new()).pieces().concat();
+        assert!(Record::from_bytes(&good).is_some());
+        assert!(Record::from_bytes(&good[..good.len() - 1]).is_none());
+        assert!(Record::from_bytes(&good[..HEADER - 1]).is_none());
+        assert!(Record::from_bytes(&[]).is_none());
+        let long_key = Record::new(meta(1), &alloc::vec![0; MAX_KEY + 1], b"", &mut Vec::new());
+        assert!(Record::from_bytes(&long_key.pieces().concat()).is_none());
+        let long_value = Record::new(meta(1), b"", &alloc::vec![0; MAX_VALUE + 1], &mut Vec::new());
+        assert!(Record::from_bytes(&long_value.pieces().concat()).is_none());
+    }
+
+    #[test]
+    fn a_shared_record_is_never_changed_in_place() {
+        for len in [10, 5000] {
+            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let shared = record.clone();
+            record.set_value(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
+            record.append(meta(3), b"c", &mut Vec::new());
+            assert_eq!((shared.value(), shared.meta()), (&alloc::vec![b'a'; len][..], meta(1)));
+            assert_eq!((record.value().len(), record.meta()), (len + 1, meta(3)));
+        }
+    }
+
+    #[test]
+    fn a_value_of_the_same_length_stays_where_it_is() {
+        for len in [1, 10, 5000] {
+            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let place = record.front().as_ptr();
+            record.set_value(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
+            assert_eq!(record.front().as_ptr(), place);
+            assert_eq!((record.key(), record.meta()), (&b"k"[..], meta(2)));
+        }
+    }
+
+    #[test]
+    fn appending_piece_by_piece_copies_rarely() {
+        let mut record = Record::new(meta(1), b"k", b"", &mut Vec::new());
+        let mut moved = 0;
+        for i in 0..100_000_u32 {
+            let place = record.front().as_ptr();
+            record.append(meta(1), &i.to_le_bytes(), &mut Vec::new());
+            moved += usize::from(i > 100 && place != record.front().as_ptr());
+        }
+        assert_eq!(record.value().len(), 400_000);
+        assert!(moved < 50, "{moved}");
+    }
+
+    #[test]
+    fn a_noted_digest_is_that_of_the_bytes_until_they_change() {
+        let changes: [fn(&mut Record); 4] = [
+            |record| record.set_value(meta(2), &alloc::vec![b'b'; 5000], &mut Vec::new()),
+            |record| record.set_meta(meta(2)),
+            |record| record.append(meta(2), b"tail", &mut Vec::new()),
+            |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
+        ];
+        for change in changes {
+            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; 5000], &mut Vec::new());
+            assert_eq!(record.noted_digest(), None);
+            record.note_digest(7);
+            let shared = record.clone();
+            change(&mut record);
+            assert_eq!((record.noted_digest(), shared.noted_digest()), (None, Some(7)));
+            drop(shared);
+            record.note_digest(8);
+            change(&mut record);
+            assert_eq!(record.noted_digest(), None);
+        }
+        let mut short = Record::new(meta(1), b"k", b"v", &mut Vec::new());
+        short.note_digest(7);
+        assert_eq!(short.noted_digest(), None, "it costs less to compute than to keep");
+    }
+
+    #[test]
+    fn a_digest_from_somewhere_on_is_what_an_append_changes() {
+        for len in [0, 1, 4000, 4075, 4076, 4096, 10_000, 12_267] {
+            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let (whole, from) = (record.digest(5, 6, ALL), record.len());
+            let before = record.digest(5, 6, from..usize::MAX);
+            record.append(meta(2), b"tail", &mut Vec::new());
+            let after = whole.wrapping_sub(before).wrapping_add(record.digest(5, 6, from..usize::MAX));
+            assert_eq!(after, record.digest(5, 6, ALL), "{len}");
+            assert_ne!(after, whole);
+        }
+    }
+
+    #[test]
+    fn the_digest_does_not_depend_on_where_the_pieces_meet() {
+        for key in [0, 16, DIGEST_BLOCK - HEADER - 1, DIGEST_BLOCK - HEADER, 1_500, 5_000] {
+            for value in [0, 1, 1_024, 5_000] {
+                let bytes = |len| (0..len).map(|i| (i % 251) as u8).collect::<Vec<_>>();
+                let whole =
+                    Record::new(meta(1), &bytes(key), &bytes(value), &mut Vec::new()).pieces().concat();
+                let long = Record::long(&whole[..HEADER + key], &whole[HEADER + key..], 0);
+                assert_eq!(
+                    long.digest(5, 6, ALL),
+                    Record::Exact(whole.into()).digest(5, 6, ALL),
+                    "{key} {value}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_shared_reply_is_the_value_at_the_time_of_the_read() {
+        let changes: [fn(&mut Record); 4] = [
+            |record| record.set_value(meta(2), &[b'b'; 9_999], &mut Vec::new()),
+            |record| record.append(meta(2), b"a fifth digit", &mut Vec::new()),
+            |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
+            |record| record.patch(meta(2), 100_000, b"part", &mut Vec::new()),
+        ];
+        let bulk =
+            |value: &[u8]| [alloc::format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
+        for change in changes {
+            let mut record = Record::new(meta(1), b"k", &[b'a'; 9_999], &mut Vec::new());
+            let before = record.shared_reply().unwrap();
+            assert_eq!(before[7..].as_ptr(), record.value().as_ptr());
+            change(&mut record);
+            assert_eq!(before, bulk(&[b'a'; 9_999]));
+            assert_eq!(record.shared_reply().unwrap(), bulk(record.value()));
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! LCS: a longest common subsequence of two values.
+//!
+//! There may be several of the same length. To find the same one as Redis, the table is filled, and
+//! searched backwards, in the order that Redis uses.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::CommandError;
+use crate::command::{CommandInfo, Group, KeyPositions, READ, command};
+use crate::kv::encoding::meter::{FIND, Meter};
+use crate::kv::encoding::operation::{Operation, Read, Row};
+use crate::kv::encoding::packing::{Packer, Unpacker};
+use crate::kv::encoding::parser::{Call, Parsed, integer, key};
+use crate::kv::encoding::words::Words;
+use crate::kv::limits::MAX_VALUE;
+use crate::kv::reply;
+use crate::kv::store::KvStore;
+use crate::kv::store::record::Record;
+use crate::replica::Context;
+
+pub(in crate::kv) const COMMANDS: &[CommandInfo] = &[command("lcs", -3, READ, KeyPositions::TWO, parse)
+    .docs(Group::String, "7.0.0", "Find longest common substring")
+    .complexity("O(N*M) where N and M are the lengths of s1 and s2, respectively")];
+
+pub(in crate::kv) const OPERATIONS: &[Row] = &[Row::read::<Lcs>()];
+
+/// What LCS answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LcsForm {
+    /// The subsequence.
+    Text,
+    /// Its length.
+    Length,
+    /// Where it is in both values, as runs that are next to each other in both.
+    Indexes {
+        /// Shorter runs are left out.
+        min_length: u64,
+        /// Each run with its length.
+        with_lengths: bool,
+    },
+}
+
+struct Lcs;
+
+impl Operation for Lcs {
+    const OPCODE: u8 = 0x93;
+    const KEY_AT: Option<usize> = Some(0);
+    type Arguments<'a> = (&'a [u8], &'a [u8], LcsForm);
+
+    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
+        let (one, other) = (from.key()?, from.key()?);
+        let form = match from.byte()? {
+            0 => LcsForm::Text,
+            1 => LcsForm::Length,
+            form @ (2 | 3) => LcsForm::Indexes { min_length: from.varint()?, with_lengths: form == 3 },
+            _ => return None,
+        };
+        Some((one, other, form))
+    }
+
+    fn words((one, other, form): Self::Arguments<'_>) -> Words {
+        let words = Words::of("LCS").and(one).and(other);
+        match form {
+            LcsForm::Text => words,
+            LcsForm::Length => words.and(b"LEN"),
+            LcsForm::Indexes { min_length, with_lengths } => {
+                let words = words.and(b"IDX").and(b"MINMATCHLEN").unsigned(min_length);
+                words.flag(with_lengths, b"WITHMATCHLEN")
+            }
+        }
+    }
+
+    fn cost<'a>(meter: &mut Meter<'a>, (one, other, _): Self::Arguments<'a>) -> u64 {
+        let cells = meter.len(one).saturating_add(1).saturating_mul(meter.len(other).saturating_add(1));
+        2 * FIND + 2 * (cells as u64).min(MAX_VALUE as u64 / 4)
+    }
+}
+
+impl Read for Lcs {
+    fn run(store: &KvStore, _: Context, (one, other, form): Self::Arguments<'_>, out: &mut Vec<u8>) {
+        let value = |key| store.look_up(key).map_or(&[][..], Record::value);
+        let (one, other) = (value(one), value(other));
+        let Some(table) = Table::new(one, other) else {
+            let text = b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
+            return reply::error(out, text);
+        };
+        match form {
+            LcsForm::Length => reply::count(out, table.length()),
+            LcsForm::Text => {
+                let mut text: Vec<u8> = table.matches().filter_map(|(at, _)| one.get(at).copied()).collect();
+                text.reverse();
+                reply::bulk(out, &text);
+            }
+            LcsForm::Indexes { min_length, with_lengths } => {
+                let mut runs = table.runs();
+                runs.retain(|run| run.len as u64 >= min_length);
+                reply::map(out, 2);
+                reply::bulk(out, b"matches");
+                reply::array(out, runs.len());
+                for run in runs {
+                    run.reply(with_lengths, out);
+                }
+                reply::bulk(out, b"len");
+                reply::count(out, table.length());
+            }
+        }
+    }
+}
+
+/// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
+fn parse(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (mut is_len, mut is_idx, mut min_length, mut with_lengths) = (false, false, 0, false);
+    let mut at = 3;
+    while let Some(option) = args.get(at) {
+        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
+        if is("idx") {
+            is_idx = true;
+        } else if is("len") {
+            is_len = true;
+        } else if is("withmatchlen") {
+            with_lengths = true;
+        } else if is("minmatchlen") && at + 1 < args.len() {
+            at += 1;
+            min_length = u64::try_from(integer(args, at)?).unwrap_or_default();
+        } else {
+            return Err(CommandError::Syntax);
+        }
+        at += 1;
+    }
+    let form = match (is_len, is_idx) {
+        (true, true) => return Err(CommandError::LcsForms),
+        (true, false) => LcsForm::Length,
+        (false, true) => LcsForm::Indexes { min_length, with_lengths },
+        (false, false) => LcsForm::Text,
+    };
+    let (one, other) = (key(args, 1)?, key(args, 2)?);
+    let to = Packer::new(space, Lcs::OPCODE, Packer::room(one) + Packer::room(other) + 1 + Packer::VARINT);
+    let to = to.bytes(one).bytes(other);
+    let to = match form {
+        LcsForm::Text => to.byte(0),
+        LcsForm::Length => to.byte(1),
+        LcsForm::Indexes { min_length, with_lengths } => {
+            to.byte(if with_lengths { 3 } else { 2 }).varint(min_length)
+        }
+    };
+    Ok(Call::Read(to.finish()))
+}
+
+/// The lengths of a longest common subsequence of every two beginnings.
+struct Table<'a> {
+    one: &'a [u8],
+    other: &'a [u8],
+    /// Row by row, a row for each beginning of the shorter value: few long rows take less time than many short ones.
+    lengths: Vec<u32>,
+    /// From one row to the next.
+    width: usize,
+}
+
+impl<'a> Table<'a> {
+    /// `None` when the table, and with it the work, would be too large.
+    fn new(one: &'a [u8], other: &'a [u8]) -> Option<Self> {
+        let (short, long) = if one.len() <= other.len() { (one, other) } else { (other, one) };
+        let width = long.len() + 1;
+        let cells = (short.len() + 1).checked_mul(width)?;
+        if cells > MAX_VALUE / size_of::<u32>() {
+            return None;
+        }
+        let mut lengths = alloc::vec![0; cells];
+        let mut rows = lengths.chunks_exact_mut(width);
+        let mut above = rows.next()?;
+        for (&a, row) in short.iter().zip(rows) {
+            let (mut left, mut diagonal) = (0, 0);
+            // The first cell of each row is 0, that of the empty beginning.
+            let (cells, ups) = (row.get_mut(1..)?, above.get(1..)?);
+            for ((cell, &up), &b) in cells.iter_mut().zip(ups).zip(long) {
+                // Where the bytes are equal the third is never less than the others; a branch would be foreseen badly.
+                left = left.max(up.max(diagonal + u32::from(a == b)));
+                *cell = left;
+                diagonal = up;
+            }
+            above = row;
+        }
+        Some(Self { one, other, lengths, width })
+    }
+
+    /// That of `one[..i]` and `other[..j]`.
+    fn at(&self, i: usize, j: usize) -> u32 {
+        let (row, column) = if self.one.len() <= self.other.len() { (i, j) } else { (j, i) };
+        self.lengths.get(row * self.width + column).copied().unwrap_or_default()
+    }
+
+    fn length(&self) -> usize {
+        self.at(self.one.len(), self.other.len()) as usize
+    }
+
+    /// The positions of the subsequence's bytes in both values, the last ones first.
+    fn matches(&self) -> impl Iterator<Item = (usize, usize)> {
+        let (mut i, mut j) = (self.one.len(), self.other.len());
+        core::iter::from_fn(move || {
+            while let (Some(a), Some(b)) = (i.checked_sub(1), j.checked_sub(1)) {
+                if self.one.get(a) == self.other.get(b) {
+                    (i, j) = (a, b);
+                    return Some((a, b));
+                }
+                if self.at(a, j) > self.at(i, b) {
+                    i = a;
+                } else {
+                    j = b;
+                }
+            }
+            None
+        })
+    }
+
+    /// The same as runs.
+    fn runs(&self) -> Vec<Run> {
+        let mut runs: Vec<Run> = Vec::new();
+        for (one, other) in self.matches() {
+            match runs.last_mut() {
+                Some(run) if (run.one, run.other) == (one + 1, other + 1) => {
+                    *run = Run { one, other, len: run.len + 1 };
+                }
+                _ => runs.push(Run { one, other, len: 1 }),
+            }
+        }
+        runs
+    }
+}
+
+/// Bytes that are next to each other in both values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Run {
+    one: usize,
+    other: usize,
+    len: usize,
+}
+
+impl Run {
+    fn reply(self, with_length: bool, out: &mut Vec<u8>) {
+        reply::array(out, if with_length { 3 } else { 2 });
+        for start in [self.one, self.other] {
+            reply::array(out, 2);
+            reply::count(out, start);
+            reply::count(out, (start + self.len).saturating_sub(1));
+        }
+        if with_length {
+            reply::count(out, self.len);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+
+    /// The definition.
+    fn longest(one: &[u8], other: &[u8]) -> usize {
+        match (one.split_last(), other.split_last()) {
+            (Some((a, before)), Some((b, rest))) if a == b => longest(before, rest) + 1,
+            (Some((_, before)), Some((_, rest))) => longest(before, other).max(longest(one, rest)),
+            _ => 0,
+        }
+    }
+
+    #[test]
+    fn what_is_found_is_a_common_subsequence_and_as_long_as_any() {
+        let mut rng = Rng::new(9);
+        for _ in 0..3_000 {
+            let mut draw =
+                |most: u64| (0..rng.below(most)).map(|_| b"abc"[rng.below(3) as usize]).collect::<Vec<_>>();
+            let (one, other) = (draw(10), draw(10));
+            let table = Table::new(&one, &other).expect("small");
+            assert_eq!(table.length(), longest(&one, &other), "{one:?} {other:?}");
+            let matches: Vec<_> = table.matches().collect();
+            assert_eq!(matches.len(), table.length());
+            assert!(matches.iter().all(|&(a, b)| one[a] == other[b]));
+            assert!(matches.is_sorted_by(|x, y| x.0 > y.0 && x.1 > y.1));
+            let of_runs = table.runs().into_iter();
+            let of_runs: Vec<_> =
+                of_runs.flat_map(|r| (0..r.len).rev().map(move |n| (r.one + n, r.other + n))).collect();
+            assert_eq!(of_runs, matches);
+        }
+    }
+
+    #[test]
+    fn a_table_takes_what_the_longest_value_takes_and_no_more() {
+        let value = alloc::vec![b'x'; MAX_VALUE];
+        let cells = MAX_VALUE / 4;
+        assert!(Table::new(&[], &value[..cells - 1]).is_some());
+        assert!(Table::new(&[], &value[..cells]).is_none());
+        assert!(Table::new(&value[..1023], &value[..cells / 1024 - 1]).is_some());
+        assert!(Table::new(&value[..1023], &value[..cells / 1024]).is_none());
+        assert!(Table::new(&value, &value).is_none());
+    }
+}

@@ -1,0 +1,8 @@
+//! Commands for strings.
+
+pub(super) mod assign;
+pub(super) mod bits;
+pub(super) mod counters;
+pub(super) mod lcs;
+pub(super) mod multi_key;
+pub(super) mod ranges;
