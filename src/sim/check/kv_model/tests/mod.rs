@@ -57,7 +57,7 @@ fn the_model_answers_what_redis_answers() {
 }
 
 #[test]
-fn the_model_knows_every_command_of_the_store_and_whether_it_writes() {
+fn the_model_knows_every_command_of_level_0_and_whether_it_writes() {
     for template in &draw::TEMPLATES[..draw::TEMPLATES.len() - 1] {
         let line = template.line.replace("K K", "a b").replace(char::is_uppercase, "1");
         let words = words(&line);
@@ -75,7 +75,9 @@ fn the_model_knows_every_command_of_the_store_and_whether_it_writes() {
         assert_eq!(KvModel::is_read(&op), matches!(KvModel::request(&op), Some(Request::Read(_))), "{name}");
     }
     let arity = |name| command::KNOWN.iter().find(|known| known.0 == name).map(|known| known.1);
-    assert!(COMMANDS.iter().all(|info| arity(info.name) == Some(info.arity)));
+    // Commands of later levels are compared with Redis instead, unless the model knows them.
+    let mut modelled = COMMANDS.iter().filter(|info| info.level() == 0 || arity(info.name).is_some());
+    assert!(modelled.all(|info| arity(info.name) == Some(info.arity)));
     let has_template = |name: &str| draw::TEMPLATES.iter().any(|t| t.line.split(' ').next() == Some(name));
     assert!(command::KNOWN.iter().all(|known| has_template(known.0)));
 }
