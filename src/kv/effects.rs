@@ -14,12 +14,10 @@ use core::mem;
 
 use bytes::{Bytes, BytesMut};
 
-use super::encoding::operation::Done;
-use super::encoding::packing::{Malformed, Packer, Unpacker};
-use super::encoding::parser::Call;
-use super::store::KvStore;
-use super::store::sources::Sources;
-use super::{pipeline, table};
+use super::encoding::{Done, Malformed, Packer, Unpacker, fields};
+use super::store::{DbIndex, KvStore, Sources};
+use super::table;
+use crate::command::Call;
 use crate::pubsub::Scope;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};
 use crate::time::Millis;
@@ -43,7 +41,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     Ok(())
 }
 
-/// The one way by which an effect changes a store, be it the leader's fork or the state.
+/// Applies an effect. The leader's fork and the replicated state both go through here.
 fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
     match effect {
         [PUBLISH, scope, rest @ ..] => {
@@ -56,7 +54,7 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
         [FORGET] => store.sources = Sources::default(),
         [MAKE_ROOM] => _ = store.make_room(),
         write => {
-            store.bury_some(EXPIRED_BY_ENTRY);
+            store.remove_expired(EXPIRED_BY_ENTRY);
             table::write(store, at, write, false, out).unwrap_or_else(|malformed| malformed.reply(out));
         }
     }
@@ -64,8 +62,9 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
 
 /// About how many nanoseconds effects take.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
-    let writes = pipeline::each(packed).filter_map(table::split);
-    writes.map(|(operation, arguments)| (operation.work)(store, arguments)).sum::<u64>() + packed.len() as u64
+    let writes = fields(packed).filter_map(table::split);
+    writes.map(|(operation, arguments)| (operation.work)(store.db(DbIndex::DEFAULT), arguments)).sum::<u64>()
+        + packed.len() as u64
 }
 
 /// Effects that are being collected. One is reused, so that many entries share an allocation.
@@ -143,13 +142,13 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Removes what `maxmemory` lets go. Call it before the first command: within a script or a
+    /// Evicts keys for `maxmemory`. Call it before the first command: within a script or a
     /// transaction no key may vanish, and none of its commands may fail for what earlier ones added.
     pub(crate) fn make_room(&mut self) {
-        if self.store.bytes > self.store.max_bytes {
+        if !self.store.is_within_limit() {
             self.record(Bytes::from_static(&[MAKE_ROOM]), &mut Vec::new());
         }
-        self.had_room = Some(self.store.bytes <= self.store.max_bytes);
+        self.had_room = Some(self.store.is_within_limit());
     }
 
     /// Whether the data was within `maxmemory` before the first command.

@@ -1,4 +1,4 @@
-//! The key-value state machine: Redis's string commands on an ordered copy-on-write tree.
+//! The key-value state machine: the commands of Redis on an ordered copy-on-write tree.
 //!
 //! A command takes three steps, on different machines:
 //!
@@ -12,37 +12,50 @@
 //!
 //! # The files
 //!
-//! Imports run upwards only:
+//! Each line imports only from the lines below it.
 //!
 //! ```text
-//!  machine      what a replica asks of the store           snapshot    the state as a stream of bytes
-//!  memory       maxmemory                                  scanner     its keys, one by one
-//!  transaction  commands that run as one entry             pipeline    short commands that travel together
-//!  effects      what a script did, as an entry             scripted    commands for the runner of scripts
-//!  table        all commands and operations, found by name or opcode
-//!  ───────────  one file a family of commands  ─────────────────────────────────────────────────
-//!  set  values  many  counters  bits  expiry  keyspace  scan  lcs
-//!  ───────────  what they are made of  ─────────────────────────────────────────────────────────
-//!  command      a row of the table of commands             arguments   checks and packs what a client sends
-//!  operation    an encoded command: what it does and costs packing     its bytes
-//!  meter        what commands cost                         words       an encoded command as text
-//!  store        records with a digest                      lifetime    when a key dies
-//!  sources      the texts of scripts
-//!  record, tree, deadlines, float, number, events, rights, reply, error, limits
+//! machine              the StateMachine trait
+//! pipeline, maxmemory  short commands that travel together; the refusal of writes above the limit
+//! transaction          commands that run as one entry
+//! effects, scripted    what a script did, as an entry; commands for the runner of scripts
+//! table                all commands and operations, by name and by opcode
+//! keys/, strings/      commands for any type, and for strings: one file a family
+//! encoding/            opcodes, arguments and costs
+//! store/               databases, values, deadlines, events, the digest and snapshots
+//! reply, number, limits
 //! ```
 //!
 //! # A new command
 //!
-//! It is written in the file of its family: a row in `COMMANDS` says what clients may send, and a
-//! row in `OPERATIONS` names the type that runs its encoded form. Everything else is found from
-//! there: `COMMAND`, `SLOWLOG`, the cost of a transaction, and what may be joined.
+//! It lives in the file of its family. `strings/counters.rs` is a short example.
+//!
+//! 1. Write an `Operation` with an unused opcode, the store's current level, a cost, and a tuple of
+//!    `Arguments`. The tuple packs and unpacks itself, and gives the words for the slow log.
+//! 2. Implement `Read` or `Write`. It gets a handle on one database, and reaches a key through a
+//!    typed accessor such as `db.string(key)?`, which answers `WRONGTYPE` for another type.
+//! 3. Add a row to `COMMANDS`, with the same level. Its parser is `positional` if clients send the
+//!    tuple as it is. Otherwise it reads the options with a `Parser`, and calls `encode`.
+//! 4. Add the operation and an example line to `FAMILY`. A new family is one more line in `table.rs`.
+//!
+//! `COMMAND`, ACL rules, transactions, pipelines, scripts and `maxmemory` follow from these rows. Test
+//! the replies in the same file, and against Redis in `driver/tests/compare`. After a release, an
+//! opcode's layout, cost and meaning never change.
+//!
+//! # A new type
+//!
+//! Add a variant to `Value` in `store/value.rs`, with its tag and its name. The compiler then asks for
+//! its size, digest, snapshot form, copy and drop there, and for its export in
+//! `store/snapshot/scanner.rs`. Its commands get a folder beside `strings/`, and their lines in
+//! `table.rs`. They read with `Entry::typed` and write with `DbMut::put`. A type that changes in place
+//! adds those changes to the store, as `store/string.rs` does. The commands in `keys/` stay as they are.
 
 mod effects;
 mod encoding;
 mod keys;
 mod limits;
 mod machine;
-mod memory;
+mod maxmemory;
 mod number;
 mod pipeline;
 mod reply;
@@ -60,15 +73,12 @@ pub(crate) use effects::{Draft, Effects};
 pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
 pub use limits::{MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE};
 pub use machine::words;
-pub(crate) use memory::OOM;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
-pub use store::KvStore;
-pub(crate) use store::events::Classes;
-pub use store::snapshot::scanner::{Item, Scanner};
-pub use store::snapshot::{KvRestorer, KvView};
-pub(crate) use store::sources::{Sha, sha_of};
+pub(crate) use reply::OOM;
+pub(crate) use store::{Classes, Sha, sha_of};
+pub use store::{Item, KvRestorer, KvStore, KvView, Scanner};
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::limit_reply;
 #[cfg(feature = "sim")]

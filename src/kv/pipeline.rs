@@ -9,22 +9,21 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::encoding::meter::{STORE, bytes};
-use super::encoding::operation::Done;
-use super::encoding::packing::{Fields, Malformed, Packer, READ, Unpacker};
+use super::encoding::meter::{STORE, copying};
+use super::encoding::{Done, Fields, Malformed, Packer, READ_BIT, Unpacker};
 use super::limits::MAX_PIPELINE;
-use super::store::{KvStore, Placed};
+use super::store::{DbIndex, KvStore, Placed};
 use super::table;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes, and of one of reads.
 pub(super) const WRITES: u8 = 0x41;
-pub(super) const READS: u8 = WRITES | READ;
+pub(super) const READS: u8 = WRITES | READ_BIT;
 
-/// So many keys are looked for at once.
+/// The number of keys that are prefetched together.
 const AHEAD: usize = 32;
 
-/// When the replies to reads have so many bytes together, the reads after them are left for another time: values may be long.
+/// Once the replies of a pipeline of reads have this many bytes, the remaining reads are left unanswered.
 const ENOUGH: usize = 1 << 20;
 
 /// Whether an encoded command can be part of a pipeline. It must be cheap, apart from copying
@@ -39,7 +38,7 @@ pub fn may_join(packed: &[u8]) -> bool {
 /// The reply to writes contains one reply for each. The reply to reads may contain only the first
 /// ones, at least one, if all together would be too long. [`unanswered`] returns the others.
 pub fn pipeline(commands: &[Bytes], space: &mut BytesMut) -> Bytes {
-    let is_read = commands.first().and_then(|packed| packed.first()).is_some_and(|op| op & READ != 0);
+    let is_read = commands.first().and_then(|packed| packed.first()).is_some_and(|op| op & READ_BIT != 0);
     let op = if is_read { READS } else { WRITES };
     let room = commands.iter().map(|packed| Packer::room(packed)).sum();
     Packer::new(space, op, room).all(commands).finish()
@@ -69,26 +68,17 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Fields<'_>> {
     (1..=MAX_PIPELINE).contains(&commands.len()).then_some(commands)
 }
 
-/// The same, as far as they can be read.
-pub(super) fn each(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let mut from = Unpacker::new(packed);
-    core::iter::from_fn(move || from.field())
-}
-
 /// Runs a pipeline of writes.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let commands = unpack(packed).ok_or(Malformed::Arguments(WRITES))?;
     let (mut ahead, mut places) = (commands, [Placed::default(); AHEAD]);
     for (n, packed) in commands.enumerate() {
         if n % AHEAD == 0 {
-            store.tree.prefetch(places.iter_mut().zip(&mut ahead).filter_map(|(placed, packed)| {
-                *placed = store.keyed.placed(table::first_key(packed)?);
-                Some(placed.place)
-            }));
+            store.db(DbIndex::DEFAULT).prefetch_into(&mut places, ahead.by_ref().map(table::first_key));
         }
         store.placed = places[n % AHEAD];
-        // As before each entry: the dead must not grow in number with what is joined.
-        store.bury_some(EXPIRED_BY_ENTRY);
+        // As before each entry, so that expired keys do not pile up when commands are joined.
+        store.remove_expired(EXPIRED_BY_ENTRY);
         if store.has_room_for(packed, out) {
             table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
         }
@@ -106,18 +96,14 @@ pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<
             break;
         }
         if n % AHEAD == 0 {
-            look_ahead(store, &mut ahead);
+            store.db(DbIndex::DEFAULT).prefetch(ahead.by_ref().take(AHEAD).filter_map(table::first_key));
         }
         table::read(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
     }
     Ok(())
 }
 
-fn look_ahead(store: &KvStore, ahead: &mut Fields<'_>) {
-    store.look_for(ahead.take(AHEAD).filter_map(table::first_key));
-}
-
 /// About how many nanoseconds a pipeline of writes takes.
 pub(super) fn work_of_writes(packed: &[u8]) -> u64 {
-    unpack(packed).map_or(0, |commands| commands.len() as u64 * STORE + bytes(packed.len()))
+    unpack(packed).map_or(0, |commands| commands.len() as u64 * STORE + copying(packed.len()))
 }

@@ -2,7 +2,12 @@
 
 use alloc::vec::Vec;
 
+use super::limits::MAX_REPLY;
 use super::number::Decimal;
+use crate::command::CommandError;
+
+/// The error of a command that `maxmemory` refuses.
+pub(crate) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 
 /// `+OK`.
 pub(super) fn ok(out: &mut Vec<u8>) {
@@ -57,14 +62,26 @@ pub(super) fn bulk(out: &mut Vec<u8>, value: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
+/// A string, or null if there is none.
+#[inline]
+pub(super) fn bulk_or_null(out: &mut Vec<u8>, value: Option<&[u8]>) {
+    match value {
+        Some(value) => bulk(out, value),
+        None => null(out),
+    }
+}
+
 /// An error; `text` begins with its code and is one line.
 pub(super) fn error(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'-', text);
 }
 
-/// The error of a reply that would pass [`MAX_REPLY`](super::MAX_REPLY).
-pub(super) fn too_long(out: &mut Vec<u8>) {
-    error(out, b"ERR reply exceeds maximum allowed size");
+/// Fails if the reply that begins at `start` is longer than [`MAX_REPLY`].
+pub(super) fn check_length(out: &[u8], start: usize) -> Result<(), CommandError> {
+    if out.len().saturating_sub(start) > MAX_REPLY {
+        return Err(CommandError::Text("ERR reply exceeds maximum allowed size"));
+    }
+    Ok(())
 }
 
 fn line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {

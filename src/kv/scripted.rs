@@ -14,9 +14,8 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::encoding::packing::{Packer, READ, Unpacker};
-use super::encoding::parser::Call;
-use super::pipeline;
+use super::encoding::{Packer, READ_BIT, Unpacker, fields};
+use crate::command::Call;
 
 const WORDS: u8 = 0x44;
 pub(super) const TRANSACTION: u8 = 0x45;
@@ -24,7 +23,7 @@ const RESTRICTED: u8 = 0x46;
 
 #[inline]
 pub(crate) fn is_script(packed: &[u8]) -> bool {
-    packed.first().is_some_and(|opcode| (WORDS..=RESTRICTED).contains(&(opcode & !READ)))
+    packed.first().is_some_and(|opcode| (WORDS..=RESTRICTED).contains(&(opcode & !READ_BIT)))
 }
 
 /// An encoded command as a write or a read.
@@ -33,21 +32,21 @@ pub(crate) fn call_of(packed: Bytes) -> Call {
 }
 
 pub(crate) fn is_read(packed: &[u8]) -> bool {
-    packed.first().is_some_and(|opcode| opcode & READ != 0)
+    packed.first().is_some_and(|opcode| opcode & READ_BIT != 0)
 }
 
 pub(crate) fn pack(words: &[Bytes], writes: bool, space: &mut BytesMut) -> Call {
     let room = words.iter().map(|word| Packer::room(word)).sum();
-    call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ }, room).all(words).finish())
+    call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ_BIT }, room).all(words).finish())
 }
 
 /// The words of [`pack`].
 pub(crate) fn words(packed: &Bytes) -> Option<SmallVec<[Bytes; 8]>> {
-    Some(pipeline::each(behind(WORDS, packed)?).map(|word| packed.slice_ref(word)).collect())
+    Some(fields(behind(WORDS, packed)?).map(|word| packed.slice_ref(word)).collect())
 }
 
 pub(crate) fn restrict(script: &[u8], rules: &[u8]) -> Bytes {
-    let opcode = if is_read(script) { RESTRICTED | READ } else { RESTRICTED };
+    let opcode = if is_read(script) { RESTRICTED | READ_BIT } else { RESTRICTED };
     Packer::new(&mut BytesMut::new(), opcode, Packer::room(rules) + script.len())
         .bytes(rules)
         .raw(script)
@@ -69,5 +68,5 @@ pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
 }
 
 pub(super) fn behind(opcode: u8, packed: &[u8]) -> Option<&[u8]> {
-    packed.split_first().filter(|(first, _)| *first & !READ == opcode).map(|(_, rest)| rest)
+    packed.split_first().filter(|(first, _)| *first & !READ_BIT == opcode).map(|(_, rest)| rest)
 }

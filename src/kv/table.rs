@@ -4,28 +4,26 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::encoding::meter::Meter;
-use super::encoding::operation::{Done, Row, Run};
-use super::encoding::packing::{Malformed, Unpacker};
-use super::encoding::parser::Call;
-use super::keys::{expiry, keyspace, scan};
-use super::store::KvStore;
-use super::strings::{assign, bits, counters, lcs, multi_key, ranges};
-use crate::command::CommandError;
-use crate::command::{CommandInfo, position_by_name};
+use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
+use super::store::{DbIndex, KvStore};
+use super::{keys, strings};
+use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 
-/// The commands of each family, with the operations that they are encoded as.
-const FAMILIES: [(&[CommandInfo], &[Row]); 9] = [
-    (bits::COMMANDS, bits::OPERATIONS),
-    (counters::COMMANDS, counters::OPERATIONS),
-    (expiry::COMMANDS, expiry::OPERATIONS),
-    (keyspace::COMMANDS, keyspace::OPERATIONS),
-    (lcs::COMMANDS, lcs::OPERATIONS),
-    (multi_key::COMMANDS, multi_key::OPERATIONS),
-    (scan::COMMANDS, scan::OPERATIONS),
-    (assign::COMMANDS, assign::OPERATIONS),
-    (ranges::COMMANDS, ranges::OPERATIONS),
+/// All families of commands.
+const FAMILIES: &[Family] = &[
+    keys::expiry::FAMILY,
+    keys::keyspace::FAMILY,
+    keys::presence::FAMILY,
+    keys::rename::FAMILY,
+    keys::scan::FAMILY,
+    strings::assign::FAMILY,
+    strings::bits::FAMILY,
+    strings::counters::FAMILY,
+    strings::get::FAMILY,
+    strings::lcs::FAMILY,
+    strings::multi_key::FAMILY,
+    strings::ranges::FAMILY,
 ];
 
 /// All commands of the state machine, sorted by name.
@@ -34,20 +32,20 @@ pub const COMMANDS: &[CommandInfo] = &sorted();
 const COUNT: usize = {
     let (mut count, mut family) = (0, 0);
     while family < FAMILIES.len() {
-        count += FAMILIES[family].0.len();
+        count += FAMILIES[family].commands.len();
         family += 1;
     }
     count
 };
 
-/// All rows, by insertion.
+/// An insertion sort of all rows.
 const fn sorted() -> [CommandInfo; COUNT] {
-    let mut all = [FAMILIES[0].0[0]; COUNT];
+    let mut all = [FAMILIES[0].commands[0]; COUNT];
     let (mut len, mut family) = (0, 0);
     while family < FAMILIES.len() {
         let mut row = 0;
-        while row < FAMILIES[family].0.len() {
-            let new = FAMILIES[family].0[row];
+        while row < FAMILIES[family].commands.len() {
+            let new = FAMILIES[family].commands[row];
             let mut at = len;
             while at > 0 && is_before(new.name, all[at - 1].name) {
                 all[at] = all[at - 1];
@@ -77,7 +75,7 @@ static BY_OPCODE: [Option<&Row>; 256] = {
     let mut all = [None; 256];
     let mut family = 0;
     while family < FAMILIES.len() {
-        let rows: &'static [Row] = FAMILIES[family].1;
+        let rows: &'static [Row] = FAMILIES[family].operations;
         let mut row = 0;
         while row < rows.len() {
             let opcode = rows[row].opcode as usize;
@@ -124,7 +122,7 @@ pub(super) fn write(
     let (&opcode, arguments) = packed.split_first().ok_or(Malformed::Empty)?;
     match operation(opcode) {
         Some(Row { run: Run::Write(run), level, .. }) if *level <= store.level => {
-            run(store, at, arguments, is_joined, out)
+            run(&mut store.db_mut(DbIndex::DEFAULT, at.index), arguments, is_joined, out)
         }
         _ => Err(Malformed::Opcode(opcode)),
     }
@@ -135,7 +133,7 @@ pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool,
     let (&opcode, arguments) = packed.split_first().ok_or(Malformed::Empty)?;
     match operation(opcode) {
         Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
-            run(store, at, arguments, is_joined, out)
+            run(store.db(DbIndex::DEFAULT).at(at.now_ms), arguments, is_joined, out)
         }
         _ => Err(Malformed::Opcode(opcode)),
     }
@@ -175,7 +173,7 @@ pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kv::encoding::packing::Packer;
+    use crate::kv::encoding::Packer;
     use crate::kv::limits::{MAX_KEY, MAX_VALUE};
     use alloc::string::String;
 
@@ -203,6 +201,43 @@ mod tests {
         }
         for name in ["", "ge", "gets", "zzz", "get ", "\u{e9}"] {
             assert!(CommandInfo::find(name.as_bytes()).is_none(), "{name}");
+        }
+    }
+
+    fn examples() -> impl Iterator<Item = (&'static CommandInfo, &'static str, Call)> {
+        FAMILIES.iter().flat_map(|family| family.examples).map(|&line| {
+            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            (CommandInfo::find(&words[0]).expect(line), line, parse(&words).expect(line))
+        })
+    }
+
+    #[test]
+    fn the_words_of_a_packed_command_pack_to_the_same_bytes() {
+        for (_, line, call) in examples() {
+            let (Call::Write(packed) | Call::Read(packed)) = &call;
+            assert_eq!(parse(&crate::kv::words(packed)).as_ref(), Ok(&call), "{line}");
+        }
+        assert!(crate::kv::words(b"").is_empty() && crate::kv::words(&[0x7f, 1]).is_empty());
+    }
+
+    #[test]
+    fn a_command_and_its_operation_agree_on_maxmemory_and_level() {
+        for (info, line, Call::Write(packed) | Call::Read(packed)) in examples() {
+            let (operation, _) = split(&packed).expect(line);
+            assert_eq!(operation.grows, info.flags.contains(&"denyoom"), "{line}");
+            assert_eq!(operation.level, info.level(), "{line}");
+        }
+    }
+
+    #[test]
+    fn flags_say_whether_a_command_goes_to_the_log() {
+        for info in COMMANDS {
+            let own = examples().filter(|(of, ..)| of.name == info.name);
+            let writes = own.map(|(.., call)| matches!(call, Call::Write(_))).max();
+            let writes = writes.unwrap_or_else(|| panic!("{} has no example in its family", info.name));
+            assert_eq!(writes, info.flags.contains(&"write"), "{}", info.name);
+            assert_eq!(!writes, info.flags.contains(&"readonly"), "{}", info.name);
+            assert!(!info.summary.is_empty(), "{}", info.name);
         }
     }
 

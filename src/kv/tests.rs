@@ -2,6 +2,7 @@
 
 mod commands;
 mod dates;
+mod events;
 mod expiry;
 mod keyspace;
 mod memory;
@@ -17,14 +18,15 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+use super::store::{Db, DbIndex, Value};
 use super::{Call, KvStore, parse};
 use crate::replica::{Context, StateMachine, View};
 
 const SEED: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 
 /// A store that takes commands as a client sends them.
-struct Client {
-    store: KvStore,
+pub(super) struct Client {
+    pub(super) store: KvStore,
     index: u64,
     /// The log's clock.
     ms: u64,
@@ -33,6 +35,13 @@ struct Client {
 impl Client {
     fn new() -> Self {
         Self { store: KvStore::empty(SEED), index: 0, ms: 1_000_000 }
+    }
+
+    /// A store in a cluster that was raised to `level`.
+    pub(super) fn at_level(level: u64) -> Self {
+        let mut client = Self::new();
+        client.store.raised(level);
+        client
     }
 
     /// Runs one command and returns its reply.
@@ -58,14 +67,47 @@ impl Client {
     }
 
     /// Runs a command of words; `''` is the empty word.
-    fn say(&mut self, line: &str) -> String {
+    pub(super) fn say(&mut self, line: &str) -> String {
         let reply = self.run(&words(line));
         String::from_utf8_lossy(&reply).replace("\r\n", "|")
+    }
+
+    /// Runs commands, and asserts their replies in the form of [`say`](Self::say).
+    #[track_caller]
+    pub(super) fn check(&mut self, script: &[(&str, &str)]) {
+        for (line, reply) in script {
+            assert_eq!(self.say(line), *reply, "{line}");
+        }
+    }
+
+    /// Runs a command, and returns its keyspace events, each with its key.
+    pub(super) fn events_of(&mut self, line: &str) -> Vec<String> {
+        self.store.keep_published(Some(b"AnE"));
+        self.say(line);
+        self.store.keep_published(None);
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace("__keyevent@0__:", "");
+        let messages = self.store.take_published();
+        messages.iter().map(|it| alloc::format!("{} {}", text(&it.channel.name), text(&it.payload))).collect()
+    }
+
+    fn db(&self) -> Db<'_> {
+        self.store.db(DbIndex::DEFAULT)
+    }
+
+    /// Writes a string without a command.
+    fn put(&mut self, key: &[u8], value: &[u8], deadline: u64) {
+        self.store.db_mut(DbIndex::DEFAULT, 0).put(key, Value::String(value), deadline);
     }
 
     fn context(&self) -> Context {
         Context::at(self.index, self.ms)
     }
+}
+
+/// The encoded form of a valid command.
+pub(super) fn packed(line: &str) -> Bytes {
+    let (Call::Write(packed) | Call::Read(packed)) = parse(&words(line)).expect(line);
+    packed
 }
 
 fn words(line: &str) -> Vec<Bytes> {

@@ -8,22 +8,22 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::encoding::meter::{MOST, Meter};
-use super::encoding::operation::{Done, Operation};
-use super::encoding::packing::{Fields, Malformed, Packer, READ, Unpacker};
-use super::encoding::parser::{Call, pack_keys};
-use super::keys::keyspace::Versions;
+use super::effects::Draft;
+use super::encoding::meter::MOST;
+use super::encoding::{Done, Fields, Malformed, Meter, Operation, Packer, Parser, READ_BIT, Unpacker};
+use super::keys::presence::Versions;
 use super::limits::MAX_REPLY;
-use super::store::KvStore;
-use super::{Draft, OOM, reply, scripted, table};
-use crate::command::CommandError;
+use super::reply::{self, OOM};
+use super::store::{DbIndex, KvStore};
+use super::{scripted, table};
+use crate::command::{Call, CommandError};
 use crate::replica::Context;
 
 /// The opcode of a transaction, and of one that only reads.
 pub(super) const WRITES: u8 = 0x40;
-pub(super) const READS: u8 = WRITES | READ;
+pub(super) const READS: u8 = WRITES | READ_BIT;
 
-/// A transaction, borrowed from its packed bytes. All of it was looked at: whatever is in it can be read.
+/// A transaction, borrowed from its packed bytes. All of it was validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Transaction<'a> {
     watched: Watched<'a>,
@@ -62,7 +62,7 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
     let room = room + calls.iter().map(|call| Packer::room(&packed(call))).sum::<usize>();
     let has_scripts =
         calls.iter().any(|(Call::Write(packed) | Call::Read(packed))| scripted::is_script(packed));
-    let op = if has_scripts { scripted::TRANSACTION } else { WRITES } | if is_read { READ } else { 0 };
+    let op = if has_scripts { scripted::TRANSACTION } else { WRITES } | if is_read { READ_BIT } else { 0 };
     let mut space = BytesMut::new();
     let mut to = Packer::new(&mut space, op, Packer::VARINT + room).varint(watched.len() as u64);
     for (key, version) in watched {
@@ -82,7 +82,7 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
 /// A key is longer than [`MAX_KEY`](super::MAX_KEY), or there are more than
 /// [`MAX_KEYS`](super::MAX_KEYS).
 pub fn versions(keys: &[Bytes]) -> Result<Call, CommandError> {
-    Ok(Call::Read(pack_keys(Versions::OPCODE, keys, &mut BytesMut::new())?))
+    Versions::encode(Parser::over(keys).take()?, &mut BytesMut::new())
 }
 
 /// What a transaction that writes watches, and the same transaction watching nothing; `None` for any other command.
@@ -95,7 +95,7 @@ pub(crate) fn unwatched(packed: &[u8]) -> Option<(Vec<(Bytes, u64)>, Bytes)> {
     Some((watched, packed))
 }
 
-/// Reads a transaction without its opcode. All of it is looked at: whatever is in it can run at `level`.
+/// Reads a transaction without its opcode. Returns `None` unless every command can run at `level`.
 pub(super) fn unpack(packed: &[u8], level: u64) -> Option<Transaction<'_>> {
     unpack_with(packed, level, |_| false)
 }
@@ -109,7 +109,7 @@ fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> 
         from.varint()?;
     }
     let commands = from.all_bytes()?;
-    // The table has no transaction, which would be a stack as deep as the bytes are many.
+    // The table contains no transaction, so nesting cannot overflow the stack.
     let is_command = |packed| {
         table::split(packed).is_some_and(|(operation, arguments)| {
             operation.level <= level && (operation.admits)(arguments, false)
@@ -129,7 +129,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     let transaction = unpack(packed, store.level).ok_or(Malformed::Arguments(WRITES))?;
     if transaction.may_run(store, out) {
         transaction.each(out, |packed, out| match packed.first() {
-            Some(opcode) if opcode & READ != 0 => table::read(store, at, packed, false, out),
+            Some(opcode) if opcode & READ_BIT != 0 => table::read(store, at, packed, false, out),
             _ => table::write(store, at, packed, false, out),
         });
     }
@@ -148,15 +148,15 @@ pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<
 impl Transaction<'_> {
     /// Whether it runs. If not, the reply says why.
     fn may_run(self, store: &KvStore, out: &mut Vec<u8>) -> bool {
-        let mut watched = self.watched;
-        let is_as_watched = watched.all(|(key, version)| store.version(key) == version);
+        let (db, mut watched) = (store.db(DbIndex::DEFAULT), self.watched);
+        let is_as_watched = watched.all(|(key, version)| db.version(key) == version);
         if !is_as_watched && !planted!("exec-ignores-watch") {
             reply::null(out);
             return false;
         }
-        // Most are cheap whatever they meet.
+        // Most transactions are cheap even in the worst case, and need no lookups.
         let is_too_much = cost(Meter::worst(), self.commands) > MOST
-            && cost(Meter::of_transaction(store), self.commands) > MOST;
+            && cost(Meter::of_transaction(db), self.commands) > MOST;
         if is_too_much {
             let text = b"ERR the transaction is too much work for one, and nothing of it was done: divide it";
             reply::error(out, text);
@@ -203,7 +203,7 @@ impl Draft<'_> {
     }
 }
 
-/// What commands cost together, or more than may be.
+/// The total cost of commands. Counting stops above the limit.
 fn cost<'a>(mut meter: Meter<'a>, commands: Fields<'a>) -> u64 {
     let mut sum = 0_u64;
     for packed in commands {
@@ -218,5 +218,5 @@ fn cost<'a>(mut meter: Meter<'a>, commands: Fields<'a>) -> u64 {
 /// About how many nanoseconds a transaction takes.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
     let Some(Transaction { commands, .. }) = unpack(packed, store.level) else { return 0 };
-    cost(Meter::of_transaction(store), commands)
+    cost(Meter::of_transaction(store.db(DbIndex::DEFAULT)), commands)
 }

@@ -22,7 +22,7 @@ const FRACTION_DIGITS: u32 = 17;
 
 /// A number of the x87's format that is not NaN.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::kv) struct Extended {
+pub(crate) struct Extended {
     is_negative: bool,
     /// With a bias of 16383; all ones for infinity, 0 for what is too small for a leading one.
     exponent: u16,
@@ -31,7 +31,7 @@ pub(in crate::kv) struct Extended {
 }
 
 impl Extended {
-    pub(in crate::kv) const ZERO: Self = Self { is_negative: false, exponent: 0, significand: 0 };
+    pub(crate) const ZERO: Self = Self { is_negative: false, exponent: 0, significand: 0 };
     const MAX_EXPONENT: u16 = 0x7fff;
     const LEADING_ONE: u64 = 1 << 63;
     /// The power of two of the lowest bit of the smallest numbers.
@@ -41,7 +41,7 @@ impl Extended {
 
     /// The number that is all of `text`, in decimal or hexadecimal, or infinity; `None` when it is none, or too large, or
     /// too small and not 0.
-    pub(in crate::kv) fn parse(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > MAX_TEXT {
             return None;
         }
@@ -92,7 +92,7 @@ impl Extended {
     }
 
     /// The sum, rounded to even where it is half-way; `None` when it is no finite number.
-    pub(in crate::kv) fn plus(self, other: Self) -> Option<Self> {
+    pub(crate) fn plus(self, other: Self) -> Option<Self> {
         if self.exponent == Self::MAX_EXPONENT || other.exponent == Self::MAX_EXPONENT {
             return None;
         }
@@ -119,14 +119,14 @@ impl Extended {
     }
 
     /// As it lies in an x87's memory: the significand, then the exponent with the sign above it.
-    pub(in crate::kv) fn to_bytes(self) -> [u8; 10] {
+    pub(crate) fn to_bytes(self) -> [u8; 10] {
         let [a, b, c, d, e, f, g, h] = self.significand.to_le_bytes();
         let [i, j] = (u16::from(self.is_negative) << 15 | self.exponent).to_le_bytes();
         [a, b, c, d, e, f, g, h, i, j]
     }
 
     /// `None` for NaN, and for what no x87 writes.
-    pub(in crate::kv) fn from_bytes(bytes: [u8; 10]) -> Option<Self> {
+    pub(crate) fn from_bytes(bytes: [u8; 10]) -> Option<Self> {
         let (significand, rest) = bytes.split_first_chunk()?;
         let significand = u64::from_le_bytes(*significand);
         let high = u16::from_le_bytes(*rest.first_chunk()?);
@@ -140,7 +140,7 @@ impl Extended {
     }
 
     /// A finite number in decimal, with at most 17 digits behind the point, rounded to even where it is half-way.
-    pub(in crate::kv) fn to_text(self) -> Vec<u8> {
+    pub(crate) fn to_text(self) -> Vec<u8> {
         // The number is the significand times two to this.
         let power = self.power();
         let mut text = Vec::new();

@@ -2,101 +2,53 @@
 //!
 //! Relative times start at the log time of the entry. No wall clock moves it.
 
-use bytes::Bytes;
-
+use super::argument::{Argument, Byte};
+use super::packing::{Packer, Unpacker};
+use super::parser::Parser;
+use super::words::Words;
 use crate::command::CommandError;
-use crate::kv::encoding::packing::{Packer, Unpacker};
-use crate::kv::encoding::words::Words;
 use crate::kv::number::parse_i64;
-use crate::kv::store::KvStore;
-use crate::kv::store::deadlines::date;
+use crate::kv::store::DbMut;
 use crate::time::Millis;
 
-/// No time may be longer, nor end later, than what leaves so many milliseconds of room below 2⁶³: Redis leaves as many as it
-/// is late when it is asked, and the time that a command will have in the log is not known before it is there.
-const ROOM: i64 = 1 << 42;
+/// A relative time must stay this many milliseconds below 2⁶³. Redis checks the sum with the current
+/// time, but the log time of a command is not known when it is parsed.
+const HEADROOM: i64 = 1 << 42;
 
-/// How long a key lives that is written.
+/// The lifetime that a write gives to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::kv) enum Lifetime {
-    /// For ever.
+pub(crate) enum Lifetime {
+    /// The key does not expire.
     #[default]
     Forever,
-    /// As long as it would have.
+    /// The key keeps its deadline.
     Kept,
-    /// So many milliseconds from now; negative ones are over.
+    /// Milliseconds from now. A negative time has passed.
     For(i64),
-    /// To this millisecond of Unix time.
+    /// A Unix time in milliseconds.
     Until(i64),
-}
-
-/// In which unit, and from when on, a number counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::kv) enum Unit {
-    Seconds,
-    Millis,
-    UnixSeconds,
-    UnixMillis,
-}
-
-impl Unit {
-    /// The option of this name.
-    pub(in crate::kv) fn of_option(name: &[u8]) -> Option<Self> {
-        let is = |option: &str| name.eq_ignore_ascii_case(option.as_bytes());
-        let units = [
-            ("ex", Self::Seconds),
-            ("px", Self::Millis),
-            ("exat", Self::UnixSeconds),
-            ("pxat", Self::UnixMillis),
-        ];
-        units.into_iter().find(|(option, _)| is(option)).map(|(_, unit)| unit)
-    }
-
-    /// The lifetime that `text` gives in this unit to the command of this name, which takes what is over if it `may_be_over`.
-    pub(in crate::kv) fn parse(
-        self,
-        text: &[u8],
-        command: &'static str,
-        may_be_over: bool,
-    ) -> Result<Lifetime, CommandError> {
-        let number = parse_i64(text).ok_or(CommandError::NotInteger)?;
-        let is_seconds = matches!(self, Self::Seconds | Self::UnixSeconds);
-        let millis = if is_seconds { number.checked_mul(1_000) } else { Some(number) };
-        let is_relative = matches!(self, Self::Seconds | Self::Millis);
-        let most = if is_relative { i64::MAX - ROOM } else { i64::MAX };
-        let millis = millis.filter(|&millis| millis <= most && (may_be_over || millis > 0));
-        let millis = millis.ok_or(CommandError::ExpireTime(command))?;
-        Ok(if is_relative { Lifetime::For(millis) } else { Lifetime::Until(millis) })
-    }
 }
 
 impl Lifetime {
     /// Whether it sets a deadline.
-    pub(in crate::kv) const fn is_limited(self) -> bool {
+    pub(crate) const fn is_limited(self) -> bool {
         matches!(self, Self::For(_) | Self::Until(_))
     }
 
-    /// Most bytes that it is packed into.
-    pub(in crate::kv) const ROOM: usize = 1 + Packer::VARINT;
-
-    /// Among the flags of a plain SET, for [`Kept`](Self::Kept).
-    pub(in crate::kv) const KEPT_FLAG: u8 = 1 << 3;
-
-    /// The deadline of a key that is written to `store` and whose deadline was `old`; 0 for never.
-    pub(in crate::kv) fn deadline(self, store: &KvStore, old: Option<Millis>) -> Millis {
+    /// The new deadline of a key whose deadline was `old`. 0 is never.
+    pub(crate) fn deadline(self, db: &DbMut<'_>, old: Millis) -> Millis {
         match self {
             Self::Forever => 0,
-            Self::Kept => old.unwrap_or(0),
-            Self::For(millis) => store.time.log_ms.saturating_add_signed(millis).max(1),
-            Self::Until(at) => {
-                // What is over by the clock is over at any time after 0, which would mean never.
-                let at = Millis::try_from(at).unwrap_or(0).max(1);
-                if store.has_dates { date(at) } else { at }
-            }
+            Self::Kept => old,
+            // A time in the past becomes 1, because 0 means never.
+            Self::For(millis) => db.time().log_ms.saturating_add_signed(millis).max(1),
+            Self::Until(at) => db.deadline_at(Millis::try_from(at).unwrap_or(0).max(1)),
         }
     }
+}
 
-    pub(in crate::kv) fn pack(self, to: Packer<'_>) -> Packer<'_> {
+impl Argument<'_> for Lifetime {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
         match self {
             Self::Forever => to.byte(0),
             Self::Kept => to.byte(1),
@@ -105,7 +57,7 @@ impl Lifetime {
         }
     }
 
-    pub(in crate::kv) fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
         Some(match from.byte()? {
             0 => Self::Forever,
             1 => Self::Kept,
@@ -115,8 +67,7 @@ impl Lifetime {
         })
     }
 
-    /// The option that gives it.
-    pub(in crate::kv) fn words(self, words: Words) -> Words {
+    fn words(self, words: Words) -> Words {
         match self {
             Self::Forever => words,
             Self::Kept => words.and(b"KEEPTTL"),
@@ -126,53 +77,107 @@ impl Lifetime {
     }
 }
 
-/// The options about time among a command's options, of which one kind may be given, and the last counts.
+/// The unit and the origin of a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TimeUnit {
+    Seconds = 0,
+    Millis = 1,
+    UnixSeconds = 2,
+    UnixMillis = 3,
+}
+
+impl TimeUnit {
+    const OPTIONS: [(&str, Self); 4] = [
+        ("EX", Self::Seconds),
+        ("PX", Self::Millis),
+        ("EXAT", Self::UnixSeconds),
+        ("PXAT", Self::UnixMillis),
+    ];
+
+    pub(crate) const fn is_seconds(self) -> bool {
+        matches!(self, Self::Seconds | Self::UnixSeconds)
+    }
+
+    pub(crate) const fn is_relative(self) -> bool {
+        matches!(self, Self::Seconds | Self::Millis)
+    }
+
+    /// Parses a time in this unit, which must be positive unless it `may_have_passed`. The error
+    /// names the `command`.
+    pub(crate) fn parse(
+        self,
+        text: &[u8],
+        command: &'static str,
+        may_have_passed: bool,
+    ) -> Result<Lifetime, CommandError> {
+        let number = parse_i64(text).ok_or(CommandError::NotInteger)?;
+        let millis = if self.is_seconds() { number.checked_mul(1_000) } else { Some(number) };
+        let most = if self.is_relative() { i64::MAX - HEADROOM } else { i64::MAX };
+        let millis = millis.filter(|&millis| millis <= most && (may_have_passed || millis > 0));
+        let millis = millis.ok_or(CommandError::ExpireTime(command))?;
+        Ok(if self.is_relative() { Lifetime::For(millis) } else { Lifetime::Until(millis) })
+    }
+}
+
+impl Byte for TimeUnit {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        Self::OPTIONS.get(usize::from(byte)).map(|&(_, unit)| unit)
+    }
+
+    fn show(self, words: Words) -> Words {
+        words.and(Self::OPTIONS[self as usize].0.as_bytes())
+    }
+}
+
+/// The option that gives a lifetime. A command accepts one kind, and of that kind the last counts.
 #[derive(Debug, Clone, Copy, Default)]
-pub(in crate::kv) struct LifetimeOption<'a> {
-    timed: Option<(Unit, &'a Bytes)>,
-    keeps: bool,
-    persists: bool,
+pub(crate) enum LifetimeOption<'a> {
+    #[default]
+    Absent,
+    /// KEEPTTL or PERSIST.
+    Untimed(Lifetime),
+    /// The time is parsed after all options: Redis reports their syntax errors first.
+    Timed(TimeUnit, &'a [u8]),
 }
 
 impl<'a> LifetimeOption<'a> {
-    /// Takes the option `name`, whose value would be `next`: how many words that was, or `None` if it is no such option, or
-    /// contradicts an earlier one.
-    pub(in crate::kv) fn take(&mut self, name: &[u8], next: Option<&'a Bytes>) -> Option<usize> {
-        let is = |option: &str| name.eq_ignore_ascii_case(option.as_bytes());
-        if is("keepttl") || is("persist") {
-            let other = if is("keepttl") { self.persists } else { self.keeps };
-            if other || self.timed.is_some() {
-                return None;
-            }
-            self.keeps |= is("keepttl");
-            self.persists |= is("persist");
-            return Some(1);
+    pub(crate) const KEEPTTL: (&'static str, Lifetime) = ("KEEPTTL", Lifetime::Kept);
+    pub(crate) const PERSIST: (&'static str, Lifetime) = ("PERSIST", Lifetime::Forever);
+
+    /// Takes the next option if it is a time, or the `untimed` option that the command accepts.
+    #[inline]
+    pub(crate) fn take(
+        &mut self,
+        args: &mut Parser<'a>,
+        untimed: (&str, Lifetime),
+    ) -> Result<bool, CommandError> {
+        let new = if let Some(unit) = args.one_of(&TimeUnit::OPTIONS) {
+            Self::Timed(unit, args.word()?)
+        } else if args.flag(untimed.0) {
+            Self::Untimed(untimed.1)
+        } else {
+            return Ok(false);
+        };
+        match (*self, new) {
+            (Self::Absent, _) | (Self::Untimed(_), Self::Untimed(_)) => {}
+            (Self::Timed(earlier, _), Self::Timed(unit, _)) if earlier == unit => {}
+            _ => return Err(CommandError::Syntax),
         }
-        let unit = Unit::of_option(name)?;
-        let is_other = self.timed.is_some_and(|(earlier, _)| earlier != unit);
-        if is_other || self.keeps || self.persists {
-            return None;
-        }
-        self.timed = Some((unit, next?));
-        Some(2)
+        *self = new;
+        Ok(true)
     }
 
-    /// Whether PERSIST was given.
-    pub(in crate::kv) const fn persists(&self) -> bool {
-        self.persists
-    }
-
-    /// Whether any was given.
-    pub(in crate::kv) const fn is_given(&self) -> bool {
-        self.timed.is_some() || self.keeps || self.persists
-    }
-
-    /// The lifetime that they mean.
-    pub(in crate::kv) fn lifetime(&self, command: &'static str) -> Result<Lifetime, CommandError> {
-        match self.timed {
-            Some((unit, text)) => unit.parse(text, command, false),
-            None if self.keeps => Ok(Lifetime::Kept),
-            None => Ok(Lifetime::Forever),
+    /// The lifetime, if an option was given. The error names the `command`.
+    #[inline]
+    pub(crate) fn lifetime(self, command: &'static str) -> Result<Option<Lifetime>, CommandError> {
+        match self {
+            Self::Absent => Ok(None),
+            Self::Untimed(lifetime) => Ok(Some(lifetime)),
+            Self::Timed(unit, text) => unit.parse(text, command, false).map(Some),
         }
     }
 }

@@ -6,105 +6,103 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::kv::encoding::packing::Fields;
+use super::Pairs;
+use super::argument::{Argument, Blob, Key};
 use crate::kv::limits::{MAX_LISTED_KEYS, MAX_VALUE};
-use crate::kv::store::KvStore;
+use crate::kv::store::Db;
 
-/// Most work of a transaction: while it runs, nobody is served.
-pub(in crate::kv) const MOST: u64 = 50_000_000;
+/// The most work of a transaction. No client is served while it runs.
+pub(crate) const MOST: u64 = 50_000_000;
 
-/// To find a key.
-pub(in crate::kv) const FIND: u64 = 500;
+/// The cost of finding a key.
+pub(crate) const FIND: u64 = 500;
 
-/// To find a key and write a record.
-pub(in crate::kv) const STORE: u64 = 1_000;
+/// The cost of finding a key and writing it.
+pub(crate) const STORE: u64 = 1_000;
 
-/// To come to the next key of many.
-pub(in crate::kv) const NEXT: u64 = 150;
+/// The cost of stepping to the next key.
+pub(crate) const NEXT: u64 = 150;
 
-/// To fill, or to copy, so many bytes of new memory.
-pub(in crate::kv) const fn bytes(len: usize) -> u64 {
+/// The cost of filling `len` bytes of new memory.
+pub(crate) const fn copying(len: usize) -> u64 {
     len as u64 / 2
 }
 
-/// To look at so many bytes.
-pub(in crate::kv) const fn seen(len: usize) -> u64 {
+/// The cost of reading `len` bytes.
+pub(crate) const fn reading(len: usize) -> u64 {
     len as u64 / 4
 }
 
-/// To hold so many keys against a pattern. Matching has a limit of its own.
-pub(in crate::kv) fn matched(keys: usize, pattern: Option<&[u8]>) -> u64 {
-    let each = NEXT + 4 * pattern.map_or(0, <[u8]>::len) as u64;
+/// The cost of matching keys against a pattern. Matching has a step limit of its own.
+pub(crate) fn matching(keys: usize, pattern: Option<Blob<'_>>) -> u64 {
+    let each = NEXT + 4 * pattern.map_or(0, |pattern| pattern.0.len()) as u64;
     (keys as u64).saturating_mul(each).min(keys as u64 * NEXT + (1 << 24))
 }
 
-/// What is known of the data that a command meets.
-pub(in crate::kv) struct Meter<'a> {
-    /// `None`: nothing is known, and all is as much as it can be.
-    store: Option<&'a KvStore>,
-    /// How long the commands of a transaction may have made values that those after them meet.
-    made: Option<BTreeMap<&'a [u8], usize>>,
+/// Upper bounds for the data that a command will find.
+pub(crate) struct Meter<'a> {
+    /// With `None`, every bound is the largest possible.
+    db: Option<Db<'a>>,
+    /// In a transaction: the longest value that earlier commands may have written to each key.
+    written: Option<BTreeMap<&'a [u8], usize>>,
 }
 
 impl<'a> Meter<'a> {
-    /// For how much a command can cost at most.
-    pub(in crate::kv) const fn worst() -> Self {
-        Self { store: None, made: None }
+    /// For the worst case, without reading the data.
+    pub(crate) const fn worst() -> Self {
+        Self { db: None, written: None }
     }
 
-    /// For a command that the store meets next.
-    pub(in crate::kv) const fn of(store: &'a KvStore) -> Self {
-        Self { store: Some(store), made: None }
+    /// For the next command.
+    pub(crate) const fn of(db: Db<'a>) -> Self {
+        Self { db: Some(db), written: None }
     }
 
     /// For the commands of a transaction, one after the other.
-    pub(in crate::kv) const fn of_transaction(store: &'a KvStore) -> Self {
-        Self { store: Some(store), made: Some(BTreeMap::new()) }
+    pub(crate) const fn of_transaction(db: Db<'a>) -> Self {
+        Self { db: Some(db), written: Some(BTreeMap::new()) }
     }
 
-    /// How long the value of `key` is, at most.
-    pub(in crate::kv) fn len(&self, key: &[u8]) -> usize {
-        let there = |store: &KvStore| store.record(key).map_or(0, |record| record.value().len());
-        let made = self.made.as_ref().and_then(|made| made.get(key)).copied().unwrap_or_default();
-        self.store.map_or(MAX_VALUE, there).max(made)
+    /// The size of the value of `key`, at most.
+    pub(crate) fn len(&self, key: &[u8]) -> usize {
+        let stored = |db: Db<'_>| db.peek(key).map_or(0, |entry| entry.value().size());
+        let written = self.written.as_ref().and_then(|written| written.get(key)).copied().unwrap_or_default();
+        self.db.map_or(MAX_VALUE, stored).max(written)
     }
 
-    /// How many keys there are, at most.
-    pub(in crate::kv) fn keys(&self) -> usize {
-        let made = self.made.as_ref().map_or(0, BTreeMap::len);
-        self.store.map_or(MAX_LISTED_KEYS, |store| store.len().saturating_add(made))
+    /// The number of keys, at most.
+    pub(crate) fn keys(&self) -> usize {
+        let written = self.written.as_ref().map_or(0, BTreeMap::len);
+        self.db.map_or(MAX_LISTED_KEYS, |db| db.len().saturating_add(written))
     }
 
-    /// Whether most keys may be dead.
-    pub(in crate::kv) fn may_be_dying(&self) -> bool {
-        let made = self.made.as_ref().map_or(0, BTreeMap::len);
-        self.store.is_none_or(|store| 2 * store.deadlines.len().saturating_add(made) > store.len())
+    /// Whether most keys may have expired.
+    pub(crate) fn may_be_mostly_expired(&self) -> bool {
+        let written = self.written.as_ref().map_or(0, BTreeMap::len);
+        self.db.is_none_or(|db| 2 * db.expiring().saturating_add(written) > db.len())
     }
 
-    /// A command may have made the value of `key` so long.
-    pub(in crate::kv) fn made(&mut self, key: &'a [u8], len: usize) {
-        if let Some(made) = &mut self.made {
-            let longest = made.entry(key).or_default();
+    /// Notes that a command may write a value of `len` bytes to `key`.
+    pub(crate) fn writes(&mut self, key: &'a [u8], len: usize) {
+        if let Some(written) = &mut self.written {
+            let longest = written.entry(key).or_default();
             *longest = len.max(*longest);
         }
     }
 
-    /// A command writes keys and values in turn.
-    pub(in crate::kv) fn stored(&mut self, pairs: Fields<'a>) -> u64 {
-        if self.made.is_some() {
-            let mut pairs = pairs;
-            while let (Some(key), Some(value)) = (pairs.next(), pairs.next()) {
-                self.made(key, value.len());
-            }
+    /// The cost of writing keys with their values.
+    pub(crate) fn storing(&mut self, pairs: Pairs<'a>) -> u64 {
+        if self.written.is_some() {
+            pairs.for_each(|(Key(key), Blob(value))| self.writes(key, value.len()));
         }
-        pairs.len() as u64 / 2 * STORE + bytes(pairs.packed_len())
+        pairs.len() as u64 * STORE + copying(pairs.room())
     }
 
-    /// A part is put into a value: a view of the state may make that a copy of the value.
-    pub(in crate::kv) fn patched(&mut self, key: &'a [u8], at: u64, part: usize) -> u64 {
+    /// The cost of overwriting `part` bytes of a value. A value that a view shares is copied first.
+    pub(crate) fn patching(&mut self, key: &'a [u8], at: u64, part: usize) -> u64 {
         let end = usize::try_from(at).unwrap_or(MAX_VALUE).saturating_add(part).min(MAX_VALUE);
         let len = self.len(key).max(end);
-        self.made(key, len);
-        STORE + bytes(len)
+        self.writes(key, len);
+        STORE + copying(len)
     }
 }

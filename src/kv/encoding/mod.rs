@@ -1,9 +1,33 @@
 //! How a command gets from a client's words to bytes in the log, and back.
+//!
+//! A [`Parser`] reads the words. An [`Operation`] declares its arguments as a tuple of
+//! [`Argument`] types, which pack themselves, unpack themselves, and show themselves as [`Words`].
+//! A [`Meter`] adds up what operations cost.
 
-pub(super) mod float;
-pub(super) mod lifetime;
+mod argument;
+mod float;
+mod lifetime;
+mod list;
 pub(super) mod meter;
-pub(super) mod operation;
-pub(super) mod packing;
-pub(super) mod parser;
-pub(super) mod words;
+mod operation;
+mod packing;
+mod parser;
+mod words;
+
+pub(super) use argument::{Argument, Blob, Byte, Key};
+pub(super) use float::Extended;
+pub(super) use lifetime::{Lifetime, LifetimeOption, TimeUnit};
+pub(super) use list::List;
+pub(super) use meter::Meter;
+pub(super) use operation::{
+    Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, metered, positional, whole,
+};
+pub(super) use packing::{Fields, Malformed, Packer, READ_BIT, Unpacker, fields};
+pub(super) use parser::{Parse, Parser};
+pub(super) use words::Words;
+
+/// One or more keys.
+pub(super) type Keys<'a> = List<'a, Key<'a>>;
+
+/// One or more keys, each with its value.
+pub(super) type Pairs<'a> = List<'a, (Key<'a>, Blob<'a>)>;

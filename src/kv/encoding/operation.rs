@@ -1,137 +1,188 @@
-//! Encoded commands, as the log and queries have them.
+//! Encoded commands, as the log and queries contain them.
 //!
-//! A family of commands describes each of its encodings by a type that is an [`Operation`]. The
-//! table of operations has a [`Row`] for each, and finds it by the opcode.
+//! Each encoding is described by a type that implements [`Operation`], and [`Read`] or [`Write`].
+//! The table has a [`Row`] for each, and finds it by the opcode.
 
 use alloc::vec::Vec;
 
-use crate::kv::encoding::meter::Meter;
-use crate::kv::encoding::packing::{Malformed, Unpacker};
-use crate::kv::encoding::words::Words;
-use crate::kv::store::KvStore;
-use crate::replica::Context;
+use bytes::{Bytes, BytesMut};
 
-/// Less than this is not worth a look at the values that a command meets.
-const LITTLE: u64 = 20_000;
+use super::argument::Argument;
+use super::meter::Meter;
+use super::packing::{Malformed, Packer, READ_BIT, Unpacker};
+use super::parser::{Parse, Parser};
+use super::words::Words;
+use crate::command::{Call, CommandError, CommandInfo};
+use crate::kv::store::{Db, DbMut};
+
+/// A worst case below this cost is not worth refining with a lookup.
+const CHEAP: u64 = 20_000;
+
+/// The result of parsing a client's words.
+pub(crate) type Parsed = Result<Call, CommandError>;
+
+/// `Ok` means that exactly one reply was appended. An error replaces whatever was appended, and a
+/// write may return one only before it has changed anything.
+pub(crate) type Replied = Result<(), CommandError>;
+
+/// An error means that nothing was done or answered.
+pub(crate) type Done = Result<(), Malformed>;
 
 /// One command with one layout of its arguments.
-pub(in crate::kv) trait Operation: 'static {
+pub(crate) trait Operation: 'static {
     /// It stands for this operation for ever, so that old logs keep their meaning. Other arguments
     /// need another opcode.
     const OPCODE: u8;
 
-    /// The [level](crate::replica::StateMachine::LEVEL) of the store from which it exists. Its commands' rows
-    /// name the same.
+    /// The [level](crate::replica::StateMachine::LEVEL) of the store from which it exists. The rows of
+    /// its commands name the same.
     const LEVEL: u64 = 0;
 
-    /// How many bytes precede the first key, if that is always the same: to look for keys ahead.
-    const KEY_AT: Option<usize> = None;
+    /// The command's name in the slow log.
+    const NAME: &'static str;
 
-    /// The arguments, borrowed from their bytes.
-    type Arguments<'a>: Copy;
+    /// Whether it may be part of a pipeline. It must be cheap, apart from copying values, and a
+    /// write must have a short reply.
+    const MAY_JOIN: bool = false;
 
-    /// Reads the arguments. `None` for whatever the parser would refuse.
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>>;
+    /// The arguments, in the order in which they are packed.
+    type Arguments<'a>: Argument<'a>;
 
-    /// The command as a client would send it.
-    fn words(arguments: Self::Arguments<'_>) -> Words;
-
-    /// Nanoseconds that it takes at most. Frozen with the cluster version in which the operation
-    /// appears: see [`Meter`].
+    /// An upper bound of its time in nanoseconds. Frozen with the opcode: see [`Meter`].
     fn cost<'a>(meter: &mut Meter<'a>, arguments: Self::Arguments<'a>) -> u64;
 
-    /// Whether it may be part of a pipeline: it must be cheap, apart from copying values, and a write
-    /// must have a short reply.
-    fn may_join(arguments: Self::Arguments<'_>) -> bool {
-        let _ = arguments;
-        false
-    }
-
-    /// About how many nanoseconds it takes, for a step to know when it has done enough. Each node
-    /// decides that for itself, so this may change at any time. The bytes that reads answer are
-    /// counted elsewhere.
-    fn work(store: &KvStore, arguments: &[u8]) -> u64 {
-        metered::<Self>(store, arguments)
-    }
-}
-
-/// An operation that may change data. It appends exactly one reply.
-pub(in crate::kv) trait Write: Operation {
-    fn run(store: &mut KvStore, at: Context, arguments: Self::Arguments<'_>, out: &mut Vec<u8>);
-
-    /// Whether it may let a key live on past its deadline, if it finds it alive. A write that does the
-    /// same to a dead key does not: such a key is written anew. Asked for every write at the leader, so
-    /// it looks at the first bytes only.
-    fn prolongs(arguments: &[u8]) -> bool {
-        let _ = arguments;
+    /// Rejects unpacked arguments that their types allow, but that no parser produces.
+    fn is_valid(_: Self::Arguments<'_>) -> bool {
         true
     }
+
+    /// The command as a client would send it. Override it if clients use another order.
+    fn words(arguments: Self::Arguments<'_>) -> Words {
+        arguments.words(Words::of(Self::NAME))
+    }
+
+    /// Override it if [`MAY_JOIN`](Self::MAY_JOIN) depends on the arguments.
+    fn may_join(_: Self::Arguments<'_>) -> bool {
+        Self::MAY_JOIN
+    }
+
+    /// An estimate of its time in nanoseconds, so that a step knows when to stop. Each node decides
+    /// that for itself, so this is not frozen. The bytes of replies to reads are counted elsewhere.
+    fn work(db: Db<'_>, packed: &[u8]) -> u64 {
+        metered::<Self>(db, packed)
+    }
+
+    /// Checks the limits of the arguments, and encodes them.
+    #[inline]
+    fn encode(arguments: Self::Arguments<'_>, space: &mut BytesMut) -> Parsed {
+        arguments.check()?;
+        let packed = arguments.pack(Packer::new(space, Self::OPCODE, arguments.room())).finish();
+        Ok(if Self::OPCODE & READ_BIT == 0 { Call::Write(packed) } else { Call::Read(packed) })
+    }
 }
 
-/// An operation that changes no data. It appends exactly one reply.
-pub(in crate::kv) trait Read: Operation {
-    fn run(store: &KvStore, at: Context, arguments: Self::Arguments<'_>, out: &mut Vec<u8>);
+/// An operation that may change data.
+pub(crate) trait Write: Operation {
+    /// Whether it may keep a key that it finds alive beyond its deadline. A write that does the same
+    /// to an expired key does not: it creates that key anew.
+    const PROLONGS: bool = true;
+
+    fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied;
+
+    /// Override it if [`PROLONGS`](Self::PROLONGS) depends on the arguments. The leader asks for
+    /// every write, so it should read only the first bytes.
+    fn prolongs(_packed: &[u8]) -> bool {
+        Self::PROLONGS
+    }
 }
 
-/// Reads all arguments. Nothing of a command runs unless all of it can be read.
-pub(in crate::kv) fn whole<T: Operation + ?Sized>(arguments: &[u8]) -> Result<T::Arguments<'_>, Malformed> {
-    let mut from = Unpacker::new(arguments);
-    let arguments = T::unpack(&mut from).filter(|_| from.rest().is_empty());
-    arguments.ok_or(Malformed::Arguments(T::OPCODE))
+/// An operation that changes no data.
+pub(crate) trait Read: Operation {
+    fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied;
 }
 
-/// The cost of an operation, with a look at the data if it may be much. 0 for what is malformed.
-pub(in crate::kv) fn metered<T: Operation + ?Sized>(store: &KvStore, arguments: &[u8]) -> u64 {
-    let Ok(arguments) = whole::<T>(arguments) else { return 0 };
+/// The parser of a command whose words are the arguments of `T`, in their order.
+pub(crate) fn positional<T: Operation>(args: &[Bytes], space: &mut BytesMut) -> Parsed
+where
+    for<'a> T::Arguments<'a>: Parse<'a>,
+{
+    let mut args = Parser::new(args);
+    let arguments = args.take()?;
+    args.end()?;
+    T::encode(arguments, space)
+}
+
+/// Unpacks all arguments. No part of a command runs unless all of it is valid.
+#[inline]
+pub(crate) fn whole<T: Operation + ?Sized>(packed: &[u8]) -> Result<T::Arguments<'_>, Malformed> {
+    let mut from = Unpacker::new(packed);
+    match Argument::unpack(&mut from) {
+        Some(arguments) if from.rest().is_empty() && T::is_valid(arguments) => Ok(arguments),
+        _ => Err(Malformed::Arguments(T::OPCODE)),
+    }
+}
+
+/// The cost of an operation, from the data if the worst case is expensive. 0 if it is malformed.
+pub(crate) fn metered<T: Operation + ?Sized>(db: Db<'_>, packed: &[u8]) -> u64 {
+    let Ok(arguments) = whole::<T>(packed) else { return 0 };
     let most = T::cost(&mut Meter::worst(), arguments);
-    if most <= LITTLE { most } else { T::cost(&mut Meter::of(store), arguments) }
+    if most <= CHEAP { most } else { T::cost(&mut Meter::of(db), arguments) }
 }
 
-/// Reads all arguments of a command that may have to be one of a pipeline.
-fn admitted<T: Operation>(arguments: &[u8], is_joined: bool) -> Result<T::Arguments<'_>, Malformed> {
-    let arguments = whole::<T>(arguments)?;
+/// Unpacks all arguments, and checks that the command may be in a pipeline if it `is_joined`.
+#[inline]
+fn admitted<T: Operation>(packed: &[u8], is_joined: bool) -> Result<T::Arguments<'_>, Malformed> {
+    let arguments = whole::<T>(packed)?;
     if is_joined && !T::may_join(arguments) { Err(Malformed::Opcode(T::OPCODE)) } else { Ok(arguments) }
 }
 
-/// An error means that nothing was done or answered.
-pub(in crate::kv) type Done = Result<(), Malformed>;
+/// The commands of one file, and the operations that they are encoded as.
+pub(crate) struct Family {
+    pub(crate) commands: &'static [CommandInfo],
+    pub(crate) operations: &'static [Row],
+    /// Valid command lines, at least one for each command. The tests of the table check them.
+    #[cfg(test)]
+    pub(crate) examples: &'static [&'static str],
+}
 
-/// Runs an operation with the given arguments. The flag says whether it is part of a pipeline.
-pub(in crate::kv) enum Run {
-    Write(fn(&mut KvStore, Context, &[u8], bool, &mut Vec<u8>) -> Done),
-    Read(fn(&KvStore, Context, &[u8], bool, &mut Vec<u8>) -> Done),
+/// Runs an operation on its packed arguments. The flag says whether it is part of a pipeline.
+pub(crate) enum Run {
+    Write(fn(&mut DbMut<'_>, &[u8], bool, &mut Vec<u8>) -> Done),
+    Read(fn(Db<'_>, &[u8], bool, &mut Vec<u8>) -> Done),
 }
 
 /// An operation in the table.
-pub(in crate::kv) struct Row {
-    pub(in crate::kv) opcode: u8,
-    pub(in crate::kv) level: u64,
-    pub(in crate::kv) key_at: Option<usize>,
-    pub(in crate::kv) run: Run,
+pub(crate) struct Row {
+    pub(crate) opcode: u8,
+    pub(crate) level: u64,
+    pub(crate) key_at: Option<usize>,
+    pub(crate) run: Run,
     /// Whether `maxmemory` refuses it.
-    pub(in crate::kv) grows: bool,
-    pub(in crate::kv) prolongs: fn(&[u8]) -> bool,
-    /// Whether it would run; the flag is that of [`Run`].
-    pub(in crate::kv) admits: fn(&[u8], bool) -> bool,
-    pub(in crate::kv) words: fn(&[u8]) -> Option<Words>,
-    /// 0 for what is malformed, which is refused at once.
-    pub(in crate::kv) cost: for<'a> fn(&mut Meter<'a>, &'a [u8]) -> u64,
-    pub(in crate::kv) work: fn(&KvStore, &[u8]) -> u64,
+    pub(crate) grows: bool,
+    pub(crate) prolongs: fn(&[u8]) -> bool,
+    /// Whether it would run. The flag is that of [`Run`].
+    pub(crate) admits: fn(&[u8], bool) -> bool,
+    pub(crate) words: fn(&[u8]) -> Option<Words>,
+    /// 0 for malformed arguments, which are rejected at once.
+    pub(crate) cost: for<'a> fn(&mut Meter<'a>, &'a [u8]) -> u64,
+    pub(crate) work: fn(Db<'_>, &[u8]) -> u64,
 }
 
 impl Row {
     /// The row of a write.
-    pub(in crate::kv) const fn write<T: Write>() -> Self {
+    pub(crate) const fn write<T: Write>() -> Self {
+        assert!(T::OPCODE & READ_BIT == 0, "the opcode of a write is below 0x80");
         Self { prolongs: T::prolongs, ..Self::of::<T>(Run::Write(write::<T>)) }
     }
 
     /// The row of a write whose commands have the flag `denyoom`.
-    pub(in crate::kv) const fn growing<T: Write>() -> Self {
+    pub(crate) const fn growing<T: Write>() -> Self {
         Self { grows: true, ..Self::write::<T>() }
     }
 
     /// The row of a read.
-    pub(in crate::kv) const fn read<T: Read>() -> Self {
+    pub(crate) const fn read<T: Read>() -> Self {
+        assert!(T::OPCODE & READ_BIT != 0, "the opcode of a read is at least 0x80");
         Self::of::<T>(Run::Read(read::<T>))
     }
 
@@ -139,30 +190,37 @@ impl Row {
         Self {
             opcode: T::OPCODE,
             level: T::LEVEL,
-            key_at: T::KEY_AT,
+            key_at: <T::Arguments<'static>>::KEY_AT,
             run,
             grows: false,
             prolongs: |_| false,
-            admits: |arguments, is_joined| admitted::<T>(arguments, is_joined).is_ok(),
-            words: |arguments| whole::<T>(arguments).ok().map(T::words),
-            cost: |meter, arguments| whole::<T>(arguments).map_or(0, |arguments| T::cost(meter, arguments)),
+            admits: |packed, is_joined| admitted::<T>(packed, is_joined).is_ok(),
+            words: |packed| whole::<T>(packed).ok().map(T::words),
+            cost: |meter, packed| whole::<T>(packed).map_or(0, |arguments| T::cost(meter, arguments)),
             work: T::work,
         }
     }
 }
 
-fn write<T: Write>(
-    store: &mut KvStore,
-    at: Context,
-    arguments: &[u8],
-    is_joined: bool,
-    out: &mut Vec<u8>,
-) -> Done {
-    T::run(store, at, admitted::<T>(arguments, is_joined)?, out);
+fn write<T: Write>(db: &mut DbMut<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    let start = out.len();
+    if let Err(error) = T::run(db, admitted::<T>(packed, is_joined)?, out) {
+        refuse(error, start, out);
+    }
     Ok(())
 }
 
-fn read<T: Read>(store: &KvStore, at: Context, arguments: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
-    T::run(store, at, admitted::<T>(arguments, is_joined)?, out);
+fn read<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    let start = out.len();
+    if let Err(error) = T::run(db, admitted::<T>(packed, is_joined)?, out) {
+        refuse(error, start, out);
+    }
     Ok(())
+}
+
+/// Replaces the reply that begins at `start` by an error.
+#[cold]
+fn refuse(error: CommandError, start: usize, out: &mut Vec<u8>) {
+    out.truncate(start);
+    error.reply(out);
 }

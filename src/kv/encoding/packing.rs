@@ -18,11 +18,11 @@ use crate::kv::reply;
 use crate::replica::ENVELOPE_ROOM;
 
 /// Set in the opcodes of reads.
-pub(in crate::kv) const READ: u8 = 0x80;
+pub(crate) const READ_BIT: u8 = 0x80;
 
 /// Why packed bytes are not a command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::kv) enum Malformed {
+pub(crate) enum Malformed {
     /// No command of this build has the opcode.
     Opcode(u8),
     /// The arguments are cut off, too long, or not the opcode's.
@@ -32,8 +32,8 @@ pub(in crate::kv) enum Malformed {
 }
 
 impl Malformed {
-    /// The reply to what no parser of this build has packed. Every node must give the same one.
-    pub(in crate::kv) fn reply(self, out: &mut Vec<u8>) {
+    /// The reply to such bytes. Every node must give the same one.
+    pub(crate) fn reply(self, out: &mut Vec<u8>) {
         let text = match self {
             Self::Opcode(op) => alloc::format!("ERR no command of this version has the opcode {op:#04x}"),
             Self::Arguments(op) => alloc::format!("ERR malformed arguments of the opcode {op:#04x}"),
@@ -43,22 +43,17 @@ impl Malformed {
     }
 }
 
-/// Several byte strings, each known to be whole and within its limit.
+/// Packed byte strings, none of which is cut off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::kv) struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     rest: &'a [u8],
     len: usize,
 }
 
 impl Fields<'_> {
     /// How many are left.
-    pub(in crate::kv) const fn len(&self) -> usize {
+    pub(crate) const fn len(&self) -> usize {
         self.len
-    }
-
-    /// Their bytes, and those that tell how long they are.
-    pub(in crate::kv) const fn packed_len(&self) -> usize {
-        self.rest.len()
     }
 }
 
@@ -74,21 +69,28 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// Takes arguments from the front of what is left.
-pub(in crate::kv) struct Unpacker<'a>(&'a [u8]);
+/// The byte strings in `packed`, up to the first one that is cut off.
+pub(crate) fn fields(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut from = Unpacker::new(packed);
+    core::iter::from_fn(move || from.field())
+}
+
+/// Reads packed bytes from the front.
+#[derive(Clone, Copy)]
+pub(crate) struct Unpacker<'a>(&'a [u8]);
 
 impl<'a> Unpacker<'a> {
-    pub(in crate::kv) const fn new(bytes: &'a [u8]) -> Self {
+    pub(crate) const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
     /// What is left.
-    pub(in crate::kv) const fn rest(&self) -> &'a [u8] {
+    pub(crate) const fn rest(&self) -> &'a [u8] {
         self.0
     }
 
     /// Everything that is left, as byte strings.
-    pub(in crate::kv) fn all_bytes(&mut self) -> Option<Fields<'a>> {
+    pub(crate) fn all_bytes(&mut self) -> Option<Fields<'a>> {
         let all = self.0;
         let mut len = 0;
         while !self.0.is_empty() {
@@ -99,17 +101,17 @@ impl<'a> Unpacker<'a> {
     }
 
     /// A byte string of any length.
-    pub(in crate::kv) fn field(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn field(&mut self) -> Option<&'a [u8]> {
         self.bytes(usize::MAX)
     }
 
-    pub(in crate::kv) fn byte(&mut self) -> Option<u8> {
+    pub(crate) fn byte(&mut self) -> Option<u8> {
         let (&byte, rest) = self.0.split_first()?;
         self.0 = rest;
         Some(byte)
     }
 
-    pub(in crate::kv) fn varint(&mut self) -> Option<u64> {
+    pub(crate) fn varint(&mut self) -> Option<u64> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let byte = self.byte()?;
@@ -125,7 +127,7 @@ impl<'a> Unpacker<'a> {
         None
     }
 
-    pub(in crate::kv) fn signed(&mut self) -> Option<i64> {
+    pub(crate) fn signed(&mut self) -> Option<i64> {
         let coded = self.varint()?;
         Some((coded >> 1) as i64 ^ -((coded & 1) as i64))
     }
@@ -137,64 +139,32 @@ impl<'a> Unpacker<'a> {
         Some(bytes)
     }
 
-    pub(in crate::kv) fn key(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn key(&mut self) -> Option<&'a [u8]> {
         self.bytes(MAX_KEY)
     }
 
-    pub(in crate::kv) fn value(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn value(&mut self) -> Option<&'a [u8]> {
         self.bytes(MAX_VALUE)
     }
 
-    /// Everything that is left, as keys, of which there must be one.
-    pub(in crate::kv) fn keys(&mut self) -> Option<Fields<'a>> {
-        let all = self.0;
-        let mut len = 0;
-        while !self.0.is_empty() {
-            self.key()?;
-            len += 1;
-        }
-        (len > 0).then_some(Fields { rest: all, len })
-    }
-
-    /// Everything that is left, as keys and values in turn.
-    pub(in crate::kv) fn pairs(&mut self) -> Option<Fields<'a>> {
-        let all = self.0;
-        let mut len = 0;
-        while !self.0.is_empty() {
-            self.key()?;
-            self.value()?;
-            len += 2;
-        }
-        (len > 0).then_some(Fields { rest: all, len })
-    }
-
-    /// A byte that is 0 or 1.
-    pub(in crate::kv) fn flag(&mut self) -> Option<bool> {
-        match self.byte()? {
-            0 => Some(false),
-            1 => Some(true),
-            _ => None,
-        }
-    }
-
-    /// So many bytes.
-    pub(in crate::kv) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    /// The next `N` bytes.
+    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (bytes, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(*bytes)
     }
 }
 
-/// Writes a command, into space that others' commands share.
-pub(in crate::kv) struct Packer<'a>(&'a mut BytesMut);
+/// Writes a command into a buffer that many commands share.
+pub(crate) struct Packer<'a>(&'a mut BytesMut);
 
 impl<'a> Packer<'a> {
-    /// Room that any argument's length, or number, needs at most.
-    pub(in crate::kv) const VARINT: usize = 10;
+    /// The most bytes of a packed number or length.
+    pub(crate) const VARINT: usize = 10;
 
-    /// The command `op`, whose arguments need about `room` bytes of `space`.
-    pub(in crate::kv) fn new(space: &'a mut BytesMut, op: u8, room: usize) -> Self {
-        // What was begun and not finished.
+    /// Starts the command `op`, whose arguments need about `room` bytes of `space`.
+    pub(crate) fn new(space: &'a mut BytesMut, op: u8, room: usize) -> Self {
+        // Drops a command that was not finished.
         space.clear();
         if space.capacity() <= room {
             // A long command then becomes its log entry without another allocation.
@@ -204,12 +174,12 @@ impl<'a> Packer<'a> {
         Self(space)
     }
 
-    pub(in crate::kv) fn byte(self, byte: u8) -> Self {
+    pub(crate) fn byte(self, byte: u8) -> Self {
         self.0.put_u8(byte);
         self
     }
 
-    pub(in crate::kv) fn varint(self, mut value: u64) -> Self {
+    pub(crate) fn varint(self, mut value: u64) -> Self {
         while value >= 0x80 {
             self.0.put_u8(value as u8 | 0x80);
             value >>= 7;
@@ -218,34 +188,34 @@ impl<'a> Packer<'a> {
         self
     }
 
-    pub(in crate::kv) fn signed(self, value: i64) -> Self {
+    pub(crate) fn signed(self, value: i64) -> Self {
         self.varint((value << 1 ^ value >> 63) as u64)
     }
 
-    pub(in crate::kv) fn bytes(self, bytes: &[u8]) -> Self {
+    pub(crate) fn bytes(self, bytes: &[u8]) -> Self {
         let to = self.varint(bytes.len() as u64);
         to.0.put_slice(bytes);
         to
     }
 
     /// Byte strings, one after the other.
-    pub(in crate::kv) fn all(self, fields: &[Bytes]) -> Self {
+    pub(crate) fn all(self, fields: &[Bytes]) -> Self {
         fields.iter().fold(self, |to, field| to.bytes(field))
     }
 
-    /// What is packed already.
-    pub(in crate::kv) fn raw(self, packed: &[u8]) -> Self {
+    /// Appends bytes that are packed already.
+    pub(crate) fn raw(self, packed: &[u8]) -> Self {
         self.0.put_slice(packed);
         self
     }
 
-    /// Room for one byte string.
-    pub(in crate::kv) fn room(bytes: &[u8]) -> usize {
+    /// The packed length of a byte string.
+    pub(crate) fn room(bytes: &[u8]) -> usize {
         let bits = (usize::BITS - bytes.len().leading_zeros()).max(1) as usize;
         bits.div_ceil(7) + bytes.len()
     }
 
-    pub(in crate::kv) fn finish(self) -> Bytes {
+    pub(crate) fn finish(self) -> Bytes {
         self.0.split().freeze()
     }
 }

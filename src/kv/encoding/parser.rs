@@ -1,80 +1,117 @@
-//! Checks the arguments of a client's command in the same order as Redis, and packs them.
+//! Reads the words of a client's command from left to right.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
+use super::argument::{Blob, Key};
+use super::float::Extended;
 use crate::command::CommandError;
-use crate::kv::encoding::packing::Packer;
-use crate::kv::limits::{MAX_KEY, MAX_KEYS, MAX_VALUE};
 use crate::kv::number::parse_i64;
 
-pub(in crate::kv) use crate::command::Call;
+/// A cursor over the words of a command. Names of options match in any case.
+#[derive(Clone, Copy)]
+pub(crate) struct Parser<'a>(&'a [Bytes]);
 
-pub(in crate::kv) type Parsed = Result<Call, CommandError>;
-
-/// A read whose only argument is a key.
-pub(in crate::kv) fn read_key(op: u8, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let key = key(args, 1)?;
-    Ok(Call::Read(Packer::new(space, op, Packer::room(key)).bytes(key).finish()))
-}
-
-/// A write whose only argument is a key.
-pub(in crate::kv) fn write_key(op: u8, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let key = key(args, 1)?;
-    Ok(Call::Write(Packer::new(space, op, Packer::room(key)).bytes(key).finish()))
-}
-
-/// A write of a key and a value.
-pub(in crate::kv) fn write_pair(op: u8, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let (key, value) = (key(args, 1)?, value(args, 2)?);
-    let to = Packer::new(space, op, Packer::room(key) + Packer::room(value));
-    Ok(Call::Write(to.bytes(key).bytes(value).finish()))
-}
-
-/// A write of keys and values in turn.
-pub(in crate::kv) fn write_pairs(op: u8, name: &'static str, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    if args.len().is_multiple_of(2) {
-        return Err(CommandError::Arity(name));
+impl<'a> Parser<'a> {
+    /// Starts behind the command's name, which is the first of `args`.
+    pub(crate) fn new(args: &'a [Bytes]) -> Self {
+        Self(args.get(1..).unwrap_or_default())
     }
-    let pairs = args.get(1..).unwrap_or_default();
-    Ok(Call::Write(Packer::new(space, op, room_of_pairs(pairs)?).all(pairs).finish()))
-}
 
-/// Room for keys and values in turn, which are found to be within their limits.
-pub(in crate::kv) fn room_of_pairs(pairs: &[Bytes]) -> Result<usize, CommandError> {
-    if pairs.len() / 2 > MAX_KEYS {
-        return Err(CommandError::TooManyKeys);
+    /// Starts at the first of `words`.
+    pub(crate) const fn over(words: &'a [Bytes]) -> Self {
+        Self(words)
     }
-    let mut room = 0;
-    for at in (0..pairs.len()).step_by(2) {
-        room += Packer::room(key(pairs, at)?) + Packer::room(value(pairs, at + 1)?);
+
+    /// The number of remaining words.
+    pub(crate) const fn len(&self) -> usize {
+        self.0.len()
     }
-    Ok(room)
-}
 
-pub(in crate::kv) fn pack_keys(op: u8, keys: &[Bytes], space: &mut BytesMut) -> Result<Bytes, CommandError> {
-    if keys.len() > MAX_KEYS {
-        return Err(CommandError::TooManyKeys);
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
-    let mut room = 0;
-    for at in 0..keys.len() {
-        room += Packer::room(key(keys, at)?);
+
+    /// Takes the next word.
+    pub(crate) fn word(&mut self) -> Result<&'a [u8], CommandError> {
+        let Some(word) = self.0.split_off_first() else { return Err(CommandError::Syntax) };
+        Ok(word)
     }
-    Ok(Packer::new(space, op, room).all(keys).finish())
+
+    /// Takes the next argument, or a tuple of them.
+    pub(crate) fn take<T: Parse<'a>>(&mut self) -> Result<T, CommandError> {
+        T::parse(self)
+    }
+
+    /// Takes the next `count` words, if there are that many.
+    pub(crate) fn split_off(&mut self, count: usize) -> Option<Self> {
+        self.0.split_off(..count).map(Self)
+    }
+
+    /// Takes the next word if it is `name`.
+    #[inline]
+    pub(crate) fn flag(&mut self, name: &str) -> bool {
+        let is_next = self.0.first().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
+        is_next && self.0.split_off_first().is_some()
+    }
+
+    /// Takes the next word if it is one of these names, and returns what it stands for.
+    #[inline]
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[(&str, T)]) -> Option<T> {
+        choices.iter().find(|(name, _)| self.flag(name)).map(|&(_, choice)| choice)
+    }
+
+    /// Fails if words remain.
+    pub(crate) fn end(self) -> Result<(), CommandError> {
+        if self.is_empty() { Ok(()) } else { Err(CommandError::Syntax) }
+    }
 }
 
-pub(in crate::kv) fn key(args: &[Bytes], at: usize) -> Result<&[u8], CommandError> {
-    let key: &[u8] = args.get(at).ok_or(CommandError::Syntax)?;
-    if key.len() > MAX_KEY { Err(CommandError::KeyTooLong) } else { Ok(key) }
+/// An argument that is read from the next words, whatever stands around them.
+pub(crate) trait Parse<'a>: Sized {
+    /// Fails with the error of Redis.
+    fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError>;
 }
 
-pub(in crate::kv) fn value(args: &[Bytes], at: usize) -> Result<&[u8], CommandError> {
-    bounded_value(args.get(at).ok_or(CommandError::Syntax)?)
+impl<'a> Parse<'a> for Key<'a> {
+    fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
+        args.word().map(Self)
+    }
 }
 
-pub(in crate::kv) fn bounded_value(value: &[u8]) -> Result<&[u8], CommandError> {
-    if value.len() > MAX_VALUE { Err(CommandError::ValueTooLong) } else { Ok(value) }
+impl<'a> Parse<'a> for Blob<'a> {
+    fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
+        args.word().map(Self)
+    }
 }
 
-pub(in crate::kv) fn integer(args: &[Bytes], at: usize) -> Result<i64, CommandError> {
-    args.get(at).and_then(|arg| parse_i64(arg)).ok_or(CommandError::NotInteger)
+impl Parse<'_> for i64 {
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        parse_i64(args.word()?).ok_or(CommandError::NotInteger)
+    }
+}
+
+impl Parse<'_> for Extended {
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        Self::parse(args.word()?).ok_or(CommandError::NotFloat)
+    }
+}
+
+impl Parse<'_> for () {
+    fn parse(_: &mut Parser<'_>) -> Result<Self, CommandError> {
+        Ok(())
+    }
+}
+
+impl<'a, A: Parse<'a>, B: Parse<'a>> Parse<'a> for (A, B) {
+    #[inline]
+    fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
+        Ok((args.take()?, args.take()?))
+    }
+}
+
+impl<'a, A: Parse<'a>, B: Parse<'a>, C: Parse<'a>> Parse<'a> for (A, B, C) {
+    #[inline]
+    fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
+        Ok((args.take()?, args.take()?, args.take()?))
+    }
 }

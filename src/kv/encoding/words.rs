@@ -1,47 +1,44 @@
-//! An encoded command as the words that a client would send.
+//! An encoded command as the words that a client would send, for the slow log.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use crate::kv::encoding::packing::Fields;
 use crate::kv::number::Decimal;
 
 /// The name of a command, and its arguments.
-pub(in crate::kv) struct Words(pub(in crate::kv) Vec<Bytes>);
+pub(crate) struct Words(pub(crate) Vec<Bytes>);
 
 impl Words {
-    pub(in crate::kv) fn of(name: &'static str) -> Self {
+    pub(crate) fn of(name: &'static str) -> Self {
         Self(alloc::vec![Bytes::from_static(name.as_bytes())])
     }
 
-    pub(in crate::kv) fn and(mut self, word: &[u8]) -> Self {
+    pub(crate) fn and(mut self, word: &[u8]) -> Self {
         self.0.push(Bytes::copy_from_slice(word));
         self
     }
 
-    pub(in crate::kv) fn all(self, fields: Fields<'_>) -> Self {
-        fields.fold(self, Self::and)
-    }
-
-    pub(in crate::kv) fn signed(self, value: i64) -> Self {
+    pub(crate) fn signed(self, value: i64) -> Self {
         self.and(Decimal::signed(value).as_bytes())
     }
 
-    pub(in crate::kv) fn unsigned(self, value: u64) -> Self {
+    pub(crate) fn unsigned(self, value: u64) -> Self {
         self.and(Decimal::unsigned(value).as_bytes())
     }
 
-    /// An option without a value, if it `is_set`.
-    pub(in crate::kv) fn flag(self, is_set: bool, name: &[u8]) -> Self {
-        if is_set { self.and(name) } else { self }
+    /// Appends an option without a value, if it `is_set`.
+    pub(crate) fn flag(self, is_set: bool, name: &str) -> Self {
+        if is_set { self.and(name.as_bytes()) } else { self }
     }
 
-    /// An option with its value, if there is one.
-    pub(in crate::kv) fn option(self, name: &[u8], value: Option<&[u8]>) -> Self {
-        match value {
-            Some(value) => self.and(name).and(value),
-            None => self,
-        }
+    /// Appends an option with its value, if there is one.
+    pub(crate) fn option(self, name: &str, value: Option<&[u8]>) -> Self {
+        value.into_iter().fold(self, |words, value| words.and(name.as_bytes()).and(value))
+    }
+
+    /// Appends the name of each flag that is set in `bits`.
+    pub(crate) fn flags(self, bits: u8, names: &[(&str, u8)]) -> Self {
+        names.iter().fold(self, |words, (name, bit)| words.flag(bits & bit != 0, name))
     }
 }

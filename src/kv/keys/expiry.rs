@@ -1,101 +1,67 @@
-//! EXPIRE, PERSIST, TTL and related commands, and GETEX: the deadline of a key.
+//! EXPIRE, PERSIST, TTL and their relatives: the deadline of a key.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::command::CommandError;
-use crate::command::KeyUse;
-use crate::command::{CommandInfo, Group, KeyPositions, READ_FAST, WRITE_FAST, command};
-use crate::kv::encoding::lifetime::{Lifetime, LifetimeOption, Unit};
-use crate::kv::encoding::meter::{FIND, Meter, STORE, bytes};
-use crate::kv::encoding::operation::{Operation, Read, Row, Write};
-use crate::kv::encoding::packing::{Packer, Unpacker};
-use crate::kv::encoding::parser::{Call, Parsed, key, read_key, write_key};
-use crate::kv::encoding::words::Words;
+use crate::command::{
+    CommandError, CommandInfo, Group, KeyPositions, KeyUse, READ_FAST, WRITE_FAST, command,
+};
+use crate::kv::encoding::meter::{FIND, STORE, copying};
+use crate::kv::encoding::*;
 use crate::kv::reply;
-use crate::kv::store::KvStore;
-use crate::kv::store::events::Classes;
-use crate::kv::store::record::Meta;
-use crate::kv::strings::ranges::Get;
-use crate::replica::Context;
+use crate::kv::store::{Db, DbMut, Entry};
 
 #[rustfmt::skip]
-pub(in crate::kv) const COMMANDS: &[CommandInfo] = &[
-    command("expire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::Seconds, "expire", args, space))
+const COMMANDS: &[CommandInfo] = &[
+    command("expire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::Seconds, "expire", args, space))
         .using(KeyUse::Blind)
         .docs(Group::Generic, "1.0.0", "Set a key's time to live in seconds"),
-    command("expireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::UnixSeconds, "expireat", args, space))
+    command("expireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::UnixSeconds, "expireat", args, space))
         .using(KeyUse::Blind)
         .docs(Group::Generic, "1.2.0", "Set the expiration for a key as a UNIX timestamp"),
-    command("expiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(Tells { millis: false, absolute: true }, args, space))
+    command("expiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::UnixSeconds, args, space))
         .docs(Group::Generic, "7.0.0", "Get the expiration Unix timestamp for a key"),
-    command("getex", -2, WRITE_FAST, KeyPositions::ONE, getex)
-        .docs(Group::String, "6.2.0", "Get the value of a key and optionally set its expiration"),
-    command("persist", 2, WRITE_FAST, KeyPositions::ONE, |args, space| write_key(Persist::OPCODE, args, space))
+    command("persist", 2, WRITE_FAST, KeyPositions::ONE, positional::<Persist>)
         .using(KeyUse::Blind)
         .docs(Group::Generic, "2.2.0", "Remove the expiration from a key"),
-    command("pexpire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::Millis, "pexpire", args, space))
+    command("pexpire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::Millis, "pexpire", args, space))
         .using(KeyUse::Blind)
         .docs(Group::Generic, "2.6.0", "Set a key's time to live in milliseconds"),
-    command("pexpireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(Unit::UnixMillis, "pexpireat", args, space))
+    command("pexpireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::UnixMillis, "pexpireat", args, space))
         .using(KeyUse::Blind)
         .docs(Group::Generic, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds"),
-    command("pexpiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(Tells { millis: true, absolute: true }, args, space))
+    command("pexpiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::UnixMillis, args, space))
         .docs(Group::Generic, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
-    command("pttl", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(Tells { millis: true, absolute: false }, args, space))
+    command("pttl", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::Millis, args, space))
         .docs(Group::Generic, "2.6.0", "Get the time to live for a key in milliseconds"),
-    command("ttl", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(Tells { millis: false, absolute: false }, args, space))
+    command("ttl", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::Seconds, args, space))
         .docs(Group::Generic, "1.0.0", "Get the time to live for a key in seconds"),
 ];
 
-pub(in crate::kv) const OPERATIONS: &[Row] =
-    &[Row::write::<GetEx>(), Row::write::<Expire>(), Row::write::<Persist>(), Row::read::<Ttl>()];
+#[rustfmt::skip]
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<Expire>(), Row::write::<Persist>(), Row::read::<Ttl>()],
+    #[cfg(test)]
+    examples: &[
+        "expire k 10 xx gt", "expireat k 10 nx", "expiretime k", "persist k", "pexpire k -10 lt",
+        "pexpireat k 10", "pexpiretime k", "pttl k", "ttl k",
+    ],
+};
 
-/// The options of EXPIRE: which deadlines it replaces.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-struct Replaces(u8);
+/// The options of EXPIRE, which say which deadlines it replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Condition(u8);
 
-impl Replaces {
+impl Condition {
     const NX: u8 = 1;
     const XX: u8 = 1 << 1;
     const GT: u8 = 1 << 2;
     const LT: u8 = 1 << 3;
+    const NAMES: [(&str, u8); 4] = [("NX", Self::NX), ("XX", Self::XX), ("GT", Self::GT), ("LT", Self::LT)];
 
-    fn parse(options: &[Bytes]) -> Result<Self, CommandError> {
-        let mut flags = 0;
-        for option in options {
-            let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-            flags |= match () {
-                () if is("nx") => Self::NX,
-                () if is("xx") => Self::XX,
-                () if is("gt") => Self::GT,
-                () if is("lt") => Self::LT,
-                () => return Err(CommandError::UnsupportedOption(option.to_vec())),
-            };
-        }
-        Self::from_byte(flags).ok_or(if flags & Self::NX != 0 {
-            CommandError::Text("ERR NX and XX, GT or LT options at the same time are not compatible")
-        } else {
-            CommandError::Text("ERR GT and LT options at the same time are not compatible")
-        })
-    }
-
-    fn from_byte(flags: u8) -> Option<Self> {
-        let all = Self::NX | Self::XX | Self::GT | Self::LT;
-        let is_contradiction = (flags & Self::NX != 0 && flags != Self::NX)
-            || flags & (Self::GT | Self::LT) == Self::GT | Self::LT
-            || flags & !all != 0;
-        (!is_contradiction).then_some(Self(flags))
-    }
-
-    /// Its options' names.
-    fn names(self) -> impl Iterator<Item = &'static [u8]> {
-        let all = [(Self::NX, &b"NX"[..]), (Self::XX, b"XX"), (Self::GT, b"GT"), (Self::LT, b"LT")];
-        all.into_iter().filter(move |(flag, _)| self.0 & flag != 0).map(|(_, name)| name)
-    }
-
-    /// Whether a deadline may take the place of another one; 0 is none, and later than any.
+    /// Whether `new` may replace `old`. 0 is no deadline, which is later than any.
     fn admits(self, old: u64, new: u64) -> bool {
         let has = |flag| self.0 & flag != 0;
         let has_old = old != 0;
@@ -106,32 +72,37 @@ impl Replaces {
     }
 }
 
-/// What TTL and its kin tell.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Tells {
-    /// In milliseconds, or in seconds.
-    millis: bool,
-    /// When it dies, or for how long it still lives.
-    absolute: bool,
+impl Parse<'_> for Condition {
+    /// Takes all remaining words.
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        let mut flags = 0;
+        while let Some(flag) = args.one_of(&Self::NAMES) {
+            flags |= flag;
+        }
+        if let Ok(unknown) = args.word() {
+            return Err(CommandError::UnsupportedOption(unknown.to_vec()));
+        }
+        Self::from_byte(flags).ok_or(if flags & Self::NX != 0 {
+            CommandError::Text("ERR NX and XX, GT or LT options at the same time are not compatible")
+        } else {
+            CommandError::Text("ERR GT and LT options at the same time are not compatible")
+        })
+    }
 }
 
-impl Tells {
-    /// The command's name.
-    const fn name(self) -> &'static str {
-        match (self.millis, self.absolute) {
-            (false, false) => "TTL",
-            (true, false) => "PTTL",
-            (false, true) => "EXPIRETIME",
-            (true, true) => "PEXPIRETIME",
-        }
+impl Byte for Condition {
+    fn to_byte(self) -> u8 {
+        self.0
     }
 
-    const fn byte(self) -> u8 {
-        self.millis as u8 | (self.absolute as u8) << 1
+    fn from_byte(flags: u8) -> Option<Self> {
+        let both = Self::GT | Self::LT;
+        let is_contradiction = (flags & Self::NX != 0 && flags != Self::NX) || flags & both == both;
+        (flags < Self::LT << 1 && !is_contradiction).then_some(Self(flags))
     }
 
-    fn from_byte(byte: u8) -> Option<Self> {
-        (byte < 4).then_some(Self { millis: byte & 1 != 0, absolute: byte & 2 != 0 })
+    fn show(self, words: Words) -> Words {
+        words.flags(self.0, &Self::NAMES)
     }
 }
 
@@ -139,46 +110,38 @@ struct Expire;
 
 impl Operation for Expire {
     const OPCODE: u8 = 0x0a;
-    type Arguments<'a> = (Replaces, Lifetime, &'a [u8]);
+    const NAME: &'static str = "PEXPIRE";
+    type Arguments<'a> = (Condition, Lifetime, Key<'a>);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        let replaces = Replaces::from_byte(from.byte()?)?;
-        let lifetime =
-            Lifetime::unpack(from).filter(|of| matches!(of, Lifetime::For(_) | Lifetime::Until(_)))?;
-        Some((replaces, lifetime, from.key()?))
+    /// A value that a view shares is copied when its deadline changes.
+    fn cost<'a>(meter: &mut Meter<'a>, (_, _, Key(key)): Self::Arguments<'a>) -> u64 {
+        STORE + copying(meter.len(key))
     }
 
-    fn words((replaces, lifetime, key): Self::Arguments<'_>) -> Words {
+    fn is_valid((_, lifetime, _): Self::Arguments<'_>) -> bool {
+        lifetime.is_limited()
+    }
+
+    fn words((condition, lifetime, key): Self::Arguments<'_>) -> Words {
         let (name, number) = match lifetime {
             Lifetime::Until(at) => ("PEXPIREAT", at),
-            Lifetime::For(millis) => ("PEXPIRE", millis),
-            Lifetime::Forever | Lifetime::Kept => ("PEXPIRE", 0),
+            Lifetime::For(millis) => (Self::NAME, millis),
+            Lifetime::Forever | Lifetime::Kept => (Self::NAME, 0),
         };
-        replaces.names().fold(Words::of(name).and(key).signed(number), Words::and)
-    }
-
-    /// A value that a view of the state shares is copied when its deadline changes.
-    fn cost<'a>(meter: &mut Meter<'a>, (_, _, key): Self::Arguments<'a>) -> u64 {
-        STORE + bytes(meter.len(key))
+        (key, number, condition).words(Words::of(name))
     }
 }
 
 impl Write for Expire {
-    fn run(
-        store: &mut KvStore,
-        at: Context,
-        (replaces, lifetime, key): Self::Arguments<'_>,
-        out: &mut Vec<u8>,
-    ) {
-        let Some(old) = store.record(key).map(|record| record.meta().deadline) else {
-            return reply::count(out, 0);
-        };
-        let new = lifetime.deadline(store, Some(old));
-        if !replaces.admits(store.time.end(old), store.time.end(new)) {
-            return reply::count(out, 0);
+    fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let (condition, lifetime, Key(key)) = arguments;
+        let (new, time) = (lifetime.deadline(db, 0), db.time());
+        let is_set = db.get(key).is_some_and(|old| condition.admits(time.end(old.deadline()), time.end(new)));
+        if is_set {
+            db.set_deadline(key, new);
         }
-        set_deadline(store, at, new, key);
-        reply::count(out, 1);
+        reply::count(out, usize::from(is_set));
+        Ok(())
     }
 }
 
@@ -186,147 +149,71 @@ struct Persist;
 
 impl Operation for Persist {
     const OPCODE: u8 = 0x0b;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = &'a [u8];
+    const NAME: &'static str = "PERSIST";
+    type Arguments<'a> = Key<'a>;
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<&'a [u8]> {
-        from.key()
-    }
-
-    fn words(key: &[u8]) -> Words {
-        Words::of("PERSIST").and(key)
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, key: &'a [u8]) -> u64 {
-        STORE + bytes(meter.len(key))
+    fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
+        STORE + copying(meter.len(key))
     }
 }
 
 impl Write for Persist {
-    fn run(store: &mut KvStore, at: Context, key: &[u8], out: &mut Vec<u8>) {
-        let is_mortal = store.record(key).is_some_and(|record| record.meta().deadline != 0);
-        if is_mortal {
-            set_deadline(store, at, 0, key);
+    fn run(db: &mut DbMut<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        let is_expiring = db.get(key).is_some_and(|entry| entry.deadline() != 0);
+        if is_expiring {
+            db.set_deadline(key, 0);
         }
-        reply::count(out, usize::from(is_mortal));
+        reply::count(out, usize::from(is_expiring));
+        Ok(())
     }
 }
 
-/// GETEX with an option. Without one it is GET.
-struct GetEx;
-
-impl Operation for GetEx {
-    const OPCODE: u8 = 0x09;
-    type Arguments<'a> = (Lifetime, &'a [u8]);
-
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        let lifetime = Lifetime::unpack(from).filter(|of| *of != Lifetime::Kept)?;
-        Some((lifetime, from.key()?))
-    }
-
-    fn words((lifetime, key): Self::Arguments<'_>) -> Words {
-        lifetime.words(Words::of("GETEX").and(key)).flag(lifetime == Lifetime::Forever, b"PERSIST")
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, (_, key): Self::Arguments<'a>) -> u64 {
-        STORE + bytes(meter.len(key))
-    }
-}
-
-impl Write for GetEx {
-    fn run(store: &mut KvStore, at: Context, (lifetime, key): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let Some(record) = store.record(key) else { return reply::null(out) };
-        reply::bulk(out, record.value());
-        let (old, new) = (record.meta().deadline, lifetime.deadline(store, None));
-        if old != 0 || new != 0 {
-            set_deadline(store, at, new, key);
-        }
-    }
-}
-
-/// A deadline that has come already takes the key out, as in Redis.
-fn set_deadline(store: &mut KvStore, at: Context, deadline: u64, key: &[u8]) {
-    if deadline != 0 && store.time.is_over(deadline) {
-        store.delete(key);
-    } else {
-        store.touch(Meta { version: at.index, deadline }, key);
-        store.events.notify(Classes::GENERIC, if deadline == 0 { "persist" } else { "expire" }, key);
-    }
-}
-
+/// TTL, PTTL, EXPIRETIME and PEXPIRETIME, which differ in the unit of the reply.
 struct Ttl;
 
 impl Operation for Ttl {
     const OPCODE: u8 = 0x88;
-    const KEY_AT: Option<usize> = Some(1);
-    type Arguments<'a> = (Tells, &'a [u8]);
-
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        Some((Tells::from_byte(from.byte()?)?, from.key()?))
-    }
-
-    fn words((tells, key): Self::Arguments<'_>) -> Words {
-        Words::of(tells.name()).and(key)
-    }
+    const NAME: &'static str = "TTL";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (TimeUnit, Key<'a>);
 
     fn cost<'a>(_: &mut Meter<'a>, _: Self::Arguments<'a>) -> u64 {
         FIND
     }
 
-    fn may_join(_: Self::Arguments<'_>) -> bool {
-        true
+    fn words((unit, key): Self::Arguments<'_>) -> Words {
+        key.words(Words::of(match unit {
+            TimeUnit::Seconds => Self::NAME,
+            TimeUnit::Millis => "PTTL",
+            TimeUnit::UnixSeconds => "EXPIRETIME",
+            TimeUnit::UnixMillis => "PEXPIRETIME",
+        }))
     }
 }
 
 impl Read for Ttl {
-    fn run(store: &KvStore, at: Context, (tells, key): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let Some(deadline) = store.look_up(key).map(|record| record.meta().deadline) else {
-            return reply::integer(out, -2);
+    fn run(db: Db<'_>, (unit, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let time = match db.get(key).map(Entry::deadline) {
+            None => -2,
+            Some(0) => -1,
+            Some(deadline) => {
+                let millis =
+                    if unit.is_relative() { db.remaining(deadline) } else { db.time().unix_end(deadline) };
+                let time = if unit.is_seconds() { millis.saturating_add(500) / 1_000 } else { millis };
+                i64::try_from(time).unwrap_or(i64::MAX)
+            }
         };
-        if deadline == 0 {
-            return reply::integer(out, -1);
-        }
-        let millis = if tells.absolute {
-            store.time.unix_end(deadline)
-        } else {
-            store.time.end(deadline).saturating_sub(at.now_ms)
-        };
-        let told = if tells.millis { millis } else { millis.saturating_add(500) / 1_000 };
-        reply::integer(out, i64::try_from(told).unwrap_or(i64::MAX));
+        reply::integer(out, time);
+        Ok(())
     }
 }
 
-fn expire(unit: Unit, name: &'static str, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let replaces = Replaces::parse(args.get(3..).unwrap_or_default())?;
-    let text = args.get(2).ok_or(CommandError::Syntax)?;
-    let lifetime = unit.parse(text, name, true)?;
-    let key = key(args, 1)?;
-    let to = Packer::new(space, Expire::OPCODE, 1 + Lifetime::ROOM + Packer::room(key)).byte(replaces.0);
-    Ok(Call::Write(lifetime.pack(to).bytes(key).finish()))
+/// `EXPIRE key time [NX | XX | GT | LT]`. Redis checks the options before the time.
+fn expire(unit: TimeUnit, name: &'static str, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (key, Blob(time), condition) = Parser::new(args).take()?;
+    Expire::encode((condition, unit.parse(time, name, true)?, key), space)
 }
 
-fn ttl(tells: Tells, args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let key = key(args, 1)?;
-    let to = Packer::new(space, Ttl::OPCODE, 1 + Packer::room(key)).byte(tells.byte());
-    Ok(Call::Read(to.bytes(key).finish()))
-}
-
-/// Without an option it changes nothing, and is a read.
-fn getex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let mut option = LifetimeOption::default();
-    let mut at = 2;
-    while let Some(name) = args.get(at) {
-        if name.eq_ignore_ascii_case(b"keepttl") {
-            return Err(CommandError::Syntax);
-        }
-        at += option.take(name, args.get(at + 1)).ok_or(CommandError::Syntax)?;
-    }
-    let lifetime = option.lifetime("getex")?;
-    let key = key(args, 1)?;
-    if !option.is_given() {
-        return read_key(Get::OPCODE, args, space);
-    }
-    debug_assert!(lifetime != Lifetime::Forever || option.persists());
-    let to = lifetime.pack(Packer::new(space, GetEx::OPCODE, Lifetime::ROOM + Packer::room(key)));
-    Ok(Call::Write(to.bytes(key).finish()))
+fn ttl(unit: TimeUnit, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    Ttl::encode((unit, Parser::new(args).take()?), space)
 }

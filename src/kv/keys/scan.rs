@@ -12,148 +12,173 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::command::CommandError;
-use crate::command::{CommandInfo, Group, KeyPositions, READ, command};
+use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
 use crate::glob;
-use crate::kv::encoding::meter::{Meter, matched};
-use crate::kv::encoding::operation::{Operation, Read, Row};
-use crate::kv::encoding::packing::{Packer, Unpacker};
-use crate::kv::encoding::parser::{Call, Parsed, bounded_value};
-use crate::kv::encoding::words::Words;
+use crate::kv::encoding::meter::matching;
+use crate::kv::encoding::*;
 use crate::kv::limits::MAX_SCAN_KEYS;
-use crate::kv::number::{Decimal, parse_cursor, parse_i64};
+use crate::kv::number::{Decimal, parse_cursor};
 use crate::kv::reply;
-use crate::kv::store::KvStore;
-use crate::replica::Context;
+use crate::kv::store::{Db, Value};
 
-pub(in crate::kv) const COMMANDS: &[CommandInfo] = &[command("scan", -2, READ, KeyPositions::NONE, parse)
-    .docs(Group::Generic, "2.8.0", "Incrementally iterate the keys space")
-    .complexity("O(COUNT) for every call. O(N) for a complete iteration.")];
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("scan", -2, READ, KeyPositions::NONE, scan)
+        .docs(Group::Generic, "2.8.0", "Incrementally iterate the keys space")
+        .complexity("O(COUNT) for every call. O(N) for a complete iteration."),
+];
 
-pub(in crate::kv) const OPERATIONS: &[Row] = &[Row::read::<Scan>()];
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::read::<Scan>()],
+    #[cfg(test)]
+    examples: &["scan 0", "scan 17 match a* count 3 type string"],
+};
 
-/// Bits of a hash that a cursor leaves out: with 53 bits it survives clients that keep it in a floating-point number.
+/// The bits of a hash that a cursor omits. With 53 bits it survives clients that keep it in a float.
 const SHIFT: u32 = 11;
 
-/// A call ends early when its keys have so many bytes.
+/// A call ends early when its keys have this many bytes.
 const MAX_BYTES: usize = 1 << 20;
 
-/// Most steps of pattern matching in one call: some milliseconds.
+/// The most steps of pattern matching in one call: some milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
 
-/// Keys of one cursor, which are returned together or not at all.
-struct Together {
+/// The keys of one cursor, which are returned together or not at all.
+struct Bucket {
     cursor: u64,
     /// Whether the call began with them.
-    first: bool,
+    is_first: bool,
     /// How many keys were found before them.
     found_before: usize,
 }
 
-/// The arguments of SCAN.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Arguments<'a> {
-    cursor: u64,
-    count: u64,
-    pattern: Option<&'a [u8]>,
-    only_type: Option<&'a [u8]>,
+/// The options MATCH and TYPE.
+#[derive(Debug, Clone, Copy, Default)]
+struct Filter<'a> {
+    pattern: Option<Blob<'a>>,
+    type_name: Option<Blob<'a>>,
+}
+
+impl Filter<'_> {
+    fn accepts_type(self, name: &str) -> bool {
+        self.type_name.is_none_or(|Blob(wanted)| wanted.eq_ignore_ascii_case(name.as_bytes()))
+    }
+}
+
+impl<'a> Argument<'a> for Filter<'a> {
+    fn room(self) -> usize {
+        1 + self.pattern.map_or(0, Blob::room) + self.type_name.map_or(0, Blob::room)
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        let to = to.byte(u8::from(self.pattern.is_some()) | u8::from(self.type_name.is_some()) << 1);
+        self.pattern.into_iter().chain(self.type_name).fold(to, |to, option| option.pack(to))
+    }
+
+    fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
+        let given = from.byte().filter(|&given| given <= 3)?;
+        let pattern = if given & 1 != 0 { Some(Blob::unpack(from)?) } else { None };
+        let type_name = if given & 2 != 0 { Some(Blob::unpack(from)?) } else { None };
+        Some(Self { pattern, type_name })
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.option("MATCH", self.pattern.map(|it| it.0)).option("TYPE", self.type_name.map(|it| it.0))
+    }
 }
 
 struct Scan;
 
 impl Operation for Scan {
     const OPCODE: u8 = 0x87;
-    type Arguments<'a> = Arguments<'a>;
+    const NAME: &'static str = "SCAN";
+    /// The cursor, COUNT, and the other options.
+    type Arguments<'a> = (u64, u64, Filter<'a>);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Arguments<'a>> {
-        let (cursor, count) = (from.varint()?, from.varint()?);
-        let options = from.byte().filter(|&options| options <= 3)?;
-        let pattern = if options & 1 != 0 { Some(from.value()?) } else { None };
-        let only_type = if options & 2 != 0 { Some(from.value()?) } else { None };
-        Some(Arguments { cursor, count, pattern, only_type })
+    fn cost<'a>(_: &mut Meter<'a>, (_, count, filter): Self::Arguments<'a>) -> u64 {
+        matching(usize::try_from(count).unwrap_or(MAX_SCAN_KEYS).min(MAX_SCAN_KEYS), filter.pattern)
     }
 
-    fn words(scan: Arguments<'_>) -> Words {
-        let words = Words::of("SCAN").unsigned(scan.cursor).and(b"COUNT").unsigned(scan.count);
-        words.option(b"MATCH", scan.pattern).option(b"TYPE", scan.only_type)
-    }
-
-    fn cost<'a>(_: &mut Meter<'a>, scan: Arguments<'a>) -> u64 {
-        matched(usize::try_from(scan.count).unwrap_or(MAX_SCAN_KEYS).min(MAX_SCAN_KEYS), scan.pattern)
+    fn words((cursor, count, filter): Self::Arguments<'_>) -> Words {
+        (count, filter).words(Words::of(Self::NAME).unsigned(cursor).and(b"COUNT"))
     }
 }
 
 impl Read for Scan {
-    fn run(store: &KvStore, _: Context, scan: Arguments<'_>, out: &mut Vec<u8>) {
-        // There is one type.
-        let of_type = scan.only_type.is_none_or(|name| name.eq_ignore_ascii_case(b"string"));
-        let from = scan.cursor.checked_mul(1 << SHIFT).filter(|_| of_type);
-        let Some(from) = from else { return answer(0, &[], out) };
-        let from = from.saturating_add(u64::from(from > 0 && planted!("scan-skips-its-cursor")) << SHIFT);
-        let most = usize::try_from(scan.count).unwrap_or(usize::MAX).clamp(1, MAX_SCAN_KEYS);
-        let mut keys = Vec::new();
-        let (mut bytes, mut seen, mut steps) = (0, 0, MAX_STEPS);
-        let mut group: Option<Together> = None;
-        for (hash, record) in store.tree.range(from) {
-            let cursor = hash >> SHIFT;
-            if group.as_ref().is_none_or(|group| group.cursor != cursor) {
-                if seen >= most || bytes >= MAX_BYTES {
-                    return answer(cursor, &keys, out);
-                }
-                group = Some(Together { cursor, first: group.is_none(), found_before: keys.len() });
-            }
-            seen += 1;
-            if !store.lives(record) {
-                continue;
-            }
-            let key = record.key();
-            let fits = scan.pattern.map_or(Some(true), |pattern| glob::matches(pattern, key, &mut steps));
-            match fits {
-                Some(true) => {
-                    bytes += key.len();
-                    keys.push(key);
-                }
-                Some(false) => {}
-                None => match group {
-                    Some(Together { first: false, found_before, .. }) => {
-                        keys.truncate(found_before);
-                        return answer(cursor, &keys, out);
-                    }
-                    _ => return reply::error(out, b"ERR MATCH pattern is too expensive for a key"),
-                },
-            }
-        }
-        answer(0, &keys, out);
+    fn run(db: Db<'_>, (cursor, count, filter): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        // A scan for a type that the store lacks ends at once.
+        let has_type = Value::TYPE_NAMES.iter().any(|name| filter.accepts_type(name));
+        let (next, keys) = match cursor.checked_mul(1 << SHIFT) {
+            Some(from) if has_type => page(db, from, usize::try_from(count).unwrap_or(usize::MAX), filter)?,
+            _ => (0, Vec::new()),
+        };
+        reply::array(out, 2);
+        reply::bulk(out, Decimal::unsigned(next).as_bytes());
+        reply::array(out, keys.len());
+        keys.iter().for_each(|key| reply::bulk(out, key));
+        Ok(())
     }
 }
 
-fn parse(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let cursor = args.get(1).and_then(|arg| parse_cursor(arg)).ok_or(CommandError::Cursor)?;
-    let (mut count, mut pattern, mut only_type) = (10, None, None);
-    for option in args.get(2..).unwrap_or_default().chunks(2) {
-        let [name, value] = option else { return Err(CommandError::Syntax) };
-        if name.eq_ignore_ascii_case(b"count") {
-            let given = parse_i64(value).ok_or(CommandError::NotInteger)?;
-            count = u64::try_from(given).ok().filter(|&n| n > 0).ok_or(CommandError::Syntax)?;
-        } else if name.eq_ignore_ascii_case(b"match") {
-            pattern = Some(bounded_value(value)?);
-        } else if name.eq_ignore_ascii_case(b"type") {
-            only_type = Some(bounded_value(value)?);
+/// Reads about `count` keys from the place `from` on. Returns the next cursor and the keys that match.
+fn page<'a>(
+    db: Db<'a>,
+    from: u64,
+    count: usize,
+    filter: Filter<'_>,
+) -> Result<(u64, Vec<&'a [u8]>), CommandError> {
+    let from = from.saturating_add(u64::from(from > 0 && planted!("scan-skips-its-cursor")) << SHIFT);
+    let most = count.clamp(1, MAX_SCAN_KEYS);
+    let mut keys = Vec::new();
+    let (mut bytes, mut seen, mut steps) = (0, 0, MAX_STEPS);
+    let mut bucket: Option<Bucket> = None;
+    for (place, entry) in db.entries_from(from) {
+        let cursor = place >> SHIFT;
+        if bucket.as_ref().is_none_or(|bucket| bucket.cursor != cursor) {
+            if seen >= most || bytes >= MAX_BYTES {
+                return Ok((cursor, keys));
+            }
+            bucket = Some(Bucket { cursor, is_first: bucket.is_none(), found_before: keys.len() });
+        }
+        seen += 1;
+        if !db.is_live(entry) || !filter.accepts_type(entry.value().type_name()) {
+            continue;
+        }
+        let key = entry.key();
+        match filter.pattern.map_or(Some(true), |Blob(pattern)| glob::matches(pattern, key, &mut steps)) {
+            Some(true) => {
+                bytes += key.len();
+                keys.push(key);
+            }
+            Some(false) => {}
+            None => match bucket {
+                Some(Bucket { is_first: false, found_before, .. }) => {
+                    keys.truncate(found_before);
+                    return Ok((cursor, keys));
+                }
+                _ => return Err(CommandError::Text("ERR MATCH pattern is too expensive for a key")),
+            },
+        }
+    }
+    Ok((0, keys))
+}
+
+/// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`
+fn scan(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let cursor = parse_cursor(args.word()?).ok_or(CommandError::Cursor)?;
+    let (mut count, mut filter) = (10, Filter::default());
+    while !args.is_empty() {
+        if args.flag("COUNT") {
+            count = u64::try_from(args.take::<i64>()?).ok().filter(|&n| n > 0).ok_or(CommandError::Syntax)?;
+        } else if args.flag("MATCH") {
+            filter.pattern = Some(Blob::checked(args.word()?)?);
+        } else if args.flag("TYPE") {
+            filter.type_name = Some(Blob::checked(args.word()?)?);
         } else {
             return Err(CommandError::Syntax);
         }
     }
-    let room = 2 * Packer::VARINT + 1 + pattern.map_or(0, Packer::room) + only_type.map_or(0, Packer::room);
-    let options = u8::from(pattern.is_some()) | u8::from(only_type.is_some()) << 1;
-    let to = Packer::new(space, Scan::OPCODE, room).varint(cursor).varint(count).byte(options);
-    Ok(Call::Read([pattern, only_type].into_iter().flatten().fold(to, Packer::bytes).finish()))
-}
-
-fn answer(cursor: u64, keys: &[&[u8]], out: &mut Vec<u8>) {
-    reply::array(out, 2);
-    reply::bulk(out, Decimal::unsigned(cursor).as_bytes());
-    reply::array(out, keys.len());
-    for key in keys {
-        reply::bulk(out, key);
-    }
+    Scan::encode((cursor, count, filter), space)
 }

@@ -14,42 +14,42 @@ use crate::time::Millis;
 /// Set in a deadline that is a date.
 const DATE: u64 = 1 << 63;
 
-/// The deadline of a key that dies at a Unix time.
-pub(in crate::kv) const fn date(unix_ms: Millis) -> Millis {
+/// The deadline of a key that expires at a Unix time.
+pub(super) const fn date(unix_ms: Millis) -> Millis {
     unix_ms | DATE
 }
 
-/// What the store takes for the time: log time, and by how much Unix time is ahead of it.
+/// The store's clock: log time, and the offset of Unix time from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::kv) struct Time {
-    pub(in crate::kv) log_ms: Millis,
-    pub(in crate::kv) offset: i64,
+pub(crate) struct Time {
+    pub(crate) log_ms: Millis,
+    pub(crate) offset: i64,
 }
 
 impl Time {
-    /// When a key with this deadline dies, in log time. 0 for never.
-    pub(in crate::kv) fn end(self, deadline: Millis) -> Millis {
+    /// When a key with this deadline expires, in log time. 0 for never.
+    pub(crate) fn end(self, deadline: Millis) -> Millis {
         if deadline & DATE == 0 {
             return deadline;
         }
         (deadline & !DATE).saturating_add_signed(self.offset.saturating_neg()).max(1)
     }
 
-    /// Whether a key with this deadline, which is not 0, is dead.
+    /// Whether a key with this deadline, which is not 0, has expired.
     #[inline]
-    pub(in crate::kv) fn is_over(self, deadline: Millis) -> bool {
+    pub(crate) fn is_over(self, deadline: Millis) -> bool {
         self.end(deadline) <= self.log_ms
     }
 
-    /// The Unix time at which a key with this deadline dies.
-    pub(in crate::kv) const fn unix_end(self, deadline: Millis) -> Millis {
+    /// The Unix time at which a key with this deadline expires.
+    pub(crate) const fn unix_end(self, deadline: Millis) -> Millis {
         if deadline & DATE == 0 { deadline.saturating_add_signed(self.offset) } else { deadline & !DATE }
     }
 }
 
 /// The deadlines of a state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::kv) struct Deadlines {
+pub(crate) struct Deadlines {
     lifetimes: CowMap<u128, ()>,
     dates: CowMap<u128, ()>,
 }
@@ -59,52 +59,52 @@ fn joined(deadline: Millis, place: u64) -> u128 {
     u128::from(deadline) << 64 | u128::from(place)
 }
 
-fn parted(&(joined, ()): &(u128, ())) -> (Millis, u64) {
+fn split(&(joined, ()): &(u128, ())) -> (Millis, u64) {
     ((joined >> 64) as u64, joined as u64)
 }
 
 impl Deadlines {
-    /// Those of a state that is built, in any order.
-    pub(in crate::kv) fn of(mut all: Vec<(Millis, u64)>) -> Self {
-        // In order they fill each node, and touch little memory.
+    /// Builds the index from deadlines with their places, in any order.
+    pub(crate) fn of(mut all: Vec<(Millis, u64)>) -> Self {
+        // Sorted insertion fills each node, and touches little memory.
         all.sort_unstable();
         let mut deadlines = Self::default();
         all.into_iter().for_each(|(deadline, place)| deadlines.insert(deadline, place));
         deadlines
     }
 
-    fn like(&mut self, deadline: Millis) -> &mut CowMap<u128, ()> {
+    fn map_of(&mut self, deadline: Millis) -> &mut CowMap<u128, ()> {
         if deadline & DATE == 0 { &mut self.lifetimes } else { &mut self.dates }
     }
 
-    /// A key at `place` dies at `deadline`, or never if that is 0.
-    pub(in crate::kv) fn insert(&mut self, deadline: Millis, place: u64) {
+    /// Adds a key at `place` that expires at `deadline`, or never if that is 0.
+    pub(crate) fn insert(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
-            self.like(deadline).insert(joined(deadline, place), ());
+            self.map_of(deadline).insert(joined(deadline, place), ());
         }
     }
 
-    /// No key at `place` dies at `deadline` any more.
-    pub(in crate::kv) fn remove(&mut self, deadline: Millis, place: u64) {
+    /// Removes an entry. No other key at `place` may have this deadline.
+    pub(crate) fn remove(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
-            self.like(deadline).remove(&joined(deadline, place));
+            self.map_of(deadline).remove(&joined(deadline, place));
         }
     }
 
     /// The deadline that comes first, with its place.
-    pub(in crate::kv) fn first(&self, time: Time) -> Option<(Millis, u64)> {
-        let lifetime = self.lifetimes.first().map(parted);
-        let Some(date) = self.dates.first().map(parted) else { return lifetime };
+    pub(crate) fn first(&self, time: Time) -> Option<(Millis, u64)> {
+        let lifetime = self.lifetimes.first().map(split);
+        let Some(date) = self.dates.first().map(split) else { return lifetime };
         lifetime.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
     }
 
     /// The first date.
-    pub(in crate::kv) fn first_date(&self) -> Option<Millis> {
-        self.dates.first().map(|first| parted(first).0)
+    pub(crate) fn first_date(&self) -> Option<Millis> {
+        self.dates.first().map(|first| split(first).0)
     }
 
     /// How many there are.
-    pub(in crate::kv) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.lifetimes.len() + self.dates.len()
     }
 }

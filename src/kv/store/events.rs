@@ -1,10 +1,12 @@
-//! Messages and keyspace events. They are no part of the state, and are made only while somebody listens.
+//! Messages and keyspace events. They are not state, and are made only while there are listeners.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::database::DbIndex;
+use crate::kv::number::Decimal;
 use crate::pubsub::{Message, Scope, Topic};
 
 /// The letters of `notify-keyspace-events`, in the order in which Redis shows them.
@@ -15,11 +17,11 @@ const LETTERS: &[u8] = b"g$lshzxetdnKEm";
 pub(crate) struct Classes(u16);
 
 impl Classes {
-    pub(in crate::kv) const GENERIC: Self = Self::of(b'g');
-    pub(in crate::kv) const STRING: Self = Self::of(b'$');
-    pub(in crate::kv) const EXPIRED: Self = Self::of(b'x');
-    pub(in crate::kv) const EVICTED: Self = Self::of(b'e');
-    pub(in crate::kv) const NEW: Self = Self::of(b'n');
+    pub(crate) const GENERIC: Self = Self::of(b'g');
+    pub(crate) const STRING: Self = Self::of(b'$');
+    pub(crate) const EXPIRED: Self = Self::of(b'x');
+    pub(crate) const EVICTED: Self = Self::of(b'e');
+    pub(crate) const NEW: Self = Self::of(b'n');
     const KEYSPACE: Self = Self::of(b'K');
     const KEYEVENT: Self = Self::of(b'E');
     /// What `A` stands for.
@@ -53,39 +55,40 @@ impl Classes {
     }
 }
 
-/// What a store has published since it was asked.
+/// The messages that a store has published since they were last taken.
 #[derive(Debug, Default)]
-pub(in crate::kv) struct Events {
-    pub(in crate::kv) is_heard: bool,
-    /// Empty while nobody listens.
-    pub(in crate::kv) classes: Classes,
-    pub(in crate::kv) messages: Vec<Message>,
+pub(crate) struct Events {
+    pub(crate) has_listeners: bool,
+    /// Empty while there are no listeners.
+    pub(crate) classes: Classes,
+    pub(crate) messages: Vec<Message>,
 }
 
 impl Events {
-    pub(in crate::kv) fn are_on(&self) -> bool {
+    pub(crate) fn are_on(&self) -> bool {
         self.classes.0 != 0
     }
 
     #[inline]
-    pub(in crate::kv) fn notify(&mut self, class: Classes, event: &str, key: &[u8]) {
+    pub(super) fn notify(&mut self, db: DbIndex, class: Classes, event: &str, key: &[u8]) {
         if self.classes.contain(class) {
-            self.announce(event.as_bytes(), key);
+            self.announce(db, event.as_bytes(), key);
         }
     }
 
     #[cold]
-    fn announce(&mut self, event: &[u8], key: &[u8]) {
+    fn announce(&mut self, db: DbIndex, event: &[u8], key: &[u8]) {
+        let db = Decimal::unsigned(db.get() as u64);
         if self.classes.contain(Classes::KEYSPACE) {
-            self.publish(Scope::Channel, &[b"__keyspace@0__:", key].concat(), event);
+            self.publish(Scope::Channel, &[b"__keyspace@", db.as_bytes(), b"__:", key].concat(), event);
         }
         if self.classes.contain(Classes::KEYEVENT) {
-            self.publish(Scope::Channel, &[b"__keyevent@0__:", event].concat(), key);
+            self.publish(Scope::Channel, &[b"__keyevent@", db.as_bytes(), b"__:", event].concat(), key);
         }
     }
 
-    pub(in crate::kv) fn publish(&mut self, scope: Scope, channel: &[u8], payload: &[u8]) {
-        if self.is_heard {
+    pub(crate) fn publish(&mut self, scope: Scope, channel: &[u8], payload: &[u8]) {
+        if self.has_listeners {
             self.messages.push(Message {
                 channel: Topic::new(scope, channel),
                 payload: Bytes::copy_from_slice(payload),

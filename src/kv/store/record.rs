@@ -1,13 +1,13 @@
 //! A key with its value, version and deadline, in one allocation.
 //!
 //! ```text
-//! record = version u64 · deadline u64 · key length u32 · key · value        (little-endian)
+//! record = version u64 · deadline u64 · key length u24 · type u8 · key · payload    (little-endian)
 //! ```
 //!
-//! A snapshot contains the same bytes. The state and its views share records. A record is changed
-//! in place only if it is not shared.
+//! The payload of a string is its value. A snapshot contains the same bytes. The state and its views
+//! share records. A record is changed in place only if it is not shared.
 
-pub(in crate::kv) mod long;
+mod long;
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -15,15 +15,15 @@ use core::ops::Range;
 
 use bytes::Bytes;
 
+use self::long::LongRecord;
 use crate::checksum;
 use crate::kv::limits::{MAX_KEY, MAX_VALUE};
-use crate::kv::store::record::long::LongRecord;
 
 /// Bytes before the key.
-pub(in crate::kv) const HEADER: usize = 20;
+pub(super) const HEADER: usize = 20;
 
 /// Longest record.
-pub(in crate::kv) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_VALUE;
+pub(super) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_VALUE;
 
 /// From this many bytes on a record that APPEND touches has room to grow, so that a value that is built piece by piece
 /// is not copied for every piece.
@@ -36,12 +36,12 @@ const LARGE: usize = 4096;
 const DIGEST_BLOCK: usize = 1024;
 
 /// All bytes of a record, however long.
-pub(in crate::kv) const ALL: Range<usize> = 0..usize::MAX;
+pub(super) const ALL: Range<usize> = 0..usize::MAX;
 
-/// A key and what belongs to it. A clone shares the bytes.
+/// A stored key. A clone shares the bytes.
 #[derive(Clone)]
-pub(in crate::kv) enum Record {
-    /// Exactly its bytes; the second pointer-sized word is their length.
+pub(super) enum Record {
+    /// Short, without spare capacity.
     Exact(Arc<[u8]>),
     /// Long, or appended to: with room to grow.
     Long(Arc<LongRecord>),
@@ -49,16 +49,16 @@ pub(in crate::kv) enum Record {
 
 /// What a record holds besides its key and value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::kv) struct Meta {
+pub(super) struct Meta {
     /// The index of the log entry that wrote it last.
-    pub(in crate::kv) version: u64,
-    /// When it dies, in milliseconds of Unix time; 0 for never.
-    pub(in crate::kv) deadline: u64,
+    pub(super) version: u64,
+    /// When it expires, in the form that `deadlines` describes. 0 is never.
+    pub(super) deadline: u64,
 }
 
 impl Record {
     /// A record of a key and a value within their limits. `scratch` is overwritten.
-    pub(in crate::kv) fn new(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
+    pub(super) fn new(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
         scratch.clear();
         write_head(scratch, meta, key);
         if scratch.len() + value.len() >= LARGE {
@@ -72,8 +72,8 @@ impl Record {
         Self::Long(Arc::new(LongRecord::new(head, value, spare)))
     }
 
-    /// A record of bytes from outside; `None` when they are not a record.
-    pub(in crate::kv) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    /// Copies untrusted bytes. Returns `None` if they are not the record of a string.
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let value = bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_VALUE);
         value.filter(|_| key_len(bytes) <= MAX_KEY)?;
         if bytes.len() >= LARGE {
@@ -83,8 +83,13 @@ impl Record {
         Some(Self::Exact(Arc::from(bytes)))
     }
 
-    /// All of it, as a snapshot has it, in two pieces.
-    pub(in crate::kv) fn pieces(&self) -> [&[u8]; 2] {
+    /// The type tag in the bytes of a record.
+    pub(super) fn tag_of(bytes: &[u8]) -> Option<u8> {
+        bytes.get(HEADER - 1).copied()
+    }
+
+    /// Its bytes as a snapshot has them, in two pieces.
+    pub(super) fn pieces(&self) -> [&[u8]; 2] {
         match self {
             Self::Exact(bytes) => [bytes, &[]],
             Self::Long(long) => [long.head(), long.value()],
@@ -92,7 +97,7 @@ impl Record {
     }
 
     /// The length of both pieces.
-    pub(in crate::kv) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         let [front, back] = self.pieces();
         front.len() + back.len()
     }
@@ -105,12 +110,12 @@ impl Record {
         }
     }
 
-    pub(in crate::kv) fn key(&self) -> &[u8] {
+    pub(super) fn key(&self) -> &[u8] {
         let bytes = self.front();
         bytes.get(HEADER..HEADER + key_len(bytes)).unwrap_or_default()
     }
 
-    pub(in crate::kv) fn value(&self) -> &[u8] {
+    pub(super) fn payload(&self) -> &[u8] {
         match self {
             Self::Exact(bytes) => bytes.get(HEADER + key_len(bytes)..).unwrap_or_default(),
             Self::Long(long) => long.value(),
@@ -118,14 +123,14 @@ impl Record {
     }
 
     /// The value as a bulk string, if sharing it is cheaper than copying it.
-    pub(in crate::kv) fn shared_reply(&self) -> Option<Bytes> {
+    pub(super) fn shared_reply(&self) -> Option<Bytes> {
         match self {
             Self::Long(long) if long.value().len() >= LARGE => Some(long.reply()),
             Self::Long(_) | Self::Exact(_) => None,
         }
     }
 
-    pub(in crate::kv) fn meta(&self) -> Meta {
+    pub(super) fn meta(&self) -> Meta {
         let word = |at: usize| self.front().get(at..).and_then(|b| b.first_chunk()).copied();
         Meta {
             version: u64::from_le_bytes(word(0).unwrap_or_default()),
@@ -133,14 +138,14 @@ impl Record {
         }
     }
 
-    /// Reads as much of it as a write of a short record does, to have it near.
-    pub(in crate::kv) fn touch(&self) -> u8 {
+    /// Loads its first bytes into the processor's cache.
+    pub(super) fn prefetch(&self) -> u8 {
         const LINE: usize = 64;
         self.front().iter().step_by(LINE).take(4).fold(0, |sum, byte| sum ^ byte)
     }
 
-    /// Replaces the value: in place when nobody shares the record and the length stays.
-    pub(in crate::kv) fn set_value(&mut self, meta: Meta, value: &[u8], scratch: &mut Vec<u8>) {
+    /// Replaces the value: in place if the record is not shared and the length stays.
+    pub(super) fn set_payload(&mut self, meta: Meta, value: &[u8], scratch: &mut Vec<u8>) {
         match self.unshared() {
             Some((head, old)) if old.len() == value.len() => {
                 old.copy_from_slice(value);
@@ -150,17 +155,17 @@ impl Record {
         }
     }
 
-    /// Replaces version and deadline: in place when nobody shares the record.
-    pub(in crate::kv) fn set_meta(&mut self, meta: Meta) {
+    /// Replaces version and deadline: in place if the record is not shared.
+    pub(super) fn set_meta(&mut self, meta: Meta) {
         write_meta(self.owned().0, meta);
     }
 
-    /// Adds `tail` to the value, whose length with it must be within its limit.
-    pub(in crate::kv) fn append(&mut self, meta: Meta, tail: &[u8], scratch: &mut Vec<u8>) {
+    /// Appends `tail` to the value. The new length must be within the limit.
+    pub(super) fn append(&mut self, meta: Meta, tail: &[u8], scratch: &mut Vec<u8>) {
         let len = self.len() + tail.len();
         if matches!(self, Self::Exact(_)) && len >= GROWING_FROM {
-            let head = self.front().get(..self.value_start()).unwrap_or_default();
-            *self = Self::long(head, self.value(), tail.len() + len / 4);
+            let head = self.front().get(..self.payload_start()).unwrap_or_default();
+            *self = Self::long(head, self.payload(), tail.len() + len / 4);
         }
         match self {
             Self::Long(long) => Arc::make_mut(long).append(tail),
@@ -174,11 +179,11 @@ impl Record {
         self.set_meta(meta);
     }
 
-    /// Puts `part` into the value from byte `at` on; what is missing before it becomes zeros. The length with it must be
-    /// within its limit.
-    pub(in crate::kv) fn patch(&mut self, meta: Meta, at: usize, part: &[u8], scratch: &mut Vec<u8>) {
+    /// Writes `part` into the value at byte `at`, and fills a gap before it with zeros. The new length must
+    /// be within the limit.
+    pub(super) fn patch(&mut self, meta: Meta, at: usize, part: &[u8], scratch: &mut Vec<u8>) {
         let end = at + part.len();
-        let missing = end.saturating_sub(self.value().len());
+        let missing = end.saturating_sub(self.payload().len());
         if missing > 0 {
             self.append(meta, &alloc::vec![0; missing], scratch);
         }
@@ -190,16 +195,16 @@ impl Record {
     }
 
     /// Where in its [`pieces`](Self::pieces) the value begins.
-    pub(in crate::kv) fn value_start(&self) -> usize {
+    pub(super) fn payload_start(&self) -> usize {
         HEADER + key_len(self.front())
     }
 
-    /// The part of the record's digest that a change of these bytes of the record may change: its first block, which has
-    /// the version, and all blocks that have one of them. For [`ALL`] it is the whole digest.
+    /// The part of the digest that depends on the `changed` bytes: the first block, which has the version,
+    /// and every block that contains one of them. For [`ALL`] it is the whole digest.
     ///
     /// The digest of a record is the wrapping sum of its blocks' hashes, each keyed by `seed`, the key's own hash and
     /// the block's number.
-    pub(in crate::kv) fn digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
+    pub(super) fn block_digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
         if let Self::Exact(bytes) = self
             && bytes.len() <= DIGEST_BLOCK
         {
@@ -218,22 +223,22 @@ impl Record {
     }
 
     /// These bytes of its [`pieces`](Self::pieces), as far as they exist.
-    pub(in crate::kv) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
+    pub(super) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
         let [front, back] = self.pieces();
         let in_back = start.saturating_sub(front.len())..end.saturating_sub(front.len()).min(back.len());
         [front.get(start..end.min(front.len())).unwrap_or_default(), back.get(in_back).unwrap_or_default()]
     }
 
-    /// The whole digest, if it was [noted](Self::note_digest) since the record was changed.
-    pub(in crate::kv) fn noted_digest(&self) -> Option<u128> {
+    /// The whole digest, if it was [cached](Self::cache_digest) since the record was changed.
+    pub(super) fn cached_digest(&self) -> Option<u128> {
         match self {
             Self::Long(long) if long.digest != 0 => Some(long.digest),
             Self::Long(_) | Self::Exact(_) => None,
         }
     }
 
-    /// Notes the whole digest of a long record that nobody shares.
-    pub(in crate::kv) fn note_digest(&mut self, digest: u128) {
+    /// Caches the whole digest, if the record is long and not shared.
+    pub(super) fn cache_digest(&mut self, digest: u128) {
         if let Self::Long(long) = self
             && let Some(long) = Arc::get_mut(long)
         {
@@ -241,7 +246,7 @@ impl Record {
         }
     }
 
-    /// Header with key, and value, if nobody shares them.
+    /// The header with the key, and the value, if the record is not shared.
     fn unshared(&mut self) -> Option<(&mut [u8], &mut [u8])> {
         match self {
             Self::Exact(bytes) => Arc::get_mut(bytes).map(parts_mut),
@@ -249,7 +254,7 @@ impl Record {
         }
     }
 
-    /// The same, of a copy if they are shared.
+    /// Like [`unshared`](Self::unshared), but copies a shared record first.
     fn owned(&mut self) -> (&mut [u8], &mut [u8]) {
         match self {
             Self::Exact(bytes) => parts_mut(Arc::make_mut(bytes)),
@@ -301,7 +306,7 @@ mod tests {
         for (key, value) in [(0, 0), (0, 5), (5, 0), (16, 100), (300, 1), (10, 5000), (MAX_KEY, MAX_VALUE)] {
             let (key, value) = (alloc::vec![b'k'; key], alloc::vec![b'v'; value]);
             let record = Record::new(meta(7), &key, &value, &mut Vec::new());
-            assert_eq!((record.key(), record.value(), record.meta()), (&key[..], &value[..], meta(7)));
+            assert_eq!((record.key(), record.payload(), record.meta()), (&key[..], &value[..], meta(7)));
             let again = Record::from_bytes(&record.pieces().concat()).unwrap();
             assert_eq!(again.pieces().concat(), record.pieces().concat());
         }
@@ -325,10 +330,10 @@ mod tests {
         for len in [10, 5000] {
             let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
             let shared = record.clone();
-            record.set_value(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
+            record.set_payload(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
             record.append(meta(3), b"c", &mut Vec::new());
-            assert_eq!((shared.value(), shared.meta()), (&alloc::vec![b'a'; len][..], meta(1)));
-            assert_eq!((record.value().len(), record.meta()), (len + 1, meta(3)));
+            assert_eq!((shared.payload(), shared.meta()), (&alloc::vec![b'a'; len][..], meta(1)));
+            assert_eq!((record.payload().len(), record.meta()), (len + 1, meta(3)));
         }
     }
 
@@ -337,7 +342,7 @@ mod tests {
         for len in [1, 10, 5000] {
             let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
             let place = record.front().as_ptr();
-            record.set_value(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
+            record.set_payload(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
             assert_eq!(record.front().as_ptr(), place);
             assert_eq!((record.key(), record.meta()), (&b"k"[..], meta(2)));
         }
@@ -352,44 +357,44 @@ mod tests {
             record.append(meta(1), &i.to_le_bytes(), &mut Vec::new());
             moved += usize::from(i > 100 && place != record.front().as_ptr());
         }
-        assert_eq!(record.value().len(), 400_000);
+        assert_eq!(record.payload().len(), 400_000);
         assert!(moved < 50, "{moved}");
     }
 
     #[test]
-    fn a_noted_digest_is_that_of_the_bytes_until_they_change() {
+    fn a_cached_digest_is_that_of_the_bytes_until_they_change() {
         let changes: [fn(&mut Record); 4] = [
-            |record| record.set_value(meta(2), &alloc::vec![b'b'; 5000], &mut Vec::new()),
+            |record| record.set_payload(meta(2), &alloc::vec![b'b'; 5000], &mut Vec::new()),
             |record| record.set_meta(meta(2)),
             |record| record.append(meta(2), b"tail", &mut Vec::new()),
             |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
         ];
         for change in changes {
             let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; 5000], &mut Vec::new());
-            assert_eq!(record.noted_digest(), None);
-            record.note_digest(7);
+            assert_eq!(record.cached_digest(), None);
+            record.cache_digest(7);
             let shared = record.clone();
             change(&mut record);
-            assert_eq!((record.noted_digest(), shared.noted_digest()), (None, Some(7)));
+            assert_eq!((record.cached_digest(), shared.cached_digest()), (None, Some(7)));
             drop(shared);
-            record.note_digest(8);
+            record.cache_digest(8);
             change(&mut record);
-            assert_eq!(record.noted_digest(), None);
+            assert_eq!(record.cached_digest(), None);
         }
         let mut short = Record::new(meta(1), b"k", b"v", &mut Vec::new());
-        short.note_digest(7);
-        assert_eq!(short.noted_digest(), None, "it costs less to compute than to keep");
+        short.cache_digest(7);
+        assert_eq!(short.cached_digest(), None, "it costs less to compute than to keep");
     }
 
     #[test]
     fn a_digest_from_somewhere_on_is_what_an_append_changes() {
         for len in [0, 1, 4000, 4075, 4076, 4096, 10_000, 12_267] {
             let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
-            let (whole, from) = (record.digest(5, 6, ALL), record.len());
-            let before = record.digest(5, 6, from..usize::MAX);
+            let (whole, from) = (record.block_digest(5, 6, ALL), record.len());
+            let before = record.block_digest(5, 6, from..usize::MAX);
             record.append(meta(2), b"tail", &mut Vec::new());
-            let after = whole.wrapping_sub(before).wrapping_add(record.digest(5, 6, from..usize::MAX));
-            assert_eq!(after, record.digest(5, 6, ALL), "{len}");
+            let after = whole.wrapping_sub(before).wrapping_add(record.block_digest(5, 6, from..usize::MAX));
+            assert_eq!(after, record.block_digest(5, 6, ALL), "{len}");
             assert_ne!(after, whole);
         }
     }
@@ -403,8 +408,8 @@ mod tests {
                     Record::new(meta(1), &bytes(key), &bytes(value), &mut Vec::new()).pieces().concat();
                 let long = Record::long(&whole[..HEADER + key], &whole[HEADER + key..], 0);
                 assert_eq!(
-                    long.digest(5, 6, ALL),
-                    Record::Exact(whole.into()).digest(5, 6, ALL),
+                    long.block_digest(5, 6, ALL),
+                    Record::Exact(whole.into()).block_digest(5, 6, ALL),
                     "{key} {value}"
                 );
             }
@@ -414,7 +419,7 @@ mod tests {
     #[test]
     fn a_shared_reply_is_the_value_at_the_time_of_the_read() {
         let changes: [fn(&mut Record); 4] = [
-            |record| record.set_value(meta(2), &[b'b'; 9_999], &mut Vec::new()),
+            |record| record.set_payload(meta(2), &[b'b'; 9_999], &mut Vec::new()),
             |record| record.append(meta(2), b"a fifth digit", &mut Vec::new()),
             |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
             |record| record.patch(meta(2), 100_000, b"part", &mut Vec::new()),
@@ -424,10 +429,10 @@ mod tests {
         for change in changes {
             let mut record = Record::new(meta(1), b"k", &[b'a'; 9_999], &mut Vec::new());
             let before = record.shared_reply().unwrap();
-            assert_eq!(before[7..].as_ptr(), record.value().as_ptr());
+            assert_eq!(before[7..].as_ptr(), record.payload().as_ptr());
             change(&mut record);
             assert_eq!(before, bulk(&[b'a'; 9_999]));
-            assert_eq!(record.shared_reply().unwrap(), bulk(record.value()));
+            assert_eq!(record.shared_reply().unwrap(), bulk(record.payload()));
         }
     }
 }

@@ -8,23 +8,25 @@
 //! scripts  = ordered by slot u8 · sources
 //! ```
 //!
-//! Numbers are little-endian. The highest byte of a record's key length is 0, and reserved for its type.
+//! Numbers are little-endian. `value` defines the form of each type.
 //!
 //! Records are encoded as in memory (see `record`), in the order of the tree. So equal states have
 //! equal snapshots, and restoring one takes time proportional to its size.
 
-pub(in crate::kv) mod scanner;
+mod scanner;
 
 use alloc::vec::Vec;
 use core::fmt;
 use core::hint::black_box;
 
-use crate::kv::memory::counted;
-use crate::kv::store::deadlines::Deadlines;
-use crate::kv::store::record::{ALL, HEADER, MAX_RECORD, Record};
-use crate::kv::store::sources::{self, Sources};
-use crate::kv::store::tree::{Builder, Remaining};
-use crate::kv::store::{Keyed, KvStore};
+pub use self::scanner::{Item, Scanner};
+use super::KvStore;
+use super::database::Database;
+use super::deadlines::Deadlines;
+use super::hasher::KeyHasher;
+use super::record::{HEADER, MAX_RECORD, Record};
+use super::sources::{self, Sources};
+use super::tree::{Builder, Remaining};
 use crate::replica::{RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
 
@@ -36,8 +38,8 @@ const WITH_LEVEL: u32 = 3;
 /// Bytes of the version, the seed and the number of records.
 const HEAD: usize = 4 + 16 + 8;
 
-/// For each byte of a snapshot, at most about so many of memory: short records have a header in the allocator and a slot in
-/// the tree.
+/// An upper estimate of the memory for each byte of a snapshot. A short record also needs a header in the
+/// allocator and a slot in the tree.
 const MEMORY: usize = 2;
 
 /// A view of a [`KvStore`] for a snapshot, which is freed in small steps while it is read. Writes
@@ -60,13 +62,14 @@ pub struct KvView {
 
 impl KvView {
     pub(in crate::kv) fn new(store: &KvStore) -> Self {
+        let [database] = &store.databases;
         Self {
-            left: store.tree.clone().into_remaining(),
-            records: store.tree.len(),
-            seed: store.keyed.seed,
+            left: database.tree.clone().into_remaining(),
+            records: database.tree.len(),
+            seed: store.hasher.seed,
             digest: store.digest(),
             written: None,
-            scripts: store.has_scripts.then(|| (store.keyed.by_slot, store.sources.clone())),
+            scripts: store.has_scripts.then(|| (store.hasher.by_slot, store.sources.clone())),
             level: store.level,
             head: None,
             ended: false,
@@ -108,15 +111,16 @@ impl View for KvView {
             if self.written.is_none() && out.len() >= end {
                 return true;
             }
-            let written = self.written.unwrap_or_else(|| {
-                out.extend_from_slice(&(record.len() as u32).to_le_bytes());
-                0
-            });
-            let to = written.saturating_add(end.saturating_sub(out.len()));
-            for piece in record.range(written..to).into_iter().filter(|piece| !piece.is_empty()) {
+            let (written, prefix) = self.written.map_or((0, size_of::<u32>()), |written| (written, 0));
+            let to = written.saturating_add(end.saturating_sub(out.len() + prefix));
+            let (len, pieces) = record.snapshot_form(written..to);
+            if self.written.is_none() {
+                out.extend_from_slice(&(len as u32).to_le_bytes());
+            }
+            for piece in pieces.into_iter().filter(|piece| !piece.is_empty()) {
                 out.extend_from_slice(piece);
             }
-            if to < record.len() {
+            if to < len {
                 self.written = Some(to);
                 return true;
             }
@@ -140,13 +144,13 @@ pub struct KvRestorer {
     awaits: Awaits,
     /// The beginning of the awaited part, when a piece ended inside of it.
     partial: Vec<u8>,
-    pub(in crate::kv) keyed: Keyed,
+    pub(in crate::kv) hasher: KeyHasher,
     version: u32,
     level: u64,
     sources: Option<Sources>,
     records_left: u64,
     builder: Builder,
-    /// Of the records so far, with their places.
+    /// The deadlines of the records so far, with their places.
     deadlines: Vec<(Millis, u64)>,
     /// Where records go instead, if no store is built.
     passed: Option<Vec<Record>>,
@@ -164,7 +168,7 @@ enum Awaits {
     Record(usize),
     Digest,
     Nothing,
-    /// It was no snapshot, and stays so.
+    /// The bytes were invalid. Every later call returns this error.
     Failed(RestoreError),
 }
 
@@ -173,7 +177,7 @@ impl KvRestorer {
         Self {
             awaits: Awaits::Head,
             partial: Vec::new(),
-            keyed: Keyed::new(0),
+            hasher: KeyHasher::new(0),
             version: PLAIN,
             level: 0,
             sources: None,
@@ -187,11 +191,11 @@ impl KvRestorer {
     }
 
     /// Verifies records and passes them on. The store that it finishes has the digest, but no keys.
-    pub(in crate::kv) fn passing() -> Self {
+    fn passing() -> Self {
         Self { passed: Some(Vec::new()), ..Self::new() }
     }
 
-    pub(in crate::kv) fn take_passed(&mut self) -> impl Iterator<Item = Record> {
+    fn take_passed(&mut self) -> impl Iterator<Item = Record> {
         self.passed.iter_mut().flat_map(|passed| passed.drain(..))
     }
 
@@ -244,13 +248,13 @@ impl KvRestorer {
             return Err(RestoreError::Version(self.version));
         }
         let (seed, records) = rest.split_first_chunk().ok_or(RestoreError::Length)?;
-        // Tests that take bits of the hash away do so before they push.
+        // Tests set their mask before they push.
         #[cfg(test)]
-        let mask = self.keyed.mask;
-        self.keyed = Keyed::new(u128::from_le_bytes(*seed));
+        let mask = self.hasher.mask;
+        self.hasher = KeyHasher::new(u128::from_le_bytes(*seed));
         #[cfg(test)]
         {
-            self.keyed.mask = mask;
+            self.hasher.mask = mask;
         }
         self.records_left = u64::from_le_bytes(array(records)?);
         Ok(if self.version == PLAIN { self.next_record() } else { Awaits::ExtrasLength })
@@ -267,22 +271,22 @@ impl KvRestorer {
             if by_slot > 1 {
                 return Err(RestoreError::Malformed("the order of keys"));
             }
-            self.keyed.by_slot = by_slot == 1;
+            self.hasher.by_slot = by_slot == 1;
             self.sources = Some(Sources::decode(sources).ok_or(RestoreError::Malformed("the scripts"))?);
         }
         Ok(self.next_record())
     }
 
     fn take_record(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
-        let record = Record::from_bytes(part).ok_or(RestoreError::Malformed("a record's lengths"))?;
-        let place = self.keyed.place(record.key());
-        self.digest = self.digest.wrapping_add(self.keyed.digest(place, &record, ALL));
+        let record = Record::from_snapshot_form(part).ok_or(RestoreError::Malformed("a record's lengths"))?;
+        let place = self.hasher.place(record.key());
+        self.digest = self.digest.wrapping_add(record.digest(self.hasher.digest_seed, place));
         self.records_left = self.records_left.saturating_sub(1);
         if let Some(passed) = &mut self.passed {
             passed.push(record);
             return Ok(self.next_record());
         }
-        self.bytes += counted(&record);
+        self.bytes += record.value().counted(record.key());
         let deadline = record.meta().deadline;
         if deadline != 0 {
             self.deadlines.push((deadline, place));
@@ -302,8 +306,8 @@ impl Restorer for KvRestorer {
     type State = KvStore;
 
     fn push(&mut self, mut chunk: &[u8]) -> Result<(), RestoreError> {
-        // Had at once and given back, so that the allocator has it for the records: glibc's takes memory from the system by
-        // single pages in every thread but the first. Without it the records find theirs as well.
+        // Allocating and freeing this at once makes glibc grow its arena in one step. Outside the main thread it
+        // would otherwise grow page by page. Only speed depends on it.
         let mut room = Vec::<u8>::new();
         let _ = room.try_reserve_exact(MEMORY.saturating_mul(chunk.len()));
         drop(black_box(room));
@@ -338,13 +342,11 @@ impl Restorer for KvRestorer {
             Awaits::Failed(error) => return Err(error),
             _ => return Err(RestoreError::Length),
         }
-        let mut store = KvStore::new(self.keyed.seed);
-        (store.keyed, store.level) = (self.keyed, self.level);
+        let mut store = KvStore::new(self.hasher.seed);
+        (store.hasher, store.level) = (self.hasher, self.level);
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
-        store.tree = self.builder.finish();
-        if !planted!("snapshot-without-deadlines") {
-            store.deadlines = Deadlines::of(self.deadlines);
-        }
+        let deadlines = if planted!("snapshot-without-deadlines") { Vec::new() } else { self.deadlines };
+        store.databases = [Database { tree: self.builder.finish(), deadlines: Deadlines::of(deadlines) }];
         (store.digest, store.bytes) = (self.digest, self.bytes);
         Ok(store)
     }

@@ -16,11 +16,11 @@ use crate::cow_map::CowMap;
 /// The SHA-1 of a script.
 pub(crate) type Sha = [u8; 20];
 
-/// Of the texts of EVAL, the oldest go above this number. Frozen with cluster version 5, like the next two.
-const MAX_PASSING: usize = 500;
+/// The most texts of EVAL; the oldest are evicted. Frozen with cluster version 5, like the next two.
+const MAX_EVICTABLE: usize = 500;
 
 /// The most bytes of the texts of EVAL, and again of those of SCRIPT LOAD.
-pub(in crate::kv) const MAX_BYTES: usize = 16 << 20;
+pub(super) const MAX_BYTES: usize = 16 << 20;
 
 /// What a text counts besides its length.
 const PER_TEXT: usize = 128;
@@ -31,10 +31,10 @@ pub(crate) fn sha_of(text: &[u8]) -> Sha {
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
-    /// With their turn in `passing`, or 0 for those that stay.
+    /// Each text with its turn in `evictable`, or 0 if SCRIPT LOAD pinned it.
     texts: CowMap<Sha, (u64, Bytes)>,
-    passing: CowMap<u64, Sha>,
-    /// Of those that pass, and of those that stay.
+    evictable: CowMap<u64, Sha>,
+    /// The counted size of the evictable texts, and of the pinned ones.
     bytes: [usize; 2],
     pub(in crate::kv) digest: u128,
 }
@@ -57,11 +57,15 @@ impl Sources {
             return;
         }
         self.insert(
-            if stays { 0 } else { self.passing.iter().last().map_or(1, |(turn, _)| turn.saturating_add(1)) },
+            if stays {
+                0
+            } else {
+                self.evictable.iter().last().map_or(1, |(turn, _)| turn.saturating_add(1))
+            },
             text,
         );
-        while (self.passing.len() > MAX_PASSING || self.bytes[0] > MAX_BYTES)
-            && let Some(&(_, oldest)) = self.passing.first()
+        while (self.evictable.len() > MAX_EVICTABLE || self.bytes[0] > MAX_BYTES)
+            && let Some(&(_, oldest)) = self.evictable.first()
         {
             self.remove(&oldest);
         }
@@ -71,7 +75,7 @@ impl Sources {
         let sha = sha_of(text);
         self.remove(&sha);
         if turn > 0 {
-            self.passing.insert(turn, sha);
+            self.evictable.insert(turn, sha);
         }
         self.bytes[usize::from(turn == 0)] += text.len() + PER_TEXT;
         self.digest = self.digest.wrapping_add(checksum::wide(&sha, turn));
@@ -80,12 +84,12 @@ impl Sources {
 
     fn remove(&mut self, sha: &Sha) {
         let Some((turn, text)) = self.texts.remove(sha) else { return };
-        self.passing.remove(&turn);
+        self.evictable.remove(&turn);
         self.bytes[usize::from(turn == 0)] -= text.len() + PER_TEXT;
         self.digest = self.digest.wrapping_sub(checksum::wide(sha, turn));
     }
 
-    pub(in crate::kv) fn encode(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         for (_, (turn, text)) in self.texts.iter() {
             out.put_u64_le(*turn);
@@ -95,7 +99,7 @@ impl Sources {
         out
     }
 
-    pub(in crate::kv) fn decode(mut bytes: &[u8]) -> Option<Self> {
+    pub(super) fn decode(mut bytes: &[u8]) -> Option<Self> {
         let mut sources = Self::default();
         while !bytes.is_empty() {
             let (turn, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u32_le().ok()?);

@@ -15,9 +15,9 @@ use core::mem;
 
 use smallvec::SmallVec;
 
-pub(in crate::kv) use self::build::Builder;
-pub(in crate::kv) use self::walk::Remaining;
-use crate::kv::store::record::Record;
+pub(super) use self::build::Builder;
+pub(super) use self::walk::Remaining;
+use super::record::Record;
 use crate::rng::Rng;
 
 mod build;
@@ -32,15 +32,15 @@ const MIN: usize = 16;
 /// A merged node with more is split again, evenly.
 const MERGED: usize = 48;
 
-/// One slot of so many is on nearly every line of a leaf's memory.
+/// Reading every third slot touches nearly every cache line of a leaf.
 const SLOTS_OF_LINE: usize = 3;
 
-/// Most searches that are meant to go on at the same time: enough for the memory that a processor asks for at once.
+/// The most searches that are interleaved: about as many cache misses as a processor overlaps.
 const WAVE: usize = 32;
 
-/// The records of a state. A clone is a picture of it, for the cost of a reference count.
+/// The records of a state. A clone is a view that costs one reference count.
 #[derive(Clone)]
-pub(in crate::kv) struct Tree {
+pub(super) struct Tree {
     root: Node,
     len: usize,
 }
@@ -51,8 +51,8 @@ enum Node {
     Inner(Arc<Inner>),
 }
 
-/// Slots lie in the leaf's own allocation, since a search through a large tree waits for memory and little else. Only a
-/// run of one hash that is longer than a leaf lies elsewhere.
+/// Slots are inline in the leaf, because cache misses dominate a search in a large tree. Only a run of one
+/// hash that is longer than a leaf spills to the heap.
 type Leaf = SmallVec<[Slot; MAX]>;
 
 #[derive(Clone)]
@@ -78,19 +78,25 @@ struct Upserted {
     split: Option<(u64, Node)>,
 }
 
+impl Default for Tree {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Tree {
-    /// No records.
-    pub(in crate::kv) fn new() -> Self {
+    /// An empty tree.
+    pub(super) fn new() -> Self {
         Self { root: Node::Leaf(Arc::default()), len: 0 }
     }
 
     /// How many records there are.
-    pub(in crate::kv) const fn len(&self) -> usize {
+    pub(super) const fn len(&self) -> usize {
         self.len
     }
 
     /// The record of `key`, whose hash is `hash`.
-    pub(in crate::kv) fn get(&self, hash: u64, key: &[u8]) -> Option<&Record> {
+    pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<&Record> {
         let (mut node, mut span) = (&self.root, Span::ALL);
         loop {
             match node {
@@ -108,7 +114,7 @@ impl Tree {
     }
 
     /// The record of `key`, to be changed; neither its key nor its hash may change.
-    pub(in crate::kv) fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Record> {
+    pub(super) fn get_mut(&mut self, hash: u64, key: &[u8]) -> Option<&mut Record> {
         let (mut node, mut span) = (&mut self.root, Span::ALL);
         loop {
             match node {
@@ -125,27 +131,27 @@ impl Tree {
         }
     }
 
-    /// Brings the records of these hashes nearer to the processor, `WAVE` of them at a time.
-    pub(in crate::kv) fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
-        let start = Way { hash: 0, span: Span::ALL, node: &self.root, place: &[] };
-        let mut ways = [start; WAVE];
+    /// Loads the records of these hashes into the processor's cache, `WAVE` of them at a time.
+    pub(super) fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
+        let start = Search { hash: 0, span: Span::ALL, node: &self.root, place: &[] };
+        let mut searches = [start; WAVE];
         loop {
             let mut count = 0;
-            for (way, hash) in ways.iter_mut().zip(&mut hashes) {
-                *way = Way { hash, ..start };
+            for (search, hash) in searches.iter_mut().zip(&mut hashes) {
+                *search = Search { hash, ..start };
                 count += 1;
             }
-            match ways.get_mut(..count) {
-                Some(ways) if count > 1 => follow(ways),
-                // One alone waits for its memory anyway.
+            match searches.get_mut(..count) {
+                Some(searches) if count > 1 => follow(searches),
+                // A single search has no other to overlap with.
                 _ => return,
             }
         }
     }
 
-    /// Hands `write` the record of `key`, to be changed, or puts in the one that it makes when there is none. Neither may
-    /// have another key.
-    pub(in crate::kv) fn upsert(
+    /// Calls `write` with the record of `key` to change it, or with `None` to make the record that is then
+    /// inserted. Either record must have this key.
+    pub(super) fn upsert(
         &mut self,
         hash: u64,
         key: &[u8],
@@ -160,9 +166,9 @@ impl Tree {
         self.len += usize::from(is_new);
     }
 
-    /// Takes the record of `key` out.
-    pub(in crate::kv) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Record> {
-        // Looked for first, so that the removal of nothing copies nothing.
+    /// Removes the record of `key`.
+    pub(super) fn remove(&mut self, hash: u64, key: &[u8]) -> Option<Record> {
+        // Searches first, so that removing a missing key copies no shared node.
         self.get(hash, key)?;
         let record = self.root.remove(Span::ALL, hash, key)?;
         self.len = self.len.saturating_sub(1);
@@ -174,7 +180,7 @@ impl Tree {
     }
 
     /// The record that has `rank` others before it.
-    pub(in crate::kv) fn nth(&self, mut rank: usize) -> Option<&Record> {
+    pub(super) fn nth(&self, mut rank: usize) -> Option<&Record> {
         let mut node = &self.root;
         loop {
             match node {
@@ -192,7 +198,7 @@ impl Tree {
 
     /// A record that `rng` chooses; `None` when there are none. Each has about the same chance: a node's children are not
     /// equally full.
-    pub(in crate::kv) fn draw(&self, rng: &mut Rng) -> Option<&Record> {
+    pub(super) fn draw(&self, rng: &mut Rng) -> Option<&Record> {
         let mut node = &self.root;
         loop {
             let at = rng.below(node.len() as u64) as usize;
@@ -280,7 +286,7 @@ impl Node {
         }
     }
 
-    /// Takes in the right neighbour, which begins at `bound`.
+    /// Merges in the right neighbour, which begins at `bound`.
     fn absorb(&mut self, bound: u64, right: Self) {
         match (self, right) {
             (Self::Leaf(left), Self::Leaf(right)) => {
@@ -321,8 +327,8 @@ impl Inner {
         self.bounds.partition_point(|&bound| bound <= hash)
     }
 
-    /// Puts `right`, which begins at `bound`, behind the child at `at`; answers the new right neighbour when that is one too
-    /// many.
+    /// Inserts `right`, which begins at `bound`, after the child at `at`. Returns the new right neighbour if
+    /// this node splits.
     fn add(&mut self, at: usize, bound: u64, right: Node) -> Option<(u64, Node)> {
         self.bounds.insert(at, bound);
         self.children.insert(at + 1, right);
@@ -340,7 +346,7 @@ impl Inner {
         Some((bound, Node::Inner(Arc::new(right))))
     }
 
-    /// Merges the child at `at`, which has become small, with a neighbour, and splits the two again when they are much.
+    /// Merges the child at `at`, which has become small, with a neighbour, and splits a large result.
     fn merge(&mut self, at: usize) {
         let left = at.saturating_sub(1);
         if left + 1 >= self.children.len() || left >= self.bounds.len() {
@@ -359,9 +365,9 @@ impl Inner {
     }
 }
 
-/// A search under way.
+/// A search in progress.
 #[derive(Clone, Copy)]
-struct Way<'a> {
+struct Search<'a> {
     hash: u64,
     /// What `node` may hold.
     span: Span,
@@ -370,8 +376,8 @@ struct Way<'a> {
     place: &'a [Slot],
 }
 
-impl<'a> Way<'a> {
-    /// The leaf that it has come to.
+impl<'a> Search<'a> {
+    /// The leaf, once the search has reached it.
     fn leaf(&self) -> Option<&'a Arc<Leaf>> {
         match self.node {
             Node::Leaf(slots) => Some(slots),
@@ -380,36 +386,36 @@ impl<'a> Way<'a> {
     }
 }
 
-/// Takes searches from the root to their records. Each loop takes one step for all of them, so that none waits for the memory
-/// of another, as one search after the other would; and it is short, so that a processor is in many of its turns at once.
-fn follow(ways: &mut [Way<'_>]) {
+/// Runs searches from the root to their records. Each short loop takes one step for all of them, so that
+/// their cache misses overlap.
+fn follow(searches: &mut [Search<'_>]) {
     // All leaves are at one height.
-    while let Some(Way { node: Node::Inner(_), .. }) = ways.first() {
-        for way in &mut *ways {
-            let Node::Inner(inner) = way.node else { continue };
-            let at = inner.child_of(way.hash);
-            way.span = way.span.of_child(inner, at);
+    while let Some(Search { node: Node::Inner(_), .. }) = searches.first() {
+        for search in &mut *searches {
+            let Node::Inner(inner) = search.node else { continue };
+            let at = inner.child_of(search.hash);
+            search.span = search.span.of_child(inner, at);
             if let Some(child) = inner.children.get(at) {
-                way.node = child;
+                search.node = child;
             }
         }
     }
-    // Of a leaf first its ends, where its count and its length are.
+    // First loads both ends of each leaf, which hold its reference count and its length.
     let ends = |leaf: &Arc<Leaf>| Arc::strong_count(leaf) ^ leaf.len();
-    black_box(ways.iter().filter_map(Way::leaf).fold(0, |sum, leaf| sum ^ ends(leaf)));
-    let guess = |way: &Way<'_>| {
-        let slots = way.leaf()?;
-        slots.get(way.span.guess(way.hash, slots.len())).map(|slot| slot.hash)
+    black_box(searches.iter().filter_map(Search::leaf).fold(0, |sum, leaf| sum ^ ends(leaf)));
+    let guess = |search: &Search<'_>| {
+        let slots = search.leaf()?;
+        slots.get(search.span.guess(search.hash, slots.len())).map(|slot| slot.hash)
     };
-    black_box(ways.iter().filter_map(guess).fold(0, |sum, hash| sum ^ hash));
-    for way in &mut *ways {
-        let Some(slots) = way.leaf() else { continue };
-        way.place = slots.get(first_at(slots, way.span, way.hash)..).unwrap_or_default();
+    black_box(searches.iter().filter_map(guess).fold(0, |sum, hash| sum ^ hash));
+    for search in &mut *searches {
+        let Some(slots) = search.leaf() else { continue };
+        search.place = slots.get(first_at(slots, search.span, search.hash)..).unwrap_or_default();
     }
-    // Where there is no record, one may be about to be put in, which moves all behind its place.
-    black_box(ways.iter().fold(0, |sum, way| match way.place.first() {
-        Some(slot) if slot.hash == way.hash => sum ^ u64::from(slot.record.touch()),
-        _ => way.place.iter().step_by(SLOTS_OF_LINE).fold(sum, |sum, slot| sum ^ slot.hash),
+    // A missing record may be inserted next, which moves all slots after its position.
+    black_box(searches.iter().fold(0, |sum, search| match search.place.first() {
+        Some(slot) if slot.hash == search.hash => sum ^ u64::from(slot.record.prefetch()),
+        _ => search.place.iter().step_by(SLOTS_OF_LINE).fold(sum, |sum, slot| sum ^ slot.hash),
     }));
 }
 
@@ -430,7 +436,7 @@ impl Span {
 
     /// Where `hash` would be among `len` evenly spread ones.
     fn guess(self, hash: u64, len: usize) -> usize {
-        // In units that leave room for the product; at least one, so that the division is of something.
+        // The shift keeps the product from overflowing, and the added 1 avoids a division by zero.
         let unit = |distance: u64| distance >> 12;
         let (part, whole) = (unit(hash.saturating_sub(self.low)), unit(self.high.saturating_sub(self.low)));
         (part.saturating_mul(len as u64) / (whole + 1)) as usize
@@ -439,8 +445,8 @@ impl Span {
 
 /// Where the first record of this hash, or of a greater one, is in a leaf for the hashes of `span`.
 ///
-/// Hashes are spread evenly, so the search begins at the guess: a few slots from there is one or two lines of memory,
-/// where halving would wait for four.
+/// Hashes are spread evenly, so the search starts at an interpolated position. That reads one or two cache
+/// lines, where a binary search reads four.
 fn first_at(slots: &[Slot], span: Span, hash: u64) -> usize {
     let guess = span.guess(hash, slots.len()).min(slots.len());
     let (before, after) = slots.split_at(guess);
@@ -467,7 +473,7 @@ fn position(slots: &[Slot], span: Span, hash: u64, key: &[u8]) -> Result<usize, 
     Err(slots.len())
 }
 
-/// Puts a slot in its place, after a split when the leaf is full; answers the new right neighbour.
+/// Inserts a slot, and splits a full leaf first. Returns the new right neighbour.
 fn insert_at(slots: &mut Leaf, at: usize, slot: Slot) -> Option<(u64, Node)> {
     let split = if slots.len() < MAX { None } else { split_leaf(slots) };
     let Some((bound, mut right)) = split else {

@@ -1,65 +1,91 @@
-//! SETBIT, GETBIT, BITCOUNT, BITPOS. Bit 0 is the highest bit of the first byte.
+//! SETBIT, GETBIT, BITCOUNT and BITPOS. Bit 0 is the highest bit of the first byte.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::command::CommandError;
-use crate::command::{CommandInfo, GROW, Group, KeyPositions, READ, READ_FAST, command};
-use crate::kv::encoding::meter::{FIND, Meter, seen};
-use crate::kv::encoding::operation::{Operation, Read, Row, Write};
-use crate::kv::encoding::packing::{Packer, Unpacker};
-use crate::kv::encoding::parser::{Call, Parsed, integer, key};
-use crate::kv::encoding::words::Words;
+use crate::command::{CommandError, CommandInfo, GROW, Group, KeyPositions, READ, READ_FAST, command};
+use crate::kv::encoding::meter::{FIND, reading};
+use crate::kv::encoding::*;
 use crate::kv::limits::MAX_VALUE;
-use crate::kv::number::parse_i64;
 use crate::kv::reply;
-use crate::kv::store::KvStore;
-use crate::kv::store::events::Classes;
-use crate::kv::store::record::Record;
-use crate::replica::Context;
+use crate::kv::store::{Classes, Db, DbMut};
 
 #[rustfmt::skip]
-pub(in crate::kv) const COMMANDS: &[CommandInfo] = &[
+const COMMANDS: &[CommandInfo] = &[
     command("bitcount", -2, READ, KeyPositions::ONE, bitcount)
         .docs(Group::Bitmap, "2.6.0", "Count set bits in a string")
         .complexity("O(N)"),
     command("bitpos", -3, READ, KeyPositions::ONE, bitpos)
         .docs(Group::Bitmap, "2.8.7", "Find first bit set or clear in a string")
         .complexity("O(N)"),
-    command("getbit", 3, READ_FAST, KeyPositions::ONE, getbit)
+    command("getbit", 3, READ_FAST, KeyPositions::ONE, positional::<GetBit>)
         .docs(Group::Bitmap, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
     command("setbit", 4, GROW, KeyPositions::ONE, setbit)
         .docs(Group::Bitmap, "2.2.0", "Sets or clears the bit at offset in the string value stored at key"),
 ];
 
-pub(in crate::kv) const OPERATIONS: &[Row] =
-    &[Row::growing::<SetBit>(), Row::read::<GetBit>(), Row::read::<BitCount>(), Row::read::<BitPos>()];
+#[rustfmt::skip]
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::growing::<SetBit>(), Row::read::<GetBit>(), Row::read::<BitCount>(), Row::read::<BitPos>()],
+    #[cfg(test)]
+    examples: &[
+        "bitcount k", "bitcount k 1 -2", "bitcount k 1 -2 bit", "bitpos k 1", "bitpos k 0 3",
+        "bitpos k 0 3 5 bit", "getbit k 7", "setbit k 7 1",
+    ],
+};
 
-/// Bits of the longest value.
-const MAX_BITS: u64 = 8 * MAX_VALUE as u64;
+/// The position of a bit within the longest value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct BitOffset(pub(super) u64);
 
-/// What a range of bits is counted in.
+impl BitOffset {
+    pub(super) fn new(offset: impl TryInto<u64>) -> Option<Self> {
+        offset.try_into().ok().filter(|&offset| offset < 8 * MAX_VALUE as u64).map(Self)
+    }
+}
+
+impl Parse<'_> for BitOffset {
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        args.take::<i64>().ok().and_then(Self::new).ok_or(CommandError::BitOffset)
+    }
+}
+
+impl Argument<'_> for BitOffset {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.varint(self.0)
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        Self::new(from.varint()?)
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.unsigned(self.0)
+    }
+}
+
+/// The unit of a [`BitRange`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unit {
     Byte,
     Bit,
 }
 
-/// A part of a value as a client gives it: both ends included, and negative ones count from the end of the value.
+/// A part of a string. Both ends are included, and negative ones count from the end of the string.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct BitRange {
     start: i64,
-    /// The last one when it is not given.
+    /// With `None`, the range ends with the string.
     end: Option<i64>,
     unit: Unit,
 }
 
 impl BitRange {
-    /// All of a value.
     const WHOLE: Self = Self { start: 0, end: None, unit: Unit::Byte };
 
-    /// The first and the last bit of it in a value of `len` bytes; `None` when there are none.
+    /// Its first and last bit in a string of `len` bytes, or `None` if it is empty.
     fn bits_in(self, len: usize) -> Option<(u64, u64)> {
         let width = match self.unit {
             Unit::Byte => 8,
@@ -74,18 +100,20 @@ impl BitRange {
         }
         Some(((start * width) as u64, (end * width + width - 1) as u64))
     }
+}
 
-    fn pack(range: Option<Self>, to: Packer<'_>) -> Packer<'_> {
-        match range {
+impl Argument<'_> for Option<BitRange> {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        match self {
             None => to.byte(0),
-            Some(Self { start, end: None, .. }) => to.byte(1).signed(start),
-            Some(Self { start, end: Some(end), unit }) => {
+            Some(BitRange { start, end: None, .. }) => to.byte(1).signed(start),
+            Some(BitRange { start, end: Some(end), unit }) => {
                 to.byte(if unit == Unit::Bit { 3 } else { 2 }).signed(start).signed(end)
             }
         }
     }
 
-    fn unpack(from: &mut Unpacker<'_>) -> Option<Option<Self>> {
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
         let (unit, has_end) = match from.byte()? {
             0 => return Some(None),
             1 => (Unit::Byte, false),
@@ -95,11 +123,11 @@ impl BitRange {
         };
         let start = from.signed()?;
         let end = if has_end { Some(from.signed()?) } else { None };
-        Some(Some(Self { start, end, unit }))
+        Some(Some(BitRange { start, end, unit }))
     }
 
-    fn words(range: Option<Self>, words: Words) -> Words {
-        let Some(Self { start, end, unit }) = range else { return words };
+    fn words(self, words: Words) -> Words {
+        let Some(BitRange { start, end, unit }) = self else { return words };
         let Some(end) = end else { return words.signed(start) };
         words.signed(start).signed(end).and(match unit {
             Unit::Byte => b"BYTE",
@@ -108,46 +136,34 @@ impl BitRange {
     }
 }
 
-fn bit_offset(from: &mut Unpacker<'_>) -> Option<u64> {
-    from.varint().filter(|&offset| offset < MAX_BITS)
-}
-
 struct SetBit;
 
 impl Operation for SetBit {
     const OPCODE: u8 = 0x11;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = (&'a [u8], u64, bool);
+    const NAME: &'static str = "SETBIT";
+    type Arguments<'a> = (Key<'a>, BitOffset, bool);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        Some((from.key()?, bit_offset(from)?, from.flag()?))
-    }
-
-    fn words((key, offset, bit): Self::Arguments<'_>) -> Words {
-        Words::of("SETBIT").and(key).unsigned(offset).signed(bit.into())
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, (key, offset, _): Self::Arguments<'a>) -> u64 {
-        meter.patched(key, offset / 8, 1)
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), BitOffset(offset), _): Self::Arguments<'a>) -> u64 {
+        meter.patching(key, offset / 8, 1)
     }
 }
 
 impl Write for SetBit {
-    fn run(store: &mut KvStore, at: Context, (key, offset, bit): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let old = store.record(key).and_then(|record| byte_of(record.value(), offset));
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let (Key(key), BitOffset(offset), bit) = arguments;
+        let old = db.string(key)?.and_then(|value| byte_of(value, offset));
         let mask = mask_of(offset);
         let was = old.unwrap_or_default() & mask != 0;
-        // A bit that is as it was changes nothing, but a value that becomes longer is a change.
+        // An unchanged bit is no write, unless the string grows.
         if old.is_none() || was != bit {
             let byte = old.unwrap_or_default() & !mask | if bit { mask } else { 0 };
-            store.overwrite(at.index, key, (offset / 8) as usize, &[byte]);
-            store.events.notify(Classes::STRING, "setbit", key);
+            db.overwrite(key, (offset / 8) as usize, &[byte]);
+            db.notify(Classes::STRING, "setbit", key);
         }
         reply::count(out, usize::from(was));
-    }
-
-    fn prolongs(_: &[u8]) -> bool {
-        false
+        Ok(())
     }
 }
 
@@ -155,30 +171,20 @@ struct GetBit;
 
 impl Operation for GetBit {
     const OPCODE: u8 = 0x90;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = (&'a [u8], u64);
-
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        Some((from.key()?, bit_offset(from)?))
-    }
-
-    fn words((key, offset): Self::Arguments<'_>) -> Words {
-        Words::of("GETBIT").and(key).unsigned(offset)
-    }
+    const NAME: &'static str = "GETBIT";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (Key<'a>, BitOffset);
 
     fn cost<'a>(_: &mut Meter<'a>, _: Self::Arguments<'a>) -> u64 {
         FIND
     }
-
-    fn may_join(_: Self::Arguments<'_>) -> bool {
-        true
-    }
 }
 
 impl Read for GetBit {
-    fn run(store: &KvStore, _: Context, (key, offset): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let byte = store.look_up(key).and_then(|record| byte_of(record.value(), offset));
+    fn run(db: Db<'_>, (Key(key), BitOffset(offset)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let byte = db.string(key)?.and_then(|value| byte_of(value, offset));
         reply::count(out, usize::from(byte.unwrap_or_default() & mask_of(offset) != 0));
+        Ok(())
     }
 }
 
@@ -186,26 +192,18 @@ struct BitCount;
 
 impl Operation for BitCount {
     const OPCODE: u8 = 0x91;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = (&'a [u8], Option<BitRange>);
+    const NAME: &'static str = "BITCOUNT";
+    type Arguments<'a> = (Key<'a>, Option<BitRange>);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        Some((from.key()?, BitRange::unpack(from)?))
-    }
-
-    fn words((key, range): Self::Arguments<'_>) -> Words {
-        BitRange::words(range, Words::of("BITCOUNT").and(key))
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, (key, _): Self::Arguments<'a>) -> u64 {
-        FIND + 2 * seen(meter.len(key))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _): Self::Arguments<'a>) -> u64 {
+        FIND + 2 * reading(meter.len(key))
     }
 }
 
 impl Read for BitCount {
-    fn run(store: &KvStore, _: Context, (key, range): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let value = store.look_up(key).map_or(&[][..], Record::value);
-        // Redis looks at these two before it knows the length; so it is with GETRANGE.
+    fn run(db: Db<'_>, (Key(key), range): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let value = db.string(key)?.unwrap_or_default();
+        // Redis compares two negative ends before it clamps them, as in GETRANGE.
         let is_reversed =
             |range: &BitRange| range.end.is_some_and(|end| range.start < 0 && end < 0 && range.start > end);
         let bits = match range {
@@ -214,6 +212,7 @@ impl Read for BitCount {
         };
         let ones = bits.map_or(0, |(first, last)| ones(value, first, last));
         reply::integer(out, i64::try_from(ones).unwrap_or(i64::MAX));
+        Ok(())
     }
 }
 
@@ -221,99 +220,74 @@ struct BitPos;
 
 impl Operation for BitPos {
     const OPCODE: u8 = 0x92;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = (&'a [u8], bool, Option<BitRange>);
+    const NAME: &'static str = "BITPOS";
+    type Arguments<'a> = (Key<'a>, bool, Option<BitRange>);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        Some((from.key()?, from.flag()?, BitRange::unpack(from)?))
-    }
-
-    fn words((key, bit, range): Self::Arguments<'_>) -> Words {
-        BitRange::words(range, Words::of("BITPOS").and(key).signed(bit.into()))
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, (key, ..): Self::Arguments<'a>) -> u64 {
-        FIND + 2 * seen(meter.len(key))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), ..): Self::Arguments<'a>) -> u64 {
+        FIND + 2 * reading(meter.len(key))
     }
 }
 
 impl Read for BitPos {
-    fn run(store: &KvStore, _: Context, (key, bit, range): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let Some(record) = store.look_up(key) else {
-            // An absent key is zeros without end.
-            return reply::integer(out, if bit { -1 } else { 0 });
-        };
-        let value = record.value();
+    fn run(db: Db<'_>, (Key(key), bit, range): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let range = range.unwrap_or(BitRange::WHOLE);
-        let Some((first, last)) = range.bits_in(value.len()) else { return reply::integer(out, -1) };
-        let found = position(value, bit, first, last);
-        // Behind a value that ends by itself, and not where the client said, zeros go on.
-        let found = found.or_else(|| (!bit && range.end.is_none()).then_some(last + 1));
+        let found = match db.string(key)? {
+            // A key that does not exist is an endless row of zeros.
+            None => (!bit).then_some(0),
+            Some(value) => range.bits_in(value.len()).and_then(|(first, last)| {
+                // Zeros follow the string, unless the client gave an end.
+                position(value, bit, first, last).or((!bit && range.end.is_none()).then_some(last + 1))
+            }),
+        };
         reply::integer(out, found.and_then(|at| i64::try_from(at).ok()).unwrap_or(-1));
+        Ok(())
     }
 }
 
 fn setbit(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let offset = offset(args)?;
-    let bit = args.get(3).and_then(|arg| parse_i64(arg));
-    let bit = bit.and_then(|bit| u8::try_from(bit).ok()).filter(|&bit| bit <= 1).ok_or(CommandError::Bit)?;
-    let key = key(args, 1)?;
-    let to = Packer::new(space, SetBit::OPCODE, Packer::room(key) + Packer::VARINT + 1);
-    Ok(Call::Write(to.bytes(key).varint(offset).byte(bit).finish()))
-}
-
-fn getbit(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let offset = offset(args)?;
-    let key = key(args, 1)?;
-    let to = Packer::new(space, GetBit::OPCODE, Packer::room(key) + Packer::VARINT);
-    Ok(Call::Read(to.bytes(key).varint(offset).finish()))
+    let mut args = Parser::new(args);
+    let (key, offset) = args.take()?;
+    let bit = args.take().ok().and_then(as_bit).ok_or(CommandError::Bit)?;
+    SetBit::encode((key, offset, bit), space)
 }
 
 /// `BITCOUNT key [start end [BYTE | BIT]]`
 fn bitcount(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let key = args.take()?;
     let range = match args.len() {
-        2 => None,
-        4 | 5 => {
-            let (start, end) = (integer(args, 2)?, integer(args, 3)?);
-            Some(BitRange { start, end: Some(end), unit: unit(args.get(4))? })
-        }
+        0 => None,
+        2 | 3 => Some(BitRange { start: args.take()?, end: Some(args.take()?), unit: unit(args)? }),
         _ => return Err(CommandError::Syntax),
     };
-    let key = key(args, 1)?;
-    let to = Packer::new(space, BitCount::OPCODE, Packer::room(key) + 1 + 2 * Packer::VARINT);
-    Ok(Call::Read(BitRange::pack(range, to.bytes(key)).finish()))
+    BitCount::encode((key, range), space)
 }
 
 /// `BITPOS key bit [start [end [BYTE | BIT]]]`
 fn bitpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let bit = u8::try_from(integer(args, 2)?).ok().filter(|&bit| bit <= 1).ok_or(CommandError::BitSought)?;
+    let mut args = Parser::new(args);
+    let (key, bit) = args.take()?;
+    let bit = as_bit(bit).ok_or(CommandError::BitSought)?;
     let range = match args.len() {
-        3 => None,
-        4..=6 => {
-            let start = integer(args, 3)?;
-            let unit = unit(args.get(5))?;
-            let end = if args.len() > 4 { Some(integer(args, 4)?) } else { None };
-            Some(BitRange { start, end, unit })
+        0 => None,
+        1..=3 => {
+            // Redis checks the unit before the end.
+            let (start, end) = (args.take()?, args.split_off(1));
+            Some(BitRange { start, unit: unit(args)?, end: end.map(|mut end| end.take()).transpose()? })
         }
         _ => return Err(CommandError::Syntax),
     };
-    let key = key(args, 1)?;
-    let to = Packer::new(space, BitPos::OPCODE, Packer::room(key) + 2 + 2 * Packer::VARINT);
-    Ok(Call::Read(BitRange::pack(range, to.bytes(key).byte(bit)).finish()))
+    BitPos::encode((key, bit, range), space)
 }
 
-fn offset(args: &[Bytes]) -> Result<u64, CommandError> {
-    let offset = args.get(2).and_then(|arg| u64::try_from(parse_i64(arg)?).ok());
-    offset.filter(|&offset| offset < MAX_BITS).ok_or(CommandError::BitOffset)
+fn as_bit(number: i64) -> Option<bool> {
+    bool::from_byte(u8::try_from(number).ok()?)
 }
 
-fn unit(arg: Option<&Bytes>) -> Result<Unit, CommandError> {
-    match arg {
-        None => Ok(Unit::Byte),
-        Some(arg) if arg.eq_ignore_ascii_case(b"byte") => Ok(Unit::Byte),
-        Some(arg) if arg.eq_ignore_ascii_case(b"bit") => Ok(Unit::Bit),
-        Some(_) => Err(CommandError::Syntax),
-    }
+/// Parses the optional last word of a range.
+fn unit(mut args: Parser<'_>) -> Result<Unit, CommandError> {
+    let unit = args.one_of(&[("BYTE", Unit::Byte), ("BIT", Unit::Bit)]).unwrap_or(Unit::Byte);
+    args.end().map(|()| unit)
 }
 
 fn byte_of(value: &[u8], offset: u64) -> Option<u8> {

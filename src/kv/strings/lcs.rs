@@ -1,4 +1,4 @@
-//! LCS: a longest common subsequence of two values.
+//! LCS: a longest common subsequence of two strings.
 //!
 //! There may be several of the same length. To find the same one as Redis, the table is filled, and
 //! searched backwards, in the order that Redis uses.
@@ -7,93 +7,103 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::command::CommandError;
-use crate::command::{CommandInfo, Group, KeyPositions, READ, command};
-use crate::kv::encoding::meter::{FIND, Meter};
-use crate::kv::encoding::operation::{Operation, Read, Row};
-use crate::kv::encoding::packing::{Packer, Unpacker};
-use crate::kv::encoding::parser::{Call, Parsed, integer, key};
-use crate::kv::encoding::words::Words;
+use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
+use crate::kv::encoding::meter::FIND;
+use crate::kv::encoding::*;
 use crate::kv::limits::MAX_VALUE;
 use crate::kv::reply;
-use crate::kv::store::KvStore;
-use crate::kv::store::record::Record;
-use crate::replica::Context;
+use crate::kv::store::Db;
 
-pub(in crate::kv) const COMMANDS: &[CommandInfo] = &[command("lcs", -3, READ, KeyPositions::TWO, parse)
-    .docs(Group::String, "7.0.0", "Find longest common substring")
-    .complexity("O(N*M) where N and M are the lengths of s1 and s2, respectively")];
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("lcs", -3, READ, KeyPositions::TWO, lcs)
+        .docs(Group::String, "7.0.0", "Find longest common substring")
+        .complexity("O(N*M) where N and M are the lengths of s1 and s2, respectively"),
+];
 
-pub(in crate::kv) const OPERATIONS: &[Row] = &[Row::read::<Lcs>()];
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::read::<Lcs>()],
+    #[cfg(test)]
+    examples: &["lcs a b", "lcs a b len", "lcs a b idx minmatchlen 3 withmatchlen"],
+};
 
-/// What LCS answers.
+const NOT_STRINGS: &str = "ERR The specified keys must contain string values";
+const TOO_LARGE: &str = "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
+
+/// What LCS returns.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LcsForm {
+enum Form {
     /// The subsequence.
     Text,
     /// Its length.
     Length,
-    /// Where it is in both values, as runs that are next to each other in both.
+    /// Its positions, as runs that are contiguous in both strings.
     Indexes {
         /// Shorter runs are left out.
         min_length: u64,
-        /// Each run with its length.
+        /// Whether each run comes with its length.
         with_lengths: bool,
     },
+}
+
+impl Argument<'_> for Form {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        match self {
+            Self::Text => to.byte(0),
+            Self::Length => to.byte(1),
+            Self::Indexes { min_length, with_lengths } => {
+                to.byte(2 + u8::from(with_lengths)).varint(min_length)
+            }
+        }
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        Some(match from.byte()? {
+            0 => Self::Text,
+            1 => Self::Length,
+            form @ (2 | 3) => Self::Indexes { min_length: from.varint()?, with_lengths: form == 3 },
+            _ => return None,
+        })
+    }
+
+    fn words(self, words: Words) -> Words {
+        match self {
+            Self::Text => words,
+            Self::Length => words.and(b"LEN"),
+            Self::Indexes { min_length, with_lengths } => {
+                words.and(b"IDX").and(b"MINMATCHLEN").unsigned(min_length).flag(with_lengths, "WITHMATCHLEN")
+            }
+        }
+    }
 }
 
 struct Lcs;
 
 impl Operation for Lcs {
     const OPCODE: u8 = 0x93;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = (&'a [u8], &'a [u8], LcsForm);
+    const NAME: &'static str = "LCS";
+    type Arguments<'a> = (Key<'a>, Key<'a>, Form);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Self::Arguments<'a>> {
-        let (one, other) = (from.key()?, from.key()?);
-        let form = match from.byte()? {
-            0 => LcsForm::Text,
-            1 => LcsForm::Length,
-            form @ (2 | 3) => LcsForm::Indexes { min_length: from.varint()?, with_lengths: form == 3 },
-            _ => return None,
-        };
-        Some((one, other, form))
-    }
-
-    fn words((one, other, form): Self::Arguments<'_>) -> Words {
-        let words = Words::of("LCS").and(one).and(other);
-        match form {
-            LcsForm::Text => words,
-            LcsForm::Length => words.and(b"LEN"),
-            LcsForm::Indexes { min_length, with_lengths } => {
-                let words = words.and(b"IDX").and(b"MINMATCHLEN").unsigned(min_length);
-                words.flag(with_lengths, b"WITHMATCHLEN")
-            }
-        }
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, (one, other, _): Self::Arguments<'a>) -> u64 {
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(one), Key(other), _): Self::Arguments<'a>) -> u64 {
         let cells = meter.len(one).saturating_add(1).saturating_mul(meter.len(other).saturating_add(1));
         2 * FIND + 2 * (cells as u64).min(MAX_VALUE as u64 / 4)
     }
 }
 
 impl Read for Lcs {
-    fn run(store: &KvStore, _: Context, (one, other, form): Self::Arguments<'_>, out: &mut Vec<u8>) {
-        let value = |key| store.look_up(key).map_or(&[][..], Record::value);
-        let (one, other) = (value(one), value(other));
-        let Some(table) = Table::new(one, other) else {
-            let text = b"ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len";
-            return reply::error(out, text);
-        };
+    fn run(db: Db<'_>, (Key(one), Key(other), form): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let string = |key| db.string(key).map_err(|_| CommandError::Text(NOT_STRINGS));
+        let (one, other) = (string(one)?.unwrap_or_default(), string(other)?.unwrap_or_default());
+        let table = Table::new(one, other).ok_or(CommandError::Text(TOO_LARGE))?;
         match form {
-            LcsForm::Length => reply::count(out, table.length()),
-            LcsForm::Text => {
+            Form::Length => reply::count(out, table.length()),
+            Form::Text => {
                 let mut text: Vec<u8> = table.matches().filter_map(|(at, _)| one.get(at).copied()).collect();
                 text.reverse();
                 reply::bulk(out, &text);
             }
-            LcsForm::Indexes { min_length, with_lengths } => {
+            Form::Indexes { min_length, with_lengths } => {
                 let mut runs = table.runs();
                 runs.retain(|run| run.len as u64 >= min_length);
                 reply::map(out, 2);
@@ -106,55 +116,44 @@ impl Read for Lcs {
                 reply::count(out, table.length());
             }
         }
+        Ok(())
     }
 }
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
-fn parse(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+fn lcs(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let (one, other) = args.take()?;
     let (mut is_len, mut is_idx, mut min_length, mut with_lengths) = (false, false, 0, false);
-    let mut at = 3;
-    while let Some(option) = args.get(at) {
-        let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-        if is("idx") {
+    while !args.is_empty() {
+        if args.flag("IDX") {
             is_idx = true;
-        } else if is("len") {
+        } else if args.flag("LEN") {
             is_len = true;
-        } else if is("withmatchlen") {
+        } else if args.flag("WITHMATCHLEN") {
             with_lengths = true;
-        } else if is("minmatchlen") && at + 1 < args.len() {
-            at += 1;
-            min_length = u64::try_from(integer(args, at)?).unwrap_or_default();
+        } else if args.flag("MINMATCHLEN") {
+            min_length = u64::try_from(args.take::<i64>()?).unwrap_or_default();
         } else {
             return Err(CommandError::Syntax);
         }
-        at += 1;
     }
     let form = match (is_len, is_idx) {
         (true, true) => return Err(CommandError::LcsForms),
-        (true, false) => LcsForm::Length,
-        (false, true) => LcsForm::Indexes { min_length, with_lengths },
-        (false, false) => LcsForm::Text,
+        (true, false) => Form::Length,
+        (false, true) => Form::Indexes { min_length, with_lengths },
+        (false, false) => Form::Text,
     };
-    let (one, other) = (key(args, 1)?, key(args, 2)?);
-    let to = Packer::new(space, Lcs::OPCODE, Packer::room(one) + Packer::room(other) + 1 + Packer::VARINT);
-    let to = to.bytes(one).bytes(other);
-    let to = match form {
-        LcsForm::Text => to.byte(0),
-        LcsForm::Length => to.byte(1),
-        LcsForm::Indexes { min_length, with_lengths } => {
-            to.byte(if with_lengths { 3 } else { 2 }).varint(min_length)
-        }
-    };
-    Ok(Call::Read(to.finish()))
+    Lcs::encode((one, other, form), space)
 }
 
-/// The lengths of a longest common subsequence of every two beginnings.
+/// The lengths of a longest common subsequence of every two prefixes.
 struct Table<'a> {
     one: &'a [u8],
     other: &'a [u8],
-    /// Row by row, a row for each beginning of the shorter value: few long rows take less time than many short ones.
+    /// One row for each prefix of the shorter string: a few long rows are faster than many short ones.
     lengths: Vec<u32>,
-    /// From one row to the next.
+    /// The length of a row.
     width: usize,
 }
 
@@ -172,10 +171,10 @@ impl<'a> Table<'a> {
         let mut above = rows.next()?;
         for (&a, row) in short.iter().zip(rows) {
             let (mut left, mut diagonal) = (0, 0);
-            // The first cell of each row is 0, that of the empty beginning.
+            // The first cell of each row is 0, for the empty prefix.
             let (cells, ups) = (row.get_mut(1..)?, above.get(1..)?);
             for ((cell, &up), &b) in cells.iter_mut().zip(ups).zip(long) {
-                // Where the bytes are equal the third is never less than the others; a branch would be foreseen badly.
+                // For equal bytes the third term is the largest. A branch would be mispredicted.
                 left = left.max(up.max(diagonal + u32::from(a == b)));
                 *cell = left;
                 diagonal = up;
@@ -185,7 +184,7 @@ impl<'a> Table<'a> {
         Some(Self { one, other, lengths, width })
     }
 
-    /// That of `one[..i]` and `other[..j]`.
+    /// The length for `one[..i]` and `other[..j]`.
     fn at(&self, i: usize, j: usize) -> u32 {
         let (row, column) = if self.one.len() <= self.other.len() { (i, j) } else { (j, i) };
         self.lengths.get(row * self.width + column).copied().unwrap_or_default()
@@ -214,7 +213,7 @@ impl<'a> Table<'a> {
         })
     }
 
-    /// The same as runs.
+    /// The matches, joined into runs.
     fn runs(&self) -> Vec<Run> {
         let mut runs: Vec<Run> = Vec::new();
         for (one, other) in self.matches() {
@@ -229,7 +228,7 @@ impl<'a> Table<'a> {
     }
 }
 
-/// Bytes that are next to each other in both values.
+/// Matches that are contiguous in both strings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     one: usize,

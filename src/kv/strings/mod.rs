@@ -1,8 +1,9 @@
-//! Commands for strings.
+//! Commands for strings, one file a family.
 
 pub(super) mod assign;
 pub(super) mod bits;
 pub(super) mod counters;
+pub(super) mod get;
 pub(super) mod lcs;
 pub(super) mod multi_key;
 pub(super) mod ranges;

@@ -1,96 +1,85 @@
-//! Commands for several keys: DEL, EXISTS, MGET, MSET, MSETNX.
+//! MGET, MSET, MSETNX and MSETEX: commands for several strings.
 
 use alloc::vec::Vec;
 
-use crate::command::KeyUse;
-use crate::command::{CommandInfo, GROW, Group, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
-use crate::kv::encoding::meter::{FIND, MOST, Meter, STORE, bytes};
-use crate::kv::encoding::operation::{Operation, Read, Row, Write};
-use crate::kv::encoding::packing::{Fields, Unpacker};
-use crate::kv::encoding::parser::{Call, pack_keys, write_pairs};
-use crate::kv::encoding::words::Words;
+use bytes::{Bytes, BytesMut};
+
+use super::assign::{Flags, assign};
+use crate::command::{
+    CommandError, CommandInfo, GROW, GROW_COUNTED, Group, KeyPositions, KeyUse, READ_FAST, command,
+};
+use crate::kv::encoding::meter::{FIND, copying};
+use crate::kv::encoding::*;
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::reply;
-use crate::kv::store::KvStore;
-use crate::kv::store::record::Meta;
-use crate::kv::strings::ranges::value_or_null;
-use crate::replica::Context;
+use crate::kv::store::{Db, DbMut, Entry};
 
 #[rustfmt::skip]
-pub(in crate::kv) const COMMANDS: &[CommandInfo] = &[
-    command("del", -2, WRITE, KeyPositions::ALL, |args, space| Ok(Call::Write(pack_keys(Del::OPCODE, keys(args), space)?)))
-        .using(KeyUse::Blind)
-        .docs(Group::Generic, "1.0.0", "Delete a key")
-        .complexity("O(N) where N is the number of keys that will be removed."),
-    command("exists", -2, READ_FAST, KeyPositions::ALL, |args, space| Ok(Call::Read(pack_keys(Exists::OPCODE, keys(args), space)?)))
-        .using(KeyUse::Blind)
-        .docs(Group::Generic, "1.0.0", "Determine if a key exists")
-        .complexity("O(N) where N is the number of keys to check."),
-    command("mget", -2, READ_FAST, KeyPositions::ALL, |args, space| Ok(Call::Read(pack_keys(MGet::OPCODE, keys(args), space)?)))
+const COMMANDS: &[CommandInfo] = &[
+    command("mget", -2, READ_FAST, KeyPositions::ALL, positional::<MGet>)
         .docs(Group::String, "1.0.0", "Get the values of all the given keys")
         .complexity("O(N) where N is the number of keys to retrieve."),
-    command("mset", -3, GROW, KeyPositions::PAIRS, |args, space| write_pairs(MSet::OPCODE, "mset", args, space))
+    command("mset", -3, GROW, KeyPositions::PAIRS, |args, space| MSet::encode(pairs("mset", args)?, space))
         .using(KeyUse::Blind)
         .docs(Group::String, "1.0.1", "Set multiple keys to multiple values")
         .complexity("O(N) where N is the number of keys to set."),
-    command("msetnx", -3, GROW, KeyPositions::PAIRS, |args, space| write_pairs(MSetNx::OPCODE, "msetnx", args, space))
+    command("msetex", -4, GROW_COUNTED, KeyPositions::COUNTED_PAIRS, msetex)
+        .using(KeyUse::Blind)
+        .docs(Group::String, "8.4.0", "Set multiple keys to multiple values with expiration")
+        .complexity("O(N) where N is the number of keys to set."),
+    command("msetnx", -3, GROW, KeyPositions::PAIRS, |args, space| MSetNx::encode(pairs("msetnx", args)?, space))
         .using(KeyUse::Blind)
         .docs(Group::String, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
         .complexity("O(N) where N is the number of keys to set."),
-    command("touch", -2, READ_FAST, KeyPositions::ALL, |args, space| Ok(Call::Read(pack_keys(Exists::OPCODE, keys(args), space)?)))
-        .using(KeyUse::Blind)
-        .docs(Group::Generic, "3.2.1", "Count the keys that exist; no access times are kept")
-        .complexity("O(N) where N is the number of keys that will be touched."),
-    command("unlink", -2, WRITE_FAST, KeyPositions::ALL, |args, space| Ok(Call::Write(pack_keys(Del::OPCODE, keys(args), space)?)))
-        .using(KeyUse::Blind)
-        .docs(Group::Generic, "4.0.0", "Delete keys; the same as DEL")
-        .complexity("O(N) where N is the number of keys that will be removed."),
 ];
 
-pub(in crate::kv) const OPERATIONS: &[Row] = &[
-    Row::write::<Del>(),
-    Row::growing::<MSet>(),
-    Row::growing::<MSetNx>(),
-    Row::read::<Exists>(),
-    Row::read::<MGet>(),
-];
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[
+        Row::read::<MGet>(),
+        Row::growing::<MSet>(),
+        Row::growing::<MSetNx>(),
+        Row::growing::<MSetEx>(),
+    ],
+    #[cfg(test)]
+    examples: &[
+        "mget a b c",
+        "mset a 1 b 2",
+        "msetex 2 a 1 b 2 xx px 5",
+        "msetex 1 a 1 keepttl",
+        "msetnx a 1 b 2",
+    ],
+};
 
-fn keys(args: &[bytes::Bytes]) -> &[bytes::Bytes] {
-    args.get(1..).unwrap_or_default()
-}
+struct MGet;
 
-struct Del;
+impl Operation for MGet {
+    const OPCODE: u8 = 0x85;
+    const NAME: &'static str = "MGET";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = Keys<'a>;
 
-impl Operation for Del {
-    const OPCODE: u8 = 0x05;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = Fields<'a>;
-
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Fields<'a>> {
-        from.keys()
+    fn cost<'a>(meter: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        let returned = keys.fold(0, |sum, Key(key)| MAX_REPLY.min(sum + meter.len(key)));
+        keys.len() as u64 * FIND + copying(returned)
     }
 
-    fn words(keys: Fields<'_>) -> Words {
-        Words::of("DEL").all(keys)
-    }
-
-    /// What is taken out is looked at.
-    fn cost<'a>(meter: &mut Meter<'a>, mut keys: Fields<'a>) -> u64 {
-        let count = keys.len() as u64;
-        // More would not change a thing.
-        let sum = keys.try_fold(count * STORE, |sum, key| (sum <= MOST).then(|| sum + bytes(meter.len(key))));
-        sum.unwrap_or(MOST + 1)
+    fn work(_: Db<'_>, packed: &[u8]) -> u64 {
+        whole::<Self>(packed).map_or(0, |keys| keys.len() as u64 * FIND)
     }
 }
 
-impl Write for Del {
-    fn run(store: &mut KvStore, _: Context, keys: Fields<'_>, out: &mut Vec<u8>) {
-        let removed = keys.filter(|key| store.delete(key).is_some()).count();
-        reply::count(out, removed);
-    }
-
-    fn prolongs(_: &[u8]) -> bool {
-        false
+impl Read for MGet {
+    /// A key of another type is null, as in Redis.
+    fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        let start = out.len();
+        reply::array(out, keys.len());
+        for Key(key) in keys {
+            reply::bulk_or_null(out, db.get(key).and_then(|entry| entry.value().as_string()));
+            // One long value named a thousand times would be a reply of gigabytes.
+            reply::check_length(out, start)?;
+        }
+        Ok(())
     }
 }
 
@@ -98,30 +87,21 @@ struct MSet;
 
 impl Operation for MSet {
     const OPCODE: u8 = 0x06;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = Fields<'a>;
+    const NAME: &'static str = "MSET";
+    type Arguments<'a> = Pairs<'a>;
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Fields<'a>> {
-        from.pairs()
-    }
-
-    fn words(pairs: Fields<'_>) -> Words {
-        Words::of("MSET").all(pairs)
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, pairs: Fields<'a>) -> u64 {
-        meter.stored(pairs)
+    fn cost<'a>(meter: &mut Meter<'a>, pairs: Pairs<'a>) -> u64 {
+        meter.storing(pairs)
     }
 }
 
 impl Write for MSet {
-    fn run(store: &mut KvStore, at: Context, pairs: Fields<'_>, out: &mut Vec<u8>) {
-        put_all(store, at, pairs);
-        reply::ok(out);
-    }
+    const PROLONGS: bool = false;
 
-    fn prolongs(_: &[u8]) -> bool {
-        false
+    fn run(db: &mut DbMut<'_>, pairs: Pairs<'_>, out: &mut Vec<u8>) -> Replied {
+        assign_all(db, pairs);
+        reply::ok(out);
+        Ok(())
     }
 }
 
@@ -129,116 +109,89 @@ struct MSetNx;
 
 impl Operation for MSetNx {
     const OPCODE: u8 = 0x13;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = Fields<'a>;
+    const NAME: &'static str = "MSETNX";
+    type Arguments<'a> = Pairs<'a>;
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Fields<'a>> {
-        from.pairs()
-    }
-
-    fn words(pairs: Fields<'_>) -> Words {
-        Words::of("MSETNX").all(pairs)
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, pairs: Fields<'a>) -> u64 {
-        meter.stored(pairs)
+    fn cost<'a>(meter: &mut Meter<'a>, pairs: Pairs<'a>) -> u64 {
+        meter.storing(pairs)
     }
 }
 
 impl Write for MSetNx {
-    fn run(store: &mut KvStore, at: Context, pairs: Fields<'_>, out: &mut Vec<u8>) {
-        let taken = pairs.step_by(2).any(|key| store.record(key).is_some());
-        if !taken {
-            put_all(store, at, pairs);
-        }
-        reply::count(out, usize::from(!taken));
-    }
+    const PROLONGS: bool = false;
 
-    fn prolongs(_: &[u8]) -> bool {
-        false
+    fn run(db: &mut DbMut<'_>, pairs: Pairs<'_>, out: &mut Vec<u8>) -> Replied {
+        let are_new = pairs.into_iter().all(|(Key(key), _)| db.get(key).is_none());
+        if are_new {
+            assign_all(db, pairs);
+        }
+        reply::count(out, usize::from(are_new));
+        Ok(())
     }
 }
 
-/// Gives keys their values, and no deadlines.
-fn put_all(store: &mut KvStore, at: Context, mut pairs: Fields<'_>) {
-    while let (Some(key), Some(value)) = (pairs.next(), pairs.next()) {
-        if planted!("mset-stops-half-way") && store.record(key).is_some() {
+fn assign_all(db: &mut DbMut<'_>, pairs: Pairs<'_>) {
+    for (Key(key), Blob(value)) in pairs {
+        if planted!("mset-stops-half-way") && db.get(key).is_some() {
             break;
         }
-        store.set(Meta { version: at.index, deadline: 0 }, key, value, false);
+        assign(db, key, value, Lifetime::Forever, 0);
     }
 }
 
-struct Exists;
+struct MSetEx;
 
-impl Operation for Exists {
-    const OPCODE: u8 = 0x84;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = Fields<'a>;
+impl Operation for MSetEx {
+    const OPCODE: u8 = 0x0d;
+    const NAME: &'static str = "MSETEX";
+    type Arguments<'a> = (Flags, Lifetime, Pairs<'a>);
 
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Fields<'a>> {
-        from.keys()
+    fn cost<'a>(meter: &mut Meter<'a>, (_, _, pairs): Self::Arguments<'a>) -> u64 {
+        meter.storing(pairs)
     }
 
-    fn words(keys: Fields<'_>) -> Words {
-        Words::of("EXISTS").all(keys)
+    fn is_valid((flags, ..): Self::Arguments<'_>) -> bool {
+        !flags.has(Flags::GET | Flags::KEEPTTL)
     }
 
-    fn cost<'a>(_: &mut Meter<'a>, keys: Fields<'a>) -> u64 {
-        keys.len() as u64 * FIND
-    }
-
-    fn may_join(_: Fields<'_>) -> bool {
-        true
+    fn words((flags, lifetime, pairs): Self::Arguments<'_>) -> Words {
+        (pairs.len() as u64, pairs, flags, lifetime).words(Words::of(Self::NAME))
     }
 }
 
-impl Read for Exists {
-    fn run(store: &KvStore, _: Context, keys: Fields<'_>, out: &mut Vec<u8>) {
-        reply::count(out, keys.filter(|key| store.look_up(key).is_some()).count());
-    }
-}
-
-struct MGet;
-
-impl Operation for MGet {
-    const OPCODE: u8 = 0x85;
-    const KEY_AT: Option<usize> = Some(0);
-    type Arguments<'a> = Fields<'a>;
-
-    fn unpack<'a>(from: &mut Unpacker<'a>) -> Option<Fields<'a>> {
-        from.keys()
-    }
-
-    fn words(keys: Fields<'_>) -> Words {
-        Words::of("MGET").all(keys)
-    }
-
-    fn cost<'a>(meter: &mut Meter<'a>, keys: Fields<'a>) -> u64 {
-        let told = keys.fold(0, |sum, key| MAX_REPLY.min(sum + meter.len(key)));
-        keys.len() as u64 * FIND + bytes(told)
-    }
-
-    fn may_join(_: Fields<'_>) -> bool {
-        true
-    }
-
-    fn work(_: &KvStore, arguments: &[u8]) -> u64 {
-        Unpacker::new(arguments).keys().map_or(0, |keys| keys.len() as u64 * FIND)
-    }
-}
-
-impl Read for MGet {
-    fn run(store: &KvStore, _: Context, keys: Fields<'_>, out: &mut Vec<u8>) {
-        let start = out.len();
-        reply::array(out, keys.len());
-        for key in keys {
-            value_or_null(store.look_up(key), out);
-            // One long value named a thousand times would be a reply of gigabytes.
-            if out.len().saturating_sub(start) > MAX_REPLY {
-                out.truncate(start);
-                return reply::too_long(out);
+impl Write for MSetEx {
+    /// Writes all keys or none.
+    fn run(db: &mut DbMut<'_>, (flags, lifetime, pairs): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let is_refused = flags.has(Flags::NX | Flags::XX)
+            && pairs.into_iter().any(|(Key(key), _)| db.get(key).is_some() == flags.has(Flags::NX));
+        if !is_refused {
+            for (Key(key), Blob(value)) in pairs {
+                assign(db, key, value, lifetime, db.get(key).map_or(0, Entry::deadline));
             }
         }
+        reply::count(out, usize::from(!is_refused));
+        Ok(())
     }
+
+    fn prolongs(packed: &[u8]) -> bool {
+        Flags::need_old_value(packed)
+    }
+}
+
+/// The arguments of the command with this name, which are keys and values in turn.
+fn pairs<'a>(name: &'static str, args: &'a [Bytes]) -> Result<Pairs<'a>, CommandError> {
+    Parser::new(args).take().map_err(|_| CommandError::Arity(name))
+}
+
+/// `MSETEX numkeys key value … [NX | XX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]`
+fn msetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let keys = args.take::<i64>().ok().filter(|keys| (1..=i32::MAX.into()).contains(keys));
+    let keys = keys.ok_or(CommandError::Text("ERR invalid numkeys value"))?;
+    let pairs = args.split_off(2 * keys as usize);
+    let pairs = pairs.ok_or(CommandError::Text("ERR wrong number of key-value pairs"))?.take()?;
+    let (mut flags, mut time) = (Flags::default(), LifetimeOption::default());
+    while time.take(&mut args, LifetimeOption::KEEPTTL)? || flags.take_condition(&mut args) {}
+    args.end()?;
+    MSetEx::encode((flags, time.lifetime("msetex")?.unwrap_or_default(), pairs), space)
 }

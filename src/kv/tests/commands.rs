@@ -28,33 +28,13 @@ fn replies_are_redis_own_to_the_byte() {
     assert!(checked > 150);
 }
 
+/// The simulator's model replays this table too. Commands of later levels test their replies in their own files.
 #[test]
-fn every_command_of_the_table_is_in_the_table_of_replies() {
-    for command in COMMANDS {
+fn every_command_of_level_0_is_in_the_table_of_replies() {
+    for command in COMMANDS.iter().filter(|command| command.level() == 0) {
         let begins =
             |line: &str| line.split(' ').next().is_some_and(|word| word.eq_ignore_ascii_case(command.name));
         assert!(include_str!("commands.txt").lines().any(begins), "{}", command.name);
-        assert!(!command.summary.is_empty() && !command.flags.is_empty(), "{}", command.name);
-    }
-}
-
-#[test]
-fn flags_say_whether_a_command_goes_to_the_log() {
-    for command in COMMANDS {
-        let mut args = alloc::vec![Bytes::from_static(command.name.as_bytes())];
-        // Numbers, no two next to each other the same.
-        let some = [b"1", b"2"].into_iter().cycle().map(|arg| Bytes::from_static(arg));
-        args.extend(some.take(command.arity.unsigned_abs() as usize - 1));
-        match command.name {
-            // Without an option it changes nothing.
-            "getex" => args.push(Bytes::from_static(b"persist")),
-            "bitpos" => args[2] = Bytes::from_static(b"0"),
-            _ => {}
-        }
-        let write = matches!(parse(&args), Ok(Call::Write(_)));
-        assert!(parse(&args).is_ok(), "{}", command.name);
-        assert_eq!(write, command.flags.contains(&"write"), "{}", command.name);
-        assert_eq!(!write, command.flags.contains(&"readonly"), "{}", command.name);
     }
 }
 
@@ -113,10 +93,6 @@ fn an_unknown_command_shows_the_beginning_of_its_arguments_on_one_line() {
 #[test]
 fn packed_commands_stay_as_the_log_has_them() {
     // A log is read by later builds: these bytes may never mean anything else.
-    let packed = |line: &str| match parse(&words(line)) {
-        Ok(Call::Write(packed) | Call::Read(packed)) => packed,
-        Err(error) => panic!("{error}"),
-    };
     assert_eq!(&packed("set k val")[..], b"\x01\x00\x01k\x03val");
     assert_eq!(&packed("set k val nx get keepttl")[..], b"\x01\x0d\x01k\x03val");
     assert_eq!(&packed("set k val xx")[..], b"\x01\x02\x01k\x03val");

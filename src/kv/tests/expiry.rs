@@ -1,16 +1,8 @@
 //! Keys that die: the index of deadlines, pieces, snapshots, and what reads see.
 
 use super::*;
-use crate::kv::store::Keyed;
-use crate::kv::store::deadlines::Deadlines;
 use crate::replica::Restorer;
 use crate::rng::Rng;
-
-/// The deadlines, from nothing but the records.
-fn deadlines_from_scratch(store: &KvStore) -> Deadlines {
-    let records = store.tree.range(0).map(|(place, record)| (record.meta().deadline, place));
-    Deadlines::of(records.filter(|(deadline, _)| *deadline != 0).collect())
-}
 
 fn random_command(rng: &mut Rng) -> String {
     let key = |rng: &mut Rng| alloc::format!("k{}", rng.below(40));
@@ -36,9 +28,8 @@ fn random_command(rng: &mut Rng) -> String {
 fn the_index_of_deadlines_is_that_of_the_records_whatever_happens() {
     // Hashes of few bits: keys share places.
     for mask in [u64::MAX, 7, 0] {
-        let mut keyed = Keyed::new(SEED);
-        keyed.mask = mask;
-        let mut client = Client { store: KvStore { keyed, ..KvStore::empty(SEED) }, ..Client::new() };
+        let mut client = Client::new();
+        client.store.hasher.mask = mask;
         let mut rng = Rng::new(41);
         for step in 0..6_000 {
             client.say(&random_command(&mut rng));
@@ -46,12 +37,12 @@ fn the_index_of_deadlines_is_that_of_the_records_whatever_happens() {
                 client.tick(rng.below(40), rng.below(4) as usize);
             }
             if step % 20 == 0 {
-                assert_eq!(client.store.deadlines, deadlines_from_scratch(&client.store));
+                assert_eq!(client.store.deadlines(), &client.store.deadlines_from_scratch());
             }
         }
         client.tick(100_000_000, 1_000);
         assert_eq!(client.store.next_deadline(), None);
-        assert_eq!(client.store.deadlines, deadlines_from_scratch(&client.store));
+        assert_eq!(client.store.deadlines(), &client.store.deadlines_from_scratch());
         assert!(client.store.len() > 5, "keys without a deadline stay");
     }
 }
@@ -97,7 +88,7 @@ fn deadlines_survive_a_snapshot() {
     let mut restorer = KvStore::restorer();
     restorer.push(&read_all(client.store.view(), 100)).unwrap();
     let mut store = restorer.finish().unwrap();
-    assert_eq!(store.deadlines, client.store.deadlines);
+    assert_eq!(store.deadlines(), client.store.deadlines());
     assert_eq!(store.digest(), client.store.digest());
     // A replica tells it the time.
     store.expire(client.context(), 0);

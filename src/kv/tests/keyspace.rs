@@ -1,7 +1,7 @@
 //! Commands about many keys: bounds, choices, and what FLUSHALL leaves behind.
 
 use super::*;
-use crate::kv::store::record::{ALL, Meta};
+use crate::kv::store::Garbage;
 use crate::kv::{MAX_LISTED_KEYS, MAX_VALUE};
 use crate::rng::Rng;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -43,9 +43,8 @@ fn only_a_random_key_needs_a_number() {
 #[test]
 fn keys_are_listed_whole_or_not_at_all() {
     let mut client = Client::new();
-    let meta = Meta { version: 1, deadline: 0 };
     for n in 0..MAX_LISTED_KEYS {
-        client.store.put(meta, alloc::format!("key:{n}").as_bytes(), b"v");
+        client.put(alloc::format!("key:{n}").as_bytes(), b"v", 0);
     }
     let all = client.say("keys *");
     assert!(all.starts_with("*30000|"));
@@ -54,7 +53,7 @@ fn keys_are_listed_whole_or_not_at_all() {
     assert_eq!(client.say("keys key:29999"), "*1|$9|key:29999|");
     let expensive = alloc::format!("keys *[{}]", "x".repeat(200));
     assert_eq!(client.say(&expensive), "-ERR KEYS pattern is too expensive: use SCAN|");
-    client.store.put(meta, b"one more", b"v");
+    client.put(b"one more", b"v", 0);
     let text = "-ERR KEYS looks at no more than 30000 keys, and there are 30001: use SCAN|";
     assert_eq!(client.say("keys nothing"), text);
 }
@@ -67,10 +66,10 @@ fn keys_reply_is_bounded() {
         let mut key = alloc::vec![b'k'; crate::kv::MAX_KEY];
         key[..2].copy_from_slice(&n.to_le_bytes());
         last.clone_from(&key);
-        client.store.put(Meta { version: 1, deadline: 0 }, &key, b"v");
+        client.put(&key, b"v", 0);
     }
     assert_eq!(client.say("keys *"), "-ERR reply exceeds maximum allowed size|");
-    client.store.take(&last).expect("it is there");
+    assert!(client.store.db_mut(DbIndex::DEFAULT, 0).delete(&last));
     let reply = client.run(&words("keys *"));
     assert!(reply.starts_with(b"*255\r\n") && reply.len() <= crate::kv::MAX_REPLY + 6);
 }
@@ -87,10 +86,7 @@ fn a_flushed_tree_is_handed_over_whole_and_once() {
     }
     assert_eq!((client.store.len(), client.store.digest()), (0, 0));
     let garbage = client.store.take_garbage().expect("two trees");
-    let trees = garbage
-        .downcast::<Vec<(crate::kv::store::tree::Tree, crate::kv::store::deadlines::Deadlines)>>()
-        .expect("trees");
-    assert_eq!(trees.iter().map(|(tree, _)| tree.len()).collect::<Vec<_>>(), [2, 2]);
+    assert_eq!(Garbage::keys_in(garbage), [2, 2]);
     assert!(client.store.take_garbage().is_none());
     let before = read_all(client.store.view(), 100);
     assert_eq!(before, read_all(Client::new().store.view(), 100), "as if there had never been a key");
@@ -110,9 +106,9 @@ fn a_view_outlives_what_is_flushed() {
 fn what_is_renamed_and_copied_keeps_its_deadline() {
     for (line, from) in [("rename k to", None), ("renamenx k to", None), ("copy k to", Some(9_999_999))] {
         let mut client = Client::new();
-        client.store.put(Meta { version: 0, deadline: 9_999_999 }, b"k", b"1");
+        client.put(b"k", b"1", 9_999_999);
         client.say(line);
-        let deadline = |key: &[u8]| client.store.record(key).map(|record| record.meta().deadline);
+        let deadline = |key: &[u8]| client.db().peek(key).map(|record| record.deadline());
         assert_eq!((deadline(b"k"), deadline(b"to")), (from, Some(9_999_999)), "{line}");
     }
 }
@@ -150,10 +146,8 @@ fn a_patched_value_is_what_an_array_would_be_and_its_digest_is_kept() {
                 let offset = 8 * at as u32 + 7 - mask.trailing_zeros();
                 assert_eq!(client.say(&alloc::format!("setbit k {offset} {bit}")), alloc::format!(":{was}|"));
             }
-            let record = client.store.record(b"k").unwrap();
-            assert_eq!(record.value(), expected, "{round}");
-            let place = client.store.keyed.place(b"k");
-            assert_eq!(client.store.digest(), client.store.keyed.digest(place, record, ALL), "{round}");
+            assert_eq!(client.db().string(b"k"), Ok(Some(&expected[..])), "{round}");
+            assert_eq!(client.store.digest(), client.store.digest_from_scratch(), "{round}");
         }
     }
 }
@@ -173,7 +167,7 @@ fn a_value_is_made_no_longer_than_its_limit() {
     assert_eq!(client.say("setbit k 67108863 1"), ":0|");
     // A packed command that no parser wrote.
     for offset in [67_108_864_u64, u64::MAX] {
-        use crate::kv::encoding::packing::Packer;
+        use crate::kv::encoding::Packer;
         let mut out = Vec::new();
         let packed = Packer::new(&mut BytesMut::new(), 0x11, 0).bytes(b"k").varint(offset).byte(1).finish();
         client.store.apply(client.context(), &packed, &mut out);

@@ -75,8 +75,11 @@ fn the_counted_size_is_that_of_a_recount_and_of_a_restored_store() {
         let value = "v".repeat(1 << rng.below(14));
         client.say(&line.replace('K', &format!("k{}", rng.below(6))).replace('V', &value));
         client.tick(1, rng.below(2) as usize);
-        let recount =
-            client.store.tree.range(0).map(|(_, it)| (it.key().len() + it.value().len() + 96) as u64).sum();
+        let recount = client
+            .db()
+            .entries_from(0)
+            .map(|(_, it)| (it.key().len() + it.string().unwrap().len() + 96) as u64)
+            .sum();
         let mut restorer = KvStore::restorer();
         restorer.push(&read_all(client.store.view(), 1 << 20)).unwrap();
         assert_eq!(

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::super::encoding::packing::Packer;
+use super::super::encoding::Packer;
 use super::super::pipeline::{READS, WRITES};
 use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, pipeline, transaction, unanswered};
 use super::{Client, SEED, words};

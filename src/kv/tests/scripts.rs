@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use crate::kv::store::DbIndex;
 use crate::kv::{Call, Draft, Effects, KvStore, parse, sha_of, transaction};
 use crate::replica::{Context, MemoryLimit, Restorer, StateMachine, View};
 use crate::rng::Rng;
@@ -39,7 +40,7 @@ fn restored(store: &KvStore) -> KvStore {
 }
 
 fn keys(store: &KvStore) -> Vec<Vec<u8>> {
-    store.tree.range(0).map(|(_, record)| record.key().into()).collect()
+    store.db(DbIndex::DEFAULT).entries_from(0).map(|(_, entry)| entry.key().into()).collect()
 }
 
 #[test]
@@ -53,7 +54,7 @@ fn randomkey_in_exec_answers_alike_on_a_restored_node() {
     assert!(differing(&mut old) > 900, "released versions keep their replies");
     old.cluster_raised(5, 1);
     assert_eq!((differing(&mut old), differing(&mut filled(5, 1))), (0, 0));
-    assert!((0..).map_while(|rank| old.tree.nth(rank)).map(|record| record.key()).eq(keys(&old)));
+    assert!((0..).map_while(|rank| old.key_of_rank(rank)).eq(keys(&old)));
 }
 
 #[test]
@@ -72,7 +73,7 @@ fn a_snapshot_and_a_fork_keep_the_level_with_and_without_scripts() {
 fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
     let (new, mut old) = (keys(&restored(&filled(5, 1))), filled(4, 0));
     assert!(new.is_sorted_by_key(|key| crate::slot::of_key(key)));
-    assert_ne!(filled(5, 1).keyed.place(b"k"), filled(5, 2).keyed.place(b"k"));
+    assert_ne!(filled(5, 1).hasher.place(b"k"), filled(5, 2).hasher.place(b"k"));
     let before = (keys(&old), old.digest());
     old.cluster_raised(5, 1);
     assert!((keys(&restored(&old)), old.digest()) == before);
@@ -115,8 +116,8 @@ fn effects_change_the_state_as_their_script_changed_the_fork() {
         assert_eq!(store.digest(), before);
         store.apply(at, &effects.finish(b":7\r\n"), &mut reply);
         assert_eq!(
-            (store.digest(), &store.deadlines, &reply[..]),
-            (fork.digest(), &fork.deadlines, &b":7\r\n"[..])
+            (store.digest(), &store.deadlines(), &reply[..]),
+            (fork.digest(), &fork.deadlines(), &b":7\r\n"[..])
         );
     }
     assert!(store.evicted > 100 && store.expired > 100);

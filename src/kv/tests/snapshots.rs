@@ -72,7 +72,7 @@ fn an_empty_state_and_a_long_value_come_back() {
 #[test]
 fn keys_whose_hashes_collide_come_back_from_any_piece() {
     let mut client = Client::new();
-    client.store.keyed.mask = 7;
+    client.store.hasher.mask = 7;
     for n in 0..300 {
         client.say(&alloc::format!("set key:{n} {n}"));
     }
@@ -81,7 +81,7 @@ fn keys_whose_hashes_collide_come_back_from_any_piece() {
         assert_eq!(read_all(client.store.view(), target), all, "{target}");
     }
     let mut restorer = KvStore::restorer();
-    restorer.keyed.mask = 7;
+    restorer.hasher.mask = 7;
     restorer.push(&all).unwrap();
     let store = restorer.finish().unwrap();
     assert_eq!((store.len(), store.digest()), (300, client.store.digest()));

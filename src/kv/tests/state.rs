@@ -2,19 +2,11 @@
 
 use super::*;
 use crate::codec::resp::reply_length;
-use crate::kv::encoding::packing::Packer;
+use crate::kv::encoding::Packer;
 use crate::kv::pipeline;
-use crate::kv::store::Keyed;
-use crate::kv::store::record::{ALL, Meta};
 use crate::kv::{MAX_KEY, MAX_VALUE};
 use crate::rng::Rng;
 use alloc::collections::BTreeMap;
-
-/// The digest, from nothing but the records.
-fn digest_from_scratch(store: &KvStore) -> u128 {
-    let records = store.tree.range(0);
-    records.map(|(place, record)| store.keyed.digest(place, record, ALL)).fold(0, u128::wrapping_add)
-}
 
 fn word(rng: &mut Rng) -> Bytes {
     let long = rng.chance(1, 200);
@@ -84,12 +76,12 @@ fn the_digest_kept_is_the_digest_computed_and_a_second_node_agrees_to_the_byte()
         assert_one_value(&reply);
         assert_eq!(reply, two.run(&args));
         if step % 250 == 0 {
-            assert_eq!(one.store.digest(), digest_from_scratch(&one.store));
+            assert_eq!(one.store.digest(), one.store.digest_from_scratch());
             assert_eq!(one.store.digest(), two.store.digest());
         }
     }
     assert!(one.store.len() > 20);
-    assert_eq!(one.store.digest(), digest_from_scratch(&one.store));
+    assert_eq!(one.store.digest(), one.store.digest_from_scratch());
 }
 
 #[test]
@@ -123,10 +115,10 @@ fn the_digest_of_a_long_value_is_kept_too() {
             Bytes::from_static(b"k"),
             Bytes::from(alloc::vec![b'x'; len]),
         ]);
-        assert_eq!(client.store.digest(), digest_from_scratch(&client.store), "{len}");
+        assert_eq!(client.store.digest(), client.store.digest_from_scratch(), "{len}");
     }
     client.say("set k short");
-    assert_eq!(client.store.digest(), digest_from_scratch(&client.store));
+    assert_eq!(client.store.digest(), client.store.digest_from_scratch());
 }
 
 fn count_replies(mut replies: &[u8]) -> usize {
@@ -182,7 +174,7 @@ fn arbitrary_bytes_get_one_reply_and_do_the_same_everywhere() {
         assert_eq!((&first, one.digest()), (&second, two.digest()));
         good.push(!first.starts_with(b"-"));
     }
-    assert_eq!(one.digest(), digest_from_scratch(&one));
+    assert_eq!(one.digest(), one.digest_from_scratch());
     assert!(good.iter().filter(|&&good| good).count() > 10_000);
 }
 
@@ -291,9 +283,8 @@ fn a_scan_goes_on_after_a_snapshot_and_on_another_node() {
 #[test]
 fn keys_whose_hashes_collide_are_scanned_and_kept() {
     for mask in [0, 0xf << 60, 1 << 63, 7] {
-        let mut keyed = Keyed::new(SEED);
-        keyed.mask = mask;
-        let mut client = Client { store: KvStore { keyed, ..KvStore::empty(SEED) }, ..Client::new() };
+        let mut client = Client::new();
+        client.store.hasher.mask = mask;
         for n in 0..300 {
             client.say(&alloc::format!("set k{n} {n}"));
         }
@@ -304,7 +295,7 @@ fn keys_whose_hashes_collide_are_scanned_and_kept() {
         );
         let found = scan_all(&mut client, "count 1", |_| {});
         assert_eq!((found.len(), found.values().sum::<usize>()), (300, 300));
-        assert_eq!(client.store.digest(), digest_from_scratch(&client.store));
+        assert_eq!(client.store.digest(), client.store.digest_from_scratch());
         for n in 0..300 {
             assert_eq!(client.say(&alloc::format!("del k{n}")), ":1|");
         }
@@ -365,8 +356,8 @@ fn a_scan_is_bounded_in_keys_bytes_and_steps() {
 #[test]
 fn keys_of_one_cursor_come_together_or_not_at_all() {
     let mut client = Client::new();
-    client.store.keyed.mask = 1 << 63;
-    let half = |client: &Client, key: &[u8]| client.store.keyed.place(key) >> 63;
+    client.store.hasher.mask = 1 << 63;
+    let half = |client: &Client, key: &[u8]| client.store.hasher.place(key) >> 63;
     // A key that fits and one that is too expensive, in this order and with one hash; and others before them.
     let expensive = alloc::vec![b'c'; MAX_KEY];
     let hard = half(&client, &expensive);
@@ -414,11 +405,11 @@ fn a_deadline_stays_and_goes_as_in_redis() {
     ];
     for (line, deadline) in cases {
         let mut client = Client::new();
-        client.store.put(Meta { version: 0, deadline: 9_999_999 }, b"k", b"1");
-        client.store.put(Meta { version: 0, deadline: 8_888_888 }, b"other", b"1");
+        client.put(b"k", b"1", 9_999_999);
+        client.put(b"other", b"1", 8_888_888);
         client.say(line);
-        assert_eq!(client.store.record(b"k").unwrap().meta().deadline, deadline, "{line}");
-        assert_eq!(client.store.digest(), digest_from_scratch(&client.store));
+        assert_eq!(client.db().peek(b"k").unwrap().deadline(), deadline, "{line}");
+        assert_eq!(client.store.digest(), client.store.digest_from_scratch());
     }
 }
 
@@ -444,7 +435,7 @@ fn every_record_has_its_entry_as_version() {
         "rename a k",
     ] {
         client.say(line);
-        let version = client.store.record(b"k").unwrap().meta().version;
+        let version = client.db().peek(b"k").unwrap().version();
         assert_eq!(version, client.index, "{line}");
         assert!(version > last);
         last = version;
@@ -461,6 +452,6 @@ fn every_record_has_its_entry_as_version() {
         "msetnx b 1 k 1",
     ] {
         client.say(line);
-        assert_eq!(client.store.record(b"k").unwrap().meta().version, last, "{line}");
+        assert_eq!(client.db().peek(b"k").unwrap().version(), last, "{line}");
     }
 }

@@ -1,7 +1,7 @@
 //! EXEC: one entry, all or nothing, and only over the versions that were watched.
 
 use super::*;
-use crate::kv::encoding::packing::Packer;
+use crate::kv::encoding::Packer;
 use crate::kv::transaction::{READS, WRITES};
 use crate::kv::{MAX_VALUE, transaction, versions};
 
@@ -39,10 +39,7 @@ fn commands_run_in_order_and_an_error_of_one_is_in_its_place() {
         "as in Redis, an error rolls nothing back"
     );
     assert_eq!(exec(&mut client, &[], &[]), "*0|");
-    assert_eq!(
-        client.store.record(b"a").unwrap().meta().version,
-        client.store.record(b"n").unwrap().meta().version
-    );
+    assert_eq!(client.db().peek(b"a").unwrap().version(), client.db().peek(b"n").unwrap().version());
 }
 
 #[test]

@@ -22,19 +22,19 @@ const CRLF: &[u8] = b"\r\n";
 const GAP: usize = 1 + 20 + CRLF.len();
 
 #[derive(Clone)]
-pub(in crate::kv) struct LongRecord {
+pub(in crate::kv::store) struct LongRecord {
     bytes: Vec<u8>,
     /// The length of header and key.
     head: usize,
     /// Where the reply begins.
     reply: usize,
     /// Its whole digest, or 0 if that has to be computed. It saves reading a value that is overwritten.
-    pub(in crate::kv) digest: u128,
+    pub(super) digest: u128,
 }
 
 impl LongRecord {
     /// A record with room for `spare` more bytes. `head` is header and key.
-    pub(in crate::kv) fn new(head: &[u8], value: &[u8], spare: usize) -> Self {
+    pub(super) fn new(head: &[u8], value: &[u8], spare: usize) -> Self {
         let mut bytes = Vec::with_capacity(head.len() + GAP + value.len() + CRLF.len() + spare);
         bytes.extend_from_slice(head);
         bytes.extend_from_slice(&[0; GAP]);
@@ -45,16 +45,16 @@ impl LongRecord {
     }
 
     /// Header and key.
-    pub(in crate::kv) fn head(&self) -> &[u8] {
+    pub(super) fn head(&self) -> &[u8] {
         self.bytes.get(..self.head).unwrap_or_default()
     }
 
-    pub(in crate::kv) fn value(&self) -> &[u8] {
+    pub(super) fn value(&self) -> &[u8] {
         self.bytes.get(self.head + GAP..self.bytes.len() - CRLF.len()).unwrap_or_default()
     }
 
     /// Head and value, to be changed.
-    pub(in crate::kv) fn parts_mut(&mut self) -> (&mut [u8], &mut [u8]) {
+    pub(super) fn parts_mut(&mut self) -> (&mut [u8], &mut [u8]) {
         self.digest = 0;
         let len = self.value().len();
         let (head, rest) = self.bytes.split_at_mut_checked(self.head).unwrap_or_default();
@@ -62,7 +62,7 @@ impl LongRecord {
     }
 
     /// Adds `tail` to the value.
-    pub(in crate::kv) fn append(&mut self, tail: &[u8]) {
+    pub(super) fn append(&mut self, tail: &[u8]) {
         self.digest = 0;
         let len = self.bytes.len() + tail.len();
         if self.bytes.capacity() < len {
@@ -83,7 +83,7 @@ impl LongRecord {
     }
 
     /// The value as a bulk string. It shares the record, so a write meanwhile changes a copy.
-    pub(in crate::kv) fn reply(self: &Arc<Self>) -> Bytes {
+    pub(super) fn reply(self: &Arc<Self>) -> Bytes {
         Bytes::from_owner(Reply(Arc::clone(self)))
     }
 }

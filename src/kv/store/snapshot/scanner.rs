@@ -1,9 +1,10 @@
 //! Reads the keys of a snapshot or a store one by one, for backups and exports.
 
+use super::KvRestorer;
 use crate::kv::store::KvStore;
 use crate::kv::store::deadlines::Time;
 use crate::kv::store::record::Record;
-use crate::kv::store::snapshot::KvRestorer;
+use crate::kv::store::value::Value;
 use crate::replica::{ReplicaRestorer, RestoreError, Restorer, Summary};
 use crate::time::Millis;
 
@@ -21,14 +22,15 @@ pub struct Item<'a> {
 impl<'a> Item<'a> {
     /// The bytes that it counts for `maxmemory`.
     pub fn counted(&self) -> u64 {
-        (self.key.len() + self.value.len()) as u64 + crate::kv::memory::PER_KEY
+        Value::String(self.value).counted(self.key)
     }
 
     /// `None` if the record has expired.
     fn of(record: &'a Record, time: Time) -> Option<Self> {
         let deadline = Some(record.meta().deadline).filter(|deadline| *deadline != 0);
         let expires_at = deadline.map(|deadline| time.unix_end(deadline));
-        let item = Self { key: record.key(), value: record.value(), expires_at };
+        let Value::String(value) = record.value();
+        let item = Self { key: record.key(), value, expires_at };
         deadline.is_none_or(|deadline| !time.is_over(deadline)).then_some(item)
     }
 }
@@ -36,7 +38,8 @@ impl<'a> Item<'a> {
 impl KvStore {
     /// All keys that have not expired, in no particular order.
     pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
-        self.tree.range(0).filter_map(|(_, record)| Item::of(record, self.time))
+        let [database] = &self.databases;
+        database.tree.range(0).filter_map(|(_, record)| Item::of(record, self.time))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::kv::store::record::Record;
 const BUILT: usize = 56;
 
 /// Builds a tree from records in order, in time proportional to their number.
-pub(in crate::kv) struct Builder {
+pub(in crate::kv::store) struct Builder {
     /// Finished leaves, each with its first hash.
     leaves: Vec<(u64, Node)>,
     slots: Leaf,
@@ -19,18 +19,18 @@ pub(in crate::kv) struct Builder {
 }
 
 impl Builder {
-    /// Nothing yet.
-    pub(in crate::kv) fn new() -> Self {
+    /// An empty builder.
+    pub(in crate::kv::store) fn new() -> Self {
         Self { leaves: Vec::new(), slots: Leaf::new(), len: 0 }
     }
 
     /// How many records there are.
-    pub(in crate::kv) const fn len(&self) -> usize {
+    pub(in crate::kv::store) const fn len(&self) -> usize {
         self.len
     }
 
     /// Adds a record that must come after all before it; `false`, and nothing done, when it does not.
-    pub(in crate::kv) fn push(&mut self, hash: u64, record: Record) -> bool {
+    pub(in crate::kv::store) fn push(&mut self, hash: u64, record: Record) -> bool {
         if let Some(last) = self.slots.last() {
             if (hash, record.key()) <= (last.hash, last.record.key()) {
                 return false;
@@ -45,7 +45,7 @@ impl Builder {
     }
 
     /// The tree of all records.
-    pub(in crate::kv) fn finish(mut self) -> Tree {
+    pub(in crate::kv::store) fn finish(mut self) -> Tree {
         self.close_leaf();
         let mut level = self.leaves;
         // Only the last leaf may be too small; the levels above are divided evenly.

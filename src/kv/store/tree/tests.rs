@@ -14,7 +14,7 @@ fn put(tree: &mut Tree, hash: u64, key: &[u8], value: &[u8]) -> Option<Vec<u8>> 
     let mut old = None;
     tree.upsert(hash, key, |found| {
         let Some(found) = found else { return Some(record(key, value)) };
-        old = Some(found.value().to_vec());
+        old = Some(found.payload().to_vec());
         *found = record(key, value);
         None
     });
@@ -60,7 +60,7 @@ fn assert_same(tree: &Tree, model: &Model) {
     let mut expected = model.iter();
     for (hash, record) in tree.range(0) {
         let ((h, key), value) = expected.next().unwrap();
-        assert_eq!((hash, record.key(), record.value()), (*h, &key[..], &value[..]));
+        assert_eq!((hash, record.key(), record.payload()), (*h, &key[..], &value[..]));
     }
     assert!(expected.next().is_none());
 }
@@ -83,7 +83,7 @@ fn against_model(seed: u64, keys: u64, hash: fn(u64) -> u64, runs: bool) {
             if rng.chance(1, 4)
                 && let Some(found) = tree.get_mut(h, &k)
             {
-                found.set_value(Meta { version: step, deadline: 0 }, &value, &mut Vec::new());
+                found.set_payload(Meta { version: step, deadline: 0 }, &value, &mut Vec::new());
                 model.insert((h, k), value);
             } else {
                 let old = put(&mut tree, h, &k, &value);
@@ -91,10 +91,10 @@ fn against_model(seed: u64, keys: u64, hash: fn(u64) -> u64, runs: bool) {
             }
         } else {
             let old = tree.remove(h, &k);
-            assert_eq!(old.map(|record| record.value().to_vec()), model.remove(&(h, k)));
+            assert_eq!(old.map(|record| record.payload().to_vec()), model.remove(&(h, k)));
         }
         let other = rng.below(keys);
-        let found = tree.get(hash(other), &key(other)).map(|record| record.value().to_vec());
+        let found = tree.get(hash(other), &key(other)).map(|record| record.payload().to_vec());
         assert_eq!(found, model.get(&(hash(other), key(other))).cloned());
         if rng.chance(1, 2_000) {
             views.push((tree.clone(), model.clone()));
@@ -293,7 +293,7 @@ fn what_remains_is_in_order_and_lets_go_of_what_has_passed() {
             put(&mut tree, *hash, key, b"after");
         }
         let record = remaining.first().unwrap();
-        assert_eq!((record.key(), record.value()), (&key[..], &b"before"[..]));
+        assert_eq!((record.key(), record.payload()), (&key[..], &b"before"[..]));
         remaining.pass();
     }
     assert!(remaining.first().is_none());

@@ -10,15 +10,15 @@ use super::{Leaf, Node, Slot, Tree};
 use crate::kv::store::record::Record;
 
 impl Tree {
-    /// All records in order, each node let go when the last of its records is passed.
-    pub(in crate::kv) fn into_remaining(self) -> Remaining {
+    /// All records in order. Each node is released after its last record.
+    pub(in crate::kv::store) fn into_remaining(self) -> Remaining {
         let mut remaining = Remaining { ahead: alloc::vec![self.root], leaf: None, at: 0 };
         remaining.open();
         remaining
     }
 
     /// The records from `hash` on, in order, with their hashes.
-    pub(in crate::kv) fn range(&self, hash: u64) -> Iter<'_> {
+    pub(in crate::kv::store) fn range(&self, hash: u64) -> Iter<'_> {
         let mut iter = Iter { above: SmallVec::new(), leaf: [].iter() };
         let mut node = &self.root;
         loop {
@@ -40,7 +40,7 @@ impl Tree {
 }
 
 /// Records in order, with their hashes.
-pub(in crate::kv) struct Iter<'a> {
+pub(in crate::kv::store) struct Iter<'a> {
     /// What is still to come at each height.
     above: SmallVec<[slice::Iter<'a, Node>; 8]>,
     leaf: slice::Iter<'a, Slot>,
@@ -65,9 +65,9 @@ impl<'a> Iterator for Iter<'a> {
     }
 }
 
-/// What is still to come of a tree's records, in order. No node of which all has passed is held, nor any above one that has
-/// begun: whoever else has the tree may write there in place again.
-pub(in crate::kv) struct Remaining {
+/// The remaining records of a tree, in order. It holds no finished node and no ancestor of the current
+/// leaf, so that the store can write there in place again.
+pub(in crate::kv::store) struct Remaining {
     /// The nodes behind `leaf`, the next one last.
     ahead: Vec<Node>,
     /// Where the next record is, at `at`; `None` if there is none.
@@ -77,17 +77,17 @@ pub(in crate::kv) struct Remaining {
 
 impl Remaining {
     /// The next record.
-    pub(in crate::kv) fn first(&self) -> Option<&Record> {
+    pub(in crate::kv::store) fn first(&self) -> Option<&Record> {
         self.leaf.as_ref()?.get(self.at).map(|slot| &slot.record)
     }
 
-    /// Goes on to the one after it.
-    pub(in crate::kv) fn pass(&mut self) {
+    /// Advances to the next record.
+    pub(in crate::kv::store) fn pass(&mut self) {
         self.at += 1;
         self.open();
     }
 
-    /// Lets go of a leaf that has passed, and opens the next one.
+    /// Releases a finished leaf, and opens the next one.
     fn open(&mut self) {
         while self.first().is_none() {
             self.leaf = None;

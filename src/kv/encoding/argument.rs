@@ -1,0 +1,270 @@
+//! The types of arguments. Each has one packed form, and a tuple packs its members in order.
+
+use super::float::Extended;
+use super::packing::{Packer, Unpacker};
+use super::words::Words;
+use crate::command::CommandError;
+use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+
+/// An argument of an operation, borrowed from a client's words or from packed bytes.
+pub(crate) trait Argument<'a>: Copy {
+    /// Its packed length, if that is constant.
+    const WIDTH: Option<usize> = None;
+
+    /// The number of packed bytes before its first key, if that is constant. Used to prefetch.
+    const KEY_AT: Option<usize> = None;
+
+    /// Checks Quorate's own limits. This runs after parsing, so the errors of Redis come first.
+    fn check(self) -> Result<(), CommandError> {
+        Ok(())
+    }
+
+    /// About how many bytes to reserve for it. The default fits a tag and a number.
+    fn room(self) -> usize {
+        Self::WIDTH.unwrap_or(1 + Packer::VARINT)
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_>;
+
+    /// Returns `None` for bytes that are cut off, or that no parser produces.
+    fn unpack(from: &mut Unpacker<'a>) -> Option<Self>;
+
+    /// Appends the words that a client would send for it.
+    fn words(self, words: Words) -> Words;
+}
+
+/// A key of at most [`MAX_KEY`] bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Key<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Argument<'a> for Key<'a> {
+    const KEY_AT: Option<usize> = Some(0);
+
+    fn check(self) -> Result<(), CommandError> {
+        if self.0.len() > MAX_KEY { Err(CommandError::KeyTooLong) } else { Ok(()) }
+    }
+
+    fn room(self) -> usize {
+        Packer::room(self.0)
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.bytes(self.0)
+    }
+
+    fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
+        from.key().map(Self)
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.and(self.0)
+    }
+}
+
+/// A value or a pattern of at most [`MAX_VALUE`] bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Blob<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Blob<'a> {
+    /// Checks the limit at once, for the value of an option.
+    pub(crate) fn checked(bytes: &'a [u8]) -> Result<Self, CommandError> {
+        Self(bytes).check().map(|()| Self(bytes))
+    }
+}
+
+impl<'a> Argument<'a> for Blob<'a> {
+    fn check(self) -> Result<(), CommandError> {
+        if self.0.len() > MAX_VALUE { Err(CommandError::ValueTooLong) } else { Ok(()) }
+    }
+
+    fn room(self) -> usize {
+        Packer::room(self.0)
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.bytes(self.0)
+    }
+
+    fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
+        from.value().map(Self)
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.and(self.0)
+    }
+}
+
+impl Argument<'_> for i64 {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.signed(self)
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        from.signed()
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.signed(self)
+    }
+}
+
+impl Argument<'_> for u64 {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.varint(self)
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        from.varint()
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.unsigned(self)
+    }
+}
+
+impl Argument<'_> for Extended {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.raw(&self.to_bytes())
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        Self::from_bytes(from.array()?)
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.and(&self.to_text())
+    }
+}
+
+/// An [`Argument`] that is packed as one byte: a set of flags, or one of a few choices.
+pub(crate) trait Byte: Copy {
+    fn to_byte(self) -> u8;
+
+    /// Returns `None` for a byte that no parser produces.
+    fn from_byte(byte: u8) -> Option<Self>;
+
+    /// Appends the words that a client would send for it.
+    fn show(self, words: Words) -> Words;
+}
+
+impl<T: Byte> Argument<'_> for T {
+    const WIDTH: Option<usize> = Some(1);
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.byte(self.to_byte())
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        Self::from_byte(from.byte()?)
+    }
+
+    fn words(self, words: Words) -> Words {
+        self.show(words)
+    }
+}
+
+impl Byte for bool {
+    fn to_byte(self) -> u8 {
+        self.into()
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        (byte <= 1).then_some(byte == 1)
+    }
+
+    fn show(self, words: Words) -> Words {
+        words.unsigned(self.into())
+    }
+}
+
+impl Argument<'_> for () {
+    const WIDTH: Option<usize> = Some(0);
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to
+    }
+
+    fn unpack(_: &mut Unpacker<'_>) -> Option<Self> {
+        Some(())
+    }
+
+    fn words(self, words: Words) -> Words {
+        words
+    }
+}
+
+/// The `KEY_AT` of a tuple, from the `KEY_AT` and `WIDTH` of each member.
+const fn first_key_at(members: &[(Option<usize>, Option<usize>)]) -> Option<usize> {
+    match members {
+        [(Some(at), _), ..] => Some(*at),
+        [(None, Some(width)), rest @ ..] => match first_key_at(rest) {
+            Some(at) => Some(*width + at),
+            None => None,
+        },
+        [(None, None), ..] | [] => None,
+    }
+}
+
+macro_rules! tuple {
+    ($($member:ident $at:tt),+) => {
+        impl<'a, $($member: Argument<'a>),+> Argument<'a> for ($($member,)+) {
+            const KEY_AT: Option<usize> = first_key_at(&[$(($member::KEY_AT, $member::WIDTH)),+]);
+
+            #[inline]
+            fn check(self) -> Result<(), CommandError> {
+                $(self.$at.check()?;)+
+                Ok(())
+            }
+
+            #[inline]
+            fn room(self) -> usize {
+                0 $(+ self.$at.room())+
+            }
+
+            #[inline]
+            fn pack(self, to: Packer<'_>) -> Packer<'_> {
+                $(let to = self.$at.pack(to);)+
+                to
+            }
+
+            #[inline]
+            fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
+                Some(($($member::unpack(from)?,)+))
+            }
+
+            fn words(self, words: Words) -> Words {
+                $(let words = self.$at.words(words);)+
+                words
+            }
+        }
+    };
+}
+
+tuple!(A 0, B 1);
+tuple!(A 0, B 1, C 2);
+tuple!(A 0, B 1, C 2, D 3);
+tuple!(A 0, B 1, C 2, D 3, E 4);
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+
+    #[test]
+    fn a_tuple_is_its_members_in_order() {
+        let arguments = (true, Key(b"k"), -2_i64, 300_u64, Blob(b"v"));
+        let packed = arguments.pack(Packer::new(&mut BytesMut::new(), 9, arguments.room())).finish();
+        assert_eq!(&packed[..], b"\x09\x01\x01k\x03\xac\x02\x01v");
+        assert_eq!(Argument::unpack(&mut Unpacker::new(&packed[1..])), Some(arguments));
+        assert_eq!(arguments.words(Words::of("X")).0, ["X", "1", "k", "-2", "300", "v"]);
+    }
+
+    #[test]
+    fn a_key_has_a_position_only_behind_members_of_constant_width() {
+        assert_eq!(<(Key<'_>, i64)>::KEY_AT, Some(0));
+        assert_eq!(<(bool, bool, Key<'_>)>::KEY_AT, Some(2));
+        assert_eq!(<(bool, i64, Key<'_>)>::KEY_AT, None);
+        assert_eq!(<(bool, Blob<'_>)>::KEY_AT, None);
+    }
+}

@@ -1,0 +1,91 @@
+//! An argument that repeats to the end of a command.
+
+use core::marker::PhantomData;
+
+use super::argument::Argument;
+use super::packing::{Packer, Unpacker};
+use super::parser::{Parse, Parser};
+use super::words::Words;
+use crate::command::CommandError;
+use crate::kv::limits::MAX_KEYS;
+
+/// At least `MIN` items, packed one after the other without a count. So a list is the last
+/// argument. All items are validated when the list is made, and read again by the iterator.
+#[derive(Clone, Copy)]
+pub(crate) struct List<'a, T, const MIN: usize = 1> {
+    source: Source<'a>,
+    len: usize,
+    item: PhantomData<T>,
+}
+
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Words(Parser<'a>),
+    Packed(Unpacker<'a>),
+}
+
+impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Iterator for List<'a, T, MIN> {
+    type Item = T;
+
+    fn next(&mut self) -> Option<T> {
+        self.len = self.len.checked_sub(1)?;
+        match &mut self.source {
+            Source::Words(args) => args.take().ok(),
+            Source::Packed(from) => T::unpack(from),
+        }
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.len, Some(self.len))
+    }
+}
+
+impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> ExactSizeIterator for List<'a, T, MIN> {}
+
+impl<'a, T: Parse<'a>, const MIN: usize> Parse<'a> for List<'a, T, MIN> {
+    /// Takes all remaining words. The command's arity guarantees `MIN`.
+    fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
+        let mut list = Self { source: Source::Words(*args), len: 0, item: PhantomData };
+        while !args.is_empty() {
+            T::parse(args)?;
+            list.len += 1;
+        }
+        Ok(list)
+    }
+}
+
+impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Argument<'a> for List<'a, T, MIN> {
+    const KEY_AT: Option<usize> = T::KEY_AT;
+
+    fn check(mut self) -> Result<(), CommandError> {
+        if T::KEY_AT.is_some() && self.len > MAX_KEYS {
+            return Err(CommandError::TooManyKeys);
+        }
+        self.try_for_each(T::check)
+    }
+
+    /// Exact for a list that was unpacked: frozen costs depend on that.
+    fn room(self) -> usize {
+        match self.source {
+            Source::Words(_) => self.map(T::room).sum(),
+            Source::Packed(from) => from.rest().len(),
+        }
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        self.fold(to, |to, item| item.pack(to))
+    }
+
+    fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
+        let mut list = Self { source: Source::Packed(*from), len: 0, item: PhantomData };
+        while !from.rest().is_empty() {
+            T::unpack(from)?;
+            list.len += 1;
+        }
+        (list.len >= MIN).then_some(list)
+    }
+
+    fn words(self, words: Words) -> Words {
+        self.fold(words, |words, item| item.words(words))
+    }
+}

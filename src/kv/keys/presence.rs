@@ -1,0 +1,126 @@
+//! DEL, EXISTS and TYPE, and the versions of keys for WATCH.
+
+use alloc::vec::Vec;
+
+use crate::command::{CommandInfo, Group, KeyPositions, KeyUse, READ_FAST, WRITE, WRITE_FAST, command};
+use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Db, DbMut};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("del", -2, WRITE, KeyPositions::ALL, positional::<Del>)
+        .using(KeyUse::Blind)
+        .docs(Group::Generic, "1.0.0", "Delete a key")
+        .complexity("O(N) where N is the number of keys that will be removed."),
+    command("exists", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
+        .using(KeyUse::Blind)
+        .docs(Group::Generic, "1.0.0", "Determine if a key exists")
+        .complexity("O(N) where N is the number of keys to check."),
+    command("touch", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
+        .using(KeyUse::Blind)
+        .docs(Group::Generic, "3.2.1", "Count the keys that exist; no access times are kept")
+        .complexity("O(N) where N is the number of keys that will be touched."),
+    command("type", 2, READ_FAST, KeyPositions::ONE, positional::<Type>)
+        .using(KeyUse::Blind)
+        .docs(Group::Generic, "1.0.0", "Determine the type stored at key"),
+    command("unlink", -2, WRITE_FAST, KeyPositions::ALL, positional::<Del>)
+        .using(KeyUse::Blind)
+        .docs(Group::Generic, "4.0.0", "Delete keys; the same as DEL")
+        .complexity("O(N) where N is the number of keys that will be removed."),
+];
+
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<Del>(), Row::read::<Exists>(), Row::read::<Type>(), Row::read::<Versions>()],
+    #[cfg(test)]
+    examples: &["del a b", "exists a b", "touch a b", "type k", "unlink a b"],
+};
+
+struct Del;
+
+impl Operation for Del {
+    const OPCODE: u8 = 0x05;
+    const NAME: &'static str = "DEL";
+    type Arguments<'a> = Keys<'a>;
+
+    /// A removed value is read, to subtract its digest.
+    fn cost<'a>(meter: &mut Meter<'a>, mut keys: Keys<'a>) -> u64 {
+        let finding = keys.len() as u64 * STORE;
+        // Beyond the limit, the exact sum does not matter.
+        let sum =
+            keys.try_fold(finding, |sum, Key(key)| (sum <= MOST).then(|| sum + copying(meter.len(key))));
+        sum.unwrap_or(MOST + 1)
+    }
+}
+
+impl Write for Del {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::count(out, keys.filter(|Key(key)| db.delete(key)).count());
+        Ok(())
+    }
+}
+
+struct Exists;
+
+impl Operation for Exists {
+    const OPCODE: u8 = 0x84;
+    const NAME: &'static str = "EXISTS";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        keys.len() as u64 * FIND
+    }
+}
+
+impl Read for Exists {
+    fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::count(out, keys.filter(|Key(key)| db.get(key).is_some()).count());
+        Ok(())
+    }
+}
+
+struct Type;
+
+impl Operation for Type {
+    const OPCODE: u8 = 0x94;
+    const NAME: &'static str = "TYPE";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, _: Key<'a>) -> u64 {
+        FIND
+    }
+}
+
+impl Read for Type {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::simple(out, db.get(key).map_or("none", |entry| entry.value().type_name()).as_bytes());
+        Ok(())
+    }
+}
+
+/// The versions of keys, with 0 for a key that does not exist. The gateway sends it for WATCH.
+pub(crate) struct Versions;
+
+impl Operation for Versions {
+    const OPCODE: u8 = 0x89;
+    const NAME: &'static str = "WATCH";
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        keys.len() as u64 * FIND
+    }
+}
+
+impl Read for Versions {
+    fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::array(out, keys.len());
+        keys.for_each(|Key(key)| reply::integer(out, i64::try_from(db.version(key)).unwrap_or(i64::MAX)));
+        Ok(())
+    }
+}

@@ -1,0 +1,135 @@
+//! RENAME, RENAMENX and COPY.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{
+    CommandError, CommandInfo, GROW, Group, KeyPositions, KeyUse, WRITE, WRITE_FAST, command,
+};
+use crate::kv::encoding::meter::{STORE, copying};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Classes, DbMut};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("copy", -3, GROW, KeyPositions::TWO, copy)
+        .using(KeyUse::Copy)
+        .docs(Group::Generic, "6.2.0", "Copy a key")
+        .complexity("O(N) where N is the length of the value."),
+    command("rename", 3, WRITE, KeyPositions::TWO, |args, space| rename(false, args, space))
+        .using(KeyUse::Move)
+        .docs(Group::Generic, "1.0.0", "Rename a key"),
+    command("renamenx", 3, WRITE_FAST, KeyPositions::TWO, |args, space| rename(true, args, space))
+        .using(KeyUse::Move)
+        .docs(Group::Generic, "1.0.0", "Rename a key, only if the new key does not exist"),
+];
+
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<Rename>(), Row::growing::<CopyKey>()],
+    #[cfg(test)]
+    examples: &["copy a b", "copy a b replace db 0", "rename a b", "renamenx a b"],
+};
+
+struct Rename;
+
+impl Operation for Rename {
+    const OPCODE: u8 = 0x14;
+    const NAME: &'static str = "RENAME";
+    /// Whether the new name must be free, the old name, and the new one.
+    type Arguments<'a> = (bool, Key<'a>, Key<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, Key(from), Key(to)): Self::Arguments<'a>) -> u64 {
+        let len = meter.len(from);
+        meter.writes(to, len);
+        2 * STORE + 2 * copying(len)
+    }
+
+    fn words((only_new, from, to): Self::Arguments<'_>) -> Words {
+        (from, to).words(Words::of(if only_new { "RENAMENX" } else { Self::NAME }))
+    }
+}
+
+impl Write for Rename {
+    fn run(
+        db: &mut DbMut<'_>,
+        (only_new, Key(from), Key(to)): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        db.get(from).ok_or(CommandError::Text("ERR no such key"))?;
+        let stays = from == to || only_new && db.get(to).is_some();
+        if !stays {
+            db.rename(from, to);
+            db.notify(Classes::GENERIC, "rename_from", from);
+            db.notify(Classes::GENERIC, "rename_to", to);
+        }
+        if only_new {
+            reply::count(out, usize::from(!stays));
+        } else {
+            reply::ok(out);
+        }
+        Ok(())
+    }
+}
+
+struct CopyKey;
+
+impl Operation for CopyKey {
+    const OPCODE: u8 = 0x15;
+    const NAME: &'static str = "COPY";
+    /// Whether an existing key is replaced, the source, and the destination.
+    type Arguments<'a> = (bool, Key<'a>, Key<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, arguments: Self::Arguments<'a>) -> u64 {
+        Rename::cost(meter, arguments)
+    }
+
+    fn words((replace, from, to): Self::Arguments<'_>) -> Words {
+        (from, to).words(Words::of(Self::NAME)).flag(replace, "REPLACE")
+    }
+}
+
+impl Write for CopyKey {
+    fn run(
+        db: &mut DbMut<'_>,
+        (replace, Key(from), Key(to)): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        let is_copied = (replace || db.get(to).is_none()) && db.copy(from, to);
+        if is_copied {
+            db.notify(Classes::GENERIC, "copy_to", to);
+        }
+        reply::count(out, usize::from(is_copied));
+        Ok(())
+    }
+}
+
+fn rename(only_new: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (from, to) = Parser::new(args).take()?;
+    Rename::encode((only_new, from, to), space)
+}
+
+/// `COPY source destination [DB destination-db] [REPLACE]`
+fn copy(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (mut args, mut replace) = (Parser::new(args), false);
+    let (from, to) = args.take()?;
+    while !args.is_empty() {
+        if args.flag("REPLACE") {
+            replace = true;
+        } else if args.flag("DB") {
+            let number = i32::try_from(args.take::<i64>()?).map_err(|_| CommandError::NotInt32)?;
+            // The opcode has no destination database.
+            if number != 0 {
+                return Err(CommandError::Database);
+            }
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    if from == to {
+        return Err(CommandError::SameKey);
+    }
+    CopyKey::encode((replace, from, to), space)
+}

@@ -1,0 +1,133 @@
+//! GET, GETDEL and GETEX: commands that return a whole string.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{CommandInfo, Group, KeyPositions, READ_FAST, WRITE_FAST, command};
+use crate::kv::encoding::meter::{FIND, STORE, copying};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Db, DbMut, Entry};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("get", 2, READ_FAST, KeyPositions::ONE, positional::<Get>)
+        .docs(Group::String, "1.0.0", "Get the value of a key"),
+    command("getdel", 2, WRITE_FAST, KeyPositions::ONE, positional::<GetDel>)
+        .docs(Group::String, "6.2.0", "Get the value of a key and delete the key"),
+    command("getex", -2, WRITE_FAST, KeyPositions::ONE, getex)
+        .docs(Group::String, "6.2.0", "Get the value of a key and optionally set its expiration"),
+];
+
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::read::<Get>(), Row::write::<GetDel>(), Row::write::<GetEx>()],
+    #[cfg(test)]
+    examples: &["get k", "getdel k", "getex k", "getex k persist", "getex k exat 5"],
+};
+
+pub(crate) struct Get;
+
+impl Operation for Get {
+    const OPCODE: u8 = 0x81;
+    const NAME: &'static str = "GET";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
+        FIND + copying(meter.len(key))
+    }
+
+    fn work(_: Db<'_>, _: &[u8]) -> u64 {
+        FIND
+    }
+}
+
+impl Read for Get {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::bulk_or_null(out, db.string(key)?);
+        Ok(())
+    }
+}
+
+impl Get {
+    /// Returns the reply if the value is long, and appends it otherwise.
+    pub(crate) fn run_or_share(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Option<Bytes> {
+        let entry = db.get(key);
+        let shared = entry.and_then(Entry::shared_reply);
+        if shared.is_none() {
+            match entry.map(Entry::string).transpose() {
+                Ok(value) => reply::bulk_or_null(out, value),
+                Err(error) => error.reply(out),
+            }
+        }
+        shared
+    }
+}
+
+struct GetDel;
+
+impl Operation for GetDel {
+    const OPCODE: u8 = 0x03;
+    const NAME: &'static str = "GETDEL";
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
+        STORE + copying(meter.len(key))
+    }
+}
+
+impl Write for GetDel {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::bulk_or_null(out, db.string(key)?);
+        db.delete(key);
+        Ok(())
+    }
+}
+
+/// GETEX with an option.
+struct GetEx;
+
+impl Operation for GetEx {
+    const OPCODE: u8 = 0x09;
+    const NAME: &'static str = "GETEX";
+    type Arguments<'a> = (Lifetime, Key<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, Key(key)): Self::Arguments<'a>) -> u64 {
+        STORE + copying(meter.len(key))
+    }
+
+    fn is_valid((lifetime, _): Self::Arguments<'_>) -> bool {
+        lifetime != Lifetime::Kept
+    }
+
+    fn words((lifetime, key): Self::Arguments<'_>) -> Words {
+        (key, lifetime).words(Words::of(Self::NAME)).flag(lifetime == Lifetime::Forever, "PERSIST")
+    }
+}
+
+impl Write for GetEx {
+    fn run(db: &mut DbMut<'_>, (lifetime, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let entry = db.get(key);
+        reply::bulk_or_null(out, entry.map(Entry::string).transpose()?);
+        if entry.is_some_and(|entry| entry.deadline() != 0 || lifetime.is_limited()) {
+            db.set_deadline(key, lifetime.deadline(db, 0));
+        }
+        Ok(())
+    }
+}
+
+/// `GETEX key [EX seconds | PX … | EXAT … | PXAT … | PERSIST]`. Without an option it is GET.
+fn getex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (mut args, mut time) = (Parser::new(args), LifetimeOption::default());
+    let key = args.take()?;
+    while time.take(&mut args, LifetimeOption::PERSIST)? {}
+    args.end()?;
+    match time.lifetime("getex")? {
+        Some(lifetime) => GetEx::encode((lifetime, key), space),
+        None => Get::encode(key, space),
+    }
+}
