@@ -64,8 +64,9 @@ pub use words::{Words, pack_read, pack_write, packed};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::command::is_same;
 use crate::command::{CommandInfo, KeyPositions};
-use crate::gateway::{Commands, Service, is_reserved, is_same};
+use crate::gateway::{Commands, Service, is_reserved};
 use crate::time::Millis;
 
 /// A state with commands. See [the module](self).

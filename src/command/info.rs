@@ -1,10 +1,14 @@
-//! A row of the table of commands, for the parser and for COMMAND.
+//! The row of a command.
+
+use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::error::CommandError;
-use super::keys::KeyUse;
-use crate::codec::resp::parse_integer;
+use super::flags::{Categories, Flag, Group, READ, WRITE};
+use super::keys::{KeyAccess, KeyPositions, KeySpec};
+use super::syntax::{self, Argument};
+use crate::pubsub::Scope;
 
 /// A valid, encoded command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,13 +22,13 @@ pub enum Call {
 /// A command, as COMMAND and COMMAND DOCS describe it.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandInfo {
-    /// The name in lower case.
+    /// The name in lower case. That of a subcommand has the form `client|list`.
     pub name: &'static str,
     /// The number of arguments, which includes the name. If negative, the minimum.
     pub arity: i32,
     /// Redis's flags: `write` or `readonly`, `denyoom`, `fast`.
     pub flags: &'static [&'static str],
-    /// Which arguments are keys.
+    /// Which arguments are keys, as far as positions can say it.
     pub keys: KeyPositions,
     /// The group in Redis's documentation.
     pub group: Group,
@@ -35,7 +39,17 @@ pub struct CommandInfo {
     /// The time complexity.
     pub complexity: &'static str,
     pub(crate) pack: Pack,
-    pub(crate) key_use: KeyUse,
+    /// How it uses `keys`. By default it reveals their values, and a write changes them.
+    access: Option<KeyAccess>,
+    /// If there are any, they replace `keys` and `access`.
+    key_specs: &'static [KeySpec],
+    /// The scope of its channels, and how many of its first arguments are channels.
+    pub(crate) channels: Option<(Scope, usize)>,
+    /// Those that its flags and its group do not imply.
+    categories: Categories,
+    pub(crate) subcommands: &'static [CommandInfo],
+    /// Its arguments, in the notation of [`with_arguments`](Self::with_arguments).
+    syntax: &'static str,
     pub(crate) needs: Needs,
     pub(crate) level: u64,
 }
@@ -48,83 +62,61 @@ pub type Pack = fn(&[Bytes], &mut BytesMut) -> Result<Call, CommandError>;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Needs {
     Nothing,
-    /// It chooses, and a state machine has no random numbers.
+    /// It chooses at random, and a state machine has no random numbers.
     RandomNumber,
     /// Its reply may have to come in pieces.
     Pieces,
+    /// It is HELP, which the gateway answers from the rows.
+    Help,
 }
 
-/// Which arguments of a command are keys. Its name is argument 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyPositions {
-    /// The position of the first key, or 0 if there is none.
-    pub first: i32,
-    /// The position of the last possible key. -1 is the last argument.
-    pub last: i32,
-    /// The distance between two keys.
-    pub step: i32,
-    /// Whether the argument before the first key is the number of keys. Other arguments can then
-    /// follow the keys.
-    pub are_counted: bool,
+/// The row of a command of the store. [`docs`](CommandInfo::docs) adds its description.
+pub(crate) const fn command(
+    name: &'static str,
+    arity: i32,
+    flags: &'static [&'static str],
+    keys: KeyPositions,
+    pack: Pack,
+) -> CommandInfo {
+    CommandInfo { keys, pack, ..describe(name, arity, flags, "", "") }
 }
 
-impl KeyPositions {
-    /// For a command without keys.
-    pub const NONE: Self = Self { first: 0, last: 0, step: 0, are_counted: false };
-    /// For a command whose arguments are all keys.
-    pub const ALL: Self = Self { first: 1, last: -1, step: 1, are_counted: false };
-
-    pub(crate) const ONE: Self = Self { last: 1, ..Self::ALL };
-    pub(crate) const TWO: Self = Self { last: 2, ..Self::ALL };
-    pub(crate) const PAIRS: Self = Self { step: 2, ..Self::ALL };
-    pub(crate) const COUNTED_PAIRS: Self = Self { first: 2, are_counted: true, ..Self::PAIRS };
-
-    /// The keys in `args`, whose first element is the name of the command.
-    pub fn among(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> + use<'_> {
-        let position = |at: i32| match usize::try_from(at) {
-            Ok(at) => at,
-            Err(_) => args.len().saturating_sub(at.unsigned_abs() as usize),
-        };
-        let (first, last) = (position(self.first), position(self.last));
-        let told = args.get(first.saturating_sub(1)).filter(|_| self.are_counted);
-        let most = told.map_or(usize::MAX, |count| {
-            parse_integer(count).and_then(|count| usize::try_from(count).ok()).unwrap_or_default()
-        });
-        let keys = if first == 0 { None } else { args.get(first..) };
-        let keys = keys.unwrap_or_default().iter().take((last + 1).saturating_sub(first));
-        keys.step_by(position(self.step).max(1)).take(most)
+/// The row of a command that has no encoding and no keys, unless they are added.
+pub(crate) const fn describe(
+    name: &'static str,
+    arity: i32,
+    flags: &'static [&'static str],
+    syntax: &'static str,
+    summary: &'static str,
+) -> CommandInfo {
+    CommandInfo {
+        name,
+        arity,
+        flags,
+        keys: KeyPositions::NONE,
+        group: Group::Server,
+        summary,
+        since: "",
+        complexity: "O(1)",
+        // The error would repeat further arguments, which may be passwords.
+        pack: |args, _| Err(CommandError::unknown(args.get(..1).unwrap_or_default())),
+        access: None,
+        key_specs: &[],
+        channels: None,
+        categories: Categories::NONE,
+        subcommands: &[],
+        syntax,
+        needs: Needs::Nothing,
+        level: 0,
     }
 }
 
-/// The groups of commands in Redis's documentation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Group {
-    /// Commands for single bits of a string.
-    Bitmap,
-    /// Commands for keys of any type.
-    Generic,
-    /// Commands for the whole database.
-    Server,
-    /// Commands for strings.
-    String,
-    /// Commands of other state machines than Redis's.
-    Module,
+/// The row of a container's HELP.
+pub(crate) const fn help(name: &'static str) -> CommandInfo {
+    describe(name, 2, &["loading", "stale"], "", "Prints this help.").needing(Needs::Help)
 }
 
-impl Group {
-    /// The name of the group in Redis.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Bitmap => "bitmap",
-            Self::Generic => "generic",
-            Self::Server => "server",
-            Self::String => "string",
-            Self::Module => "module",
-        }
-    }
-}
-
+/// Builds a row.
 impl CommandInfo {
     /// A command of your own that may change data. `arity` is the number of its arguments, which
     /// includes its name; if negative, the minimum. `pack` checks and encodes them: use
@@ -135,7 +127,7 @@ impl CommandInfo {
 
     /// A command of your own that changes no data, as [`write`](Self::write).
     pub const fn read(name: &'static str, arity: i32, pack: Pack) -> Self {
-        Self { group: Group::Module, ..command(name, arity, READ, KeyPositions::NONE, pack) }
+        Self::write(name, arity, pack).with_flags(READ)
     }
 
     /// Says which arguments are keys, for clients of a Redis Cluster and for users' key patterns.
@@ -143,9 +135,25 @@ impl CommandInfo {
         Self { keys, ..self }
     }
 
+    /// Says how each key is found and used, where [`with_keys`](Self::with_keys) is not exact enough. Users'
+    /// key patterns and COMMAND GETKEYS then follow these.
+    pub const fn with_key_specs(self, key_specs: &'static [KeySpec]) -> Self {
+        Self { key_specs, ..self }
+    }
+
     /// Describes the command in one line, for COMMAND DOCS.
     pub const fn with_summary(self, summary: &'static str) -> Self {
         Self { summary, ..self }
+    }
+
+    /// Describes the arguments after the name, for COMMAND DOCS and so for the hints of redis-cli. It checks
+    /// no call.
+    ///
+    /// A word in capitals stands for itself. Any other is a string, or has its type after a colon: `key`,
+    /// `int`, `float`, `time` or `pattern`. The word `key` is a key. `[…]` is optional, `(…)` groups, `|`
+    /// separates alternatives, and `...` repeats: `key [NX|XX] [EX seconds:int] (field value)...`.
+    pub const fn with_arguments(self, syntax: &'static str) -> Self {
+        Self { syntax, ..self }
     }
 
     /// Refuses the command until the cluster was raised to this
@@ -154,19 +162,49 @@ impl CommandInfo {
         Self { level, ..self }
     }
 
-    /// The level to which a cluster must be raised before the command may be used.
-    pub const fn level(&self) -> u64 {
-        self.level
+    pub(crate) const fn docs(self, group: Group, since: &'static str, summary: &'static str) -> Self {
+        Self { summary, ..self.since(group, since) }
     }
 
-    pub(crate) const fn using(self, key_use: KeyUse) -> Self {
-        Self { key_use, ..self }
+    pub(crate) const fn since(self, group: Group, since: &'static str) -> Self {
+        Self { group, since, ..self }
+    }
+
+    pub(crate) const fn complexity(self, complexity: &'static str) -> Self {
+        Self { complexity, ..self }
+    }
+
+    pub(crate) const fn with_flags(self, flags: &'static [&'static str]) -> Self {
+        Self { flags, ..self }
+    }
+
+    pub(crate) const fn packed_by(self, pack: Pack) -> Self {
+        Self { pack, ..self }
+    }
+
+    pub(crate) const fn using(self, access: KeyAccess) -> Self {
+        Self { access: Some(access), ..self }
+    }
+
+    pub(crate) const fn with_channels(self, scope: Scope, count: usize) -> Self {
+        Self { channels: Some((scope, count)), ..self }
+    }
+
+    pub(crate) const fn also_in(self, categories: Categories) -> Self {
+        Self { categories: self.categories.and(categories), ..self }
+    }
+
+    pub(crate) const fn containing(self, subcommands: &'static [Self]) -> Self {
+        Self { subcommands, ..self }
     }
 
     pub(crate) const fn needing(self, needs: Needs) -> Self {
         Self { needs, ..self }
     }
+}
 
+/// Reads a row.
+impl CommandInfo {
     /// Checks the arguments, whose first is the name, and encodes the command for a cluster at `level`. Every
     /// command passes here, whoever sends it. `space` is kept between calls, so that many small commands
     /// share an allocation.
@@ -176,72 +214,70 @@ impl CommandInfo {
         level: u64,
         space: &mut BytesMut,
     ) -> Result<Call, CommandError> {
-        if self.level > level {
-            return Err(CommandError::TooNew(self.name));
-        }
+        self.check_level(level)?;
         if self.takes(args.len()) { (self.pack)(args, space) } else { Err(CommandError::Arity(self.name)) }
+    }
+
+    /// The level to which a cluster must be raised before the command may be used.
+    pub const fn level(&self) -> u64 {
+        self.level
+    }
+
+    pub(crate) const fn check_level(&self, level: u64) -> Result<(), CommandError> {
+        if self.level > level { Err(CommandError::TooNew(self.name)) } else { Ok(()) }
     }
 
     /// Whether the command accepts `args` arguments, which include its name.
     pub fn takes(&self, args: usize) -> bool {
-        is_arity(self.arity, args)
+        let count = self.arity.unsigned_abs() as usize;
+        if self.arity < 0 { args >= count } else { args == count }
     }
 
-    pub(crate) const fn docs(self, group: Group, since: &'static str, summary: &'static str) -> Self {
-        Self { group, since, summary, ..self }
+    /// The name of the command, and that of the subcommand if the row is one.
+    pub(crate) fn names(&self) -> (&'static str, Option<&'static str>) {
+        // A service may have any name for its command, and has no subcommands.
+        let split = self.name.split_once('|').filter(|_| self.group != Group::Module);
+        split.map_or((self.name, None), |(container, own)| (container, Some(own)))
     }
 
-    pub(crate) const fn complexity(self, complexity: &'static str) -> Self {
-        Self { complexity, ..self }
+    pub(crate) fn has(&self, flag: Flag) -> bool {
+        self.flags.contains(&flag.name())
+    }
+
+    /// Its ACL categories. Most follow from its flags, as in Redis.
+    pub(crate) fn categories(&self) -> Categories {
+        let mut all =
+            self.categories.and(if self.has(Flag::Fast) { Categories::FAST } else { Categories::SLOW });
+        // EVAL and ONCE only carry other commands, which are checked by themselves.
+        let is_carrier = all.contain(Categories::SCRIPTING) || all.contain(Categories::CONNECTION);
+        if self.has(Flag::Write) && !is_carrier {
+            all = all.and(Categories::WRITE).and(self.group.category());
+        } else if self.has(Flag::Readonly) && !is_carrier {
+            all = all.and(Categories::READ).and(self.group.category());
+        }
+        if self.has(Flag::Admin) {
+            all = all.and(Categories::ADMIN).and(Categories::DANGEROUS);
+        }
+        if self.has(Flag::Pubsub) { all.and(Categories::PUBSUB) } else { all }
+    }
+
+    pub(crate) fn key_specs(&self) -> impl Iterator<Item = KeySpec> + use<> {
+        let by_flags =
+            || if self.has(Flag::Write) { KeyAccess::RW_ACCESS_UPDATE } else { KeyAccess::RO_ACCESS };
+        let only = (self.key_specs.is_empty() && self.keys.first != 0)
+            .then(|| KeySpec::new(self.keys, self.access.unwrap_or_else(by_flags)));
+        only.into_iter().chain(self.key_specs.iter().copied())
+    }
+
+    /// The keys among `args`, each with its use.
+    pub(crate) fn keys_in<'a>(
+        &self,
+        args: &'a [Bytes],
+    ) -> impl Iterator<Item = (&'a Bytes, KeyAccess)> + use<'a> {
+        self.key_specs().flat_map(move |spec| spec.among(args))
+    }
+
+    pub(crate) fn arguments(&self) -> Vec<Argument> {
+        syntax::parse(self.syntax)
     }
 }
-
-/// No command's name is longer.
-const LONGEST_NAME: usize = 24;
-
-/// Where the row of this name, in any case, stands in a table in the order of names.
-pub(crate) fn position_by_name<T>(table: &[T], name: &[u8], name_of: impl Fn(&T) -> &str) -> Option<usize> {
-    let mut space = [0; LONGEST_NAME];
-    let lower = space.get_mut(..name.len())?;
-    lower.copy_from_slice(name);
-    lower.make_ascii_lowercase();
-    table.binary_search_by(|row| name_of(row).as_bytes().cmp(lower)).ok()
-}
-
-/// Whether `args` arguments, the name among them, are what `arity` asks for: so many, or at least so many if it is negative.
-pub(crate) const fn is_arity(arity: i32, args: usize) -> bool {
-    let count = arity.unsigned_abs() as usize;
-    if arity < 0 { args >= count } else { args == count }
-}
-
-/// A row. What COMMAND says of it is added by [`docs`](CommandInfo::docs).
-pub(crate) const fn command(
-    name: &'static str,
-    arity: i32,
-    flags: &'static [&'static str],
-    keys: KeyPositions,
-    pack: Pack,
-) -> CommandInfo {
-    CommandInfo {
-        name,
-        arity,
-        flags,
-        keys,
-        group: Group::String,
-        summary: "",
-        since: "",
-        complexity: "O(1)",
-        pack,
-        key_use: KeyUse::Value,
-        needs: Needs::Nothing,
-        level: 0,
-    }
-}
-
-pub(crate) const READ: &[&str] = &["readonly"];
-pub(crate) const READ_FAST: &[&str] = &["readonly", "fast"];
-pub(crate) const WRITE: &[&str] = &["write"];
-pub(crate) const WRITE_FAST: &[&str] = &["write", "fast"];
-pub(crate) const GROW: &[&str] = &["write", "denyoom"];
-pub(crate) const GROW_FAST: &[&str] = &["write", "denyoom", "fast"];
-pub(crate) const GROW_COUNTED: &[&str] = &["write", "denyoom", "movablekeys"];

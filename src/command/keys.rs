@@ -1,8 +1,50 @@
-//! What a command does with each of its keys, for the ACL rules `%R~` and `%W~`.
+//! Where the keys of a command are, and what it does with each: Redis's key specifications.
 
 use bytes::Bytes;
 
-use super::info::CommandInfo;
+use crate::codec::resp::parse_integer;
+
+/// Which arguments of a command are keys. Its name is argument 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyPositions {
+    /// The position of the first key, or 0 if there is none.
+    pub first: i32,
+    /// The position of the last possible key. -1 is the last argument.
+    pub last: i32,
+    /// The distance between two keys.
+    pub step: i32,
+    /// Whether the argument before the first key is the number of keys. Other arguments can then
+    /// follow the keys.
+    pub are_counted: bool,
+}
+
+impl KeyPositions {
+    /// For a command without keys.
+    pub const NONE: Self = Self { first: 0, last: 0, step: 0, are_counted: false };
+    /// For a command whose arguments are all keys.
+    pub const ALL: Self = Self { first: 1, last: -1, step: 1, are_counted: false };
+
+    pub(crate) const ONE: Self = Self { last: 1, ..Self::ALL };
+    pub(crate) const TWO: Self = Self { last: 2, ..Self::ALL };
+    pub(crate) const PAIRS: Self = Self { step: 2, ..Self::ALL };
+    pub(crate) const COUNTED_PAIRS: Self = Self { first: 2, are_counted: true, ..Self::PAIRS };
+
+    /// The keys in `args`, whose first element is the name of the command.
+    pub fn among(self, args: &[Bytes]) -> impl Iterator<Item = &Bytes> + use<'_> {
+        let position = |at: i32| match usize::try_from(at) {
+            Ok(at) => at,
+            Err(_) => args.len().saturating_sub(at.unsigned_abs() as usize),
+        };
+        let (first, last) = (position(self.first), position(self.last));
+        let count = args.get(first.saturating_sub(1)).filter(|_| self.are_counted);
+        let most = count.map_or(usize::MAX, |count| {
+            parse_integer(count).and_then(|count| usize::try_from(count).ok()).unwrap_or_default()
+        });
+        let keys = if first == 0 { None } else { args.get(first..) };
+        let keys = keys.unwrap_or_default().iter().take((last + 1).saturating_sub(first));
+        keys.step_by(position(self.step).max(1)).take(most)
+    }
+}
 
 /// The rights that a command needs for a key, or that a pattern grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -19,40 +61,108 @@ impl Rights {
     }
 }
 
-/// How a command uses its keys, by the key specifications of Redis.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum KeyUse {
-    /// It reveals their values, and changes them if it is a write.
-    Value,
-    /// It reveals no value, and changes them if it is a write.
-    Blind,
-    /// Like `Blind`, unless an option from this position on returns or compares the value.
-    BlindWithoutOptions(usize),
-    /// It reads the first key and writes the second.
-    Copy,
-    /// Like `Copy`, and it removes the first key.
-    Move,
+/// What a command does with a key. A user needs the right to read (`%R~`) for `access`, and the right to
+/// write (`%W~`) for `update`, `insert` and `delete`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyAccess {
+    /// Redis's flags, separated by spaces.
+    flags: &'static str,
+    pub(crate) rights: Rights,
 }
 
-impl CommandInfo {
-    /// The keys among `args`, with the rights that the command needs for each.
-    pub(crate) fn keys_with_rights<'a>(
-        &self,
-        args: &'a [Bytes],
-    ) -> impl Iterator<Item = (&'a Bytes, Rights)> {
-        let reveals = |option: &Bytes| {
-            ["get", "ifeq", "ifne"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()))
+impl KeyAccess {
+    /// Reads only facts about the value, such as its length.
+    pub const RO: Self = Self::of("RO", false, false);
+    /// Returns the value, or something that is computed from it.
+    pub const RO_ACCESS: Self = Self::of("RO access", true, false);
+    /// Changes the value, and reveals nothing of it.
+    pub const RW_UPDATE: Self = Self::of("RW update", false, true);
+    /// Adds to the value, and reveals nothing of it.
+    pub const RW_INSERT: Self = Self::of("RW insert", false, true);
+    /// Changes the value, and reveals it.
+    pub const RW_ACCESS_UPDATE: Self = Self::of("RW access update", true, true);
+    /// Removes the value or a part of it, and reveals it.
+    pub const RW_ACCESS_DELETE: Self = Self::of("RW access delete", true, true);
+    /// Replaces the value.
+    pub const OW_UPDATE: Self = Self::of("OW update", false, true);
+    /// Creates the key if it is missing.
+    pub const OW_INSERT: Self = Self::of("OW insert", false, true);
+    /// Removes the key.
+    pub const RM_DELETE: Self = Self::of("RM delete", false, true);
+    /// The argument is no key, but cluster clients route by it.
+    pub(crate) const NOT_KEY: Self = Self::of("not_key", false, false);
+
+    const fn of(flags: &'static str, read: bool, write: bool) -> Self {
+        Self { flags, rights: Rights { read, write } }
+    }
+
+    pub(crate) fn flags(self) -> impl Iterator<Item = &'static str> {
+        self.flags.split(' ')
+    }
+}
+
+/// Some keys of a command, and how it uses them. A command needs several if it treats its keys differently.
+#[derive(Debug, Clone, Copy)]
+pub struct KeySpec {
+    pub(crate) positions: KeyPositions,
+    /// The word that counts as argument 0, and the position from which it is searched.
+    pub(crate) keyword: Option<(&'static str, u16)>,
+    /// The keys are only the first of so many equal parts of the arguments. 0 for all.
+    pub(crate) limit: u16,
+    pub(crate) access: KeyAccess,
+    pub(crate) variable: Option<fn(&[Bytes]) -> KeyAccess>,
+}
+
+impl KeySpec {
+    /// The keys at these positions.
+    pub const fn new(positions: KeyPositions, access: KeyAccess) -> Self {
+        Self { positions, keyword: None, limit: 0, access, variable: None }
+    }
+
+    /// The one key at this position.
+    pub const fn at(position: i32, access: KeyAccess) -> Self {
+        Self::new(KeyPositions { first: position, last: position, ..KeyPositions::ALL }, access)
+    }
+
+    /// Counts the positions from the first `keyword` that stands at position `from` or later. The keys are
+    /// the first of `parts` equal parts of the arguments after it: 2 for the `STREAMS` of Redis's XREAD.
+    pub const fn after(self, keyword: &'static str, from: u16, parts: u16) -> Self {
+        Self { keyword: Some((keyword, from)), limit: if parts > 1 { parts } else { 0 }, ..self }
+    }
+
+    /// Lets the options of a call decide how it uses the keys.
+    pub(crate) const fn varying(self, access: fn(&[Bytes]) -> KeyAccess) -> Self {
+        Self { variable: Some(access), ..self }
+    }
+
+    /// The keys among `args`, each with its use.
+    pub(super) fn among(self, args: &[Bytes]) -> impl Iterator<Item = (&Bytes, KeyAccess)> {
+        let access = self.variable.map_or(self.access, |access| access(args));
+        let start = self.keyword.map_or(Some(0), |(keyword, from)| {
+            (from.into()..args.len()).find(|&at| args[at].eq_ignore_ascii_case(keyword.as_bytes()))
+        });
+        let args = start.and_then(|start| args.get(start..)).unwrap_or_default();
+        let most = args.len().saturating_sub(1).checked_div(self.limit.into()).unwrap_or(usize::MAX);
+        self.positions.among(args).take(most).map(move |key| (key, access))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+
+    #[test]
+    fn keys_are_found_after_a_keyword() {
+        let keys = |spec: KeySpec, line: &'static str| {
+            let args: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            spec.among(&args).flat_map(|(key, _)| key.to_vec()).collect::<Vec<_>>()
         };
-        let write = self.flags.contains(&"write");
-        self.keys.among(args).enumerate().map(move |(nth, key)| {
-            let (read, write) = match self.key_use {
-                KeyUse::Value => (true, write),
-                KeyUse::Blind => (false, write),
-                KeyUse::BlindWithoutOptions(from) => (args.iter().skip(from).any(reveals), write),
-                KeyUse::Copy => (nth == 0, nth > 0),
-                KeyUse::Move => (nth == 0, true),
-            };
-            (key, Rights { read, write })
-        })
+        let streams = KeySpec::new(KeyPositions::ALL, KeyAccess::RO_ACCESS).after("STREAMS", 1, 2);
+        assert_eq!(keys(streams, "xread count 2 streams a b 0 0"), b"ab");
+        assert_eq!(keys(streams, "xread count 2 a 0"), b"");
+        assert_eq!(keys(streams, "xread streams"), b"");
+        let store = KeySpec::at(1, KeyAccess::OW_UPDATE).after("STORE", 2, 1);
+        assert_eq!(keys(store, "sort store alpha store b desc"), b"b");
     }
 }

@@ -1,17 +1,32 @@
 //! What a command is: one row that says how it is called, which keys it uses and who may run it.
 //!
 //! The key-value store, the gateway and [your own service](crate::gateway::Service) describe their commands
-//! by the same [`CommandInfo`]. This module knows neither of them.
+//! by the same [`CommandInfo`]. The parser, `COMMAND`, `HELP`, users' rules, transactions and scripts all read
+//! that row. This module knows none of them.
+//!
+//! ```text
+//!  info    the row, and the one function that encodes a command
+//!  flags   Redis's flags, groups and ACL categories      keys    where the keys are, and how they are used
+//!  syntax  the arguments, for hints and HELP             error   why a command is refused
+//!  name    compares and finds names
+//! ```
 
 mod error;
+mod flags;
 mod info;
 mod keys;
+mod name;
+mod syntax;
 
 pub use error::CommandError;
-pub use info::{Call, CommandInfo, Group, KeyPositions, Pack};
-pub(crate) use info::{GROW, GROW_COUNTED, GROW_FAST, READ, READ_FAST, WRITE, WRITE_FAST};
-pub(crate) use info::{Needs, command, is_arity, position_by_name};
-pub(crate) use keys::{KeyUse, Rights};
+pub use flags::Group;
+pub(crate) use flags::{Categories, Flag, GROW, GROW_COUNTED, GROW_FAST, READ, READ_FAST, WRITE, WRITE_FAST};
+pub use info::{Call, CommandInfo, Pack};
+pub(crate) use info::{Needs, command, describe, help};
+pub(crate) use keys::Rights;
+pub use keys::{KeyAccess, KeyPositions, KeySpec};
+pub(crate) use name::{is_same, position_by_name};
+pub(crate) use syntax::{Argument, ArgumentKind};
 
 /// Longest key, in bytes.
 pub const MAX_KEY: usize = 64 << 10;

@@ -149,7 +149,7 @@ fn plain(
     let call = if needs == Needs::RandomNumber { call.drawing(draw) } else { call };
     let then = match needs {
         Needs::Pieces => Then::List(Box::new(Listing::of(arguments, reads_local))),
-        Needs::Nothing | Needs::RandomNumber => Then::Pass,
+        Needs::Nothing | Needs::RandomNumber | Needs::Help => Then::Pass,
     };
     Ok(Data::of(call, slot, reads_local, then))
 }

@@ -243,8 +243,13 @@ impl Control {
 
     /// Whether it accepts this number of arguments, which includes its name.
     pub(super) fn takes(&self, arguments: usize) -> bool {
-        crate::command::is_arity(self.arity, arguments)
+        is_arity(self.arity, arguments)
     }
+}
+
+pub(super) const fn is_arity(arity: i32, args: usize) -> bool {
+    let count = arity.unsigned_abs() as usize;
+    if arity < 0 { args >= count } else { args == count }
 }
 
 /// BGSAVE [SCHEDULE]. While a snapshot is being saved, no second one is started, which is what

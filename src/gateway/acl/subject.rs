@@ -67,7 +67,7 @@ impl Categories {
             Group::String => const { Self::of("string") },
             Group::Bitmap => const { Self::of("bitmap") },
             Group::Generic | Group::Server => const { Self::of("keyspace") },
-            Group::Module => Self::NONE,
+            _ => Self::NONE,
         };
         let kind = if info.flags.contains(&"write") {
             const { Self::of("write") }
@@ -162,7 +162,7 @@ impl Subject {
 
     /// Redis's error if it does not take so many arguments.
     pub(in crate::gateway) fn arity_error(self, arguments: usize) -> Option<String> {
-        (!crate::command::is_arity(self.arity, arguments))
+        (!crate::gateway::control::is_arity(self.arity, arguments))
             .then(|| alloc::format!("ERR wrong number of arguments for '{}' command", self.full_name()))
     }
 
@@ -196,7 +196,11 @@ impl Subject {
     ) -> Option<(usize, &Bytes)> {
         let refused = |(nth, (key, rights))| (!allowed(Bytes::as_ref(key), rights)).then_some((nth, key));
         match self.row {
-            Row::Data(info) => info.keys_with_rights(arguments).enumerate().find_map(refused),
+            Row::Data(info) => info
+                .keys_in(arguments)
+                .map(|(key, access)| (key, access.rights))
+                .enumerate()
+                .find_map(refused),
             Row::Control(control) if matches!(control.verb, Verb::Watch | Verb::Eval | Verb::EvalRo) => {
                 let rights = Rights { read: control.verb != Verb::Watch, write: control.verb == Verb::Eval };
                 control.keys().among(arguments).map(|key| (key, rights)).enumerate().find_map(refused)

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    CommandError, CommandInfo, Group, KeyPositions, KeyUse, READ_FAST, WRITE_FAST, command,
+    CommandError, CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE_FAST, command,
 };
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
@@ -15,27 +15,31 @@ use crate::kv::store::{Db, DbMut, Entry};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("expire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::Seconds, "expire", args, space))
-        .using(KeyUse::Blind)
+        .with_arguments("key seconds:int [NX|XX|GT|LT]").using(KeyAccess::RW_UPDATE)
         .docs(Group::Generic, "1.0.0", "Set a key's time to live in seconds"),
     command("expireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::UnixSeconds, "expireat", args, space))
-        .using(KeyUse::Blind)
+        .with_arguments("key unix-time-seconds:time [NX|XX|GT|LT]").using(KeyAccess::RW_UPDATE)
         .docs(Group::Generic, "1.2.0", "Set the expiration for a key as a UNIX timestamp"),
     command("expiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::UnixSeconds, args, space))
+        .with_arguments("key")
         .docs(Group::Generic, "7.0.0", "Get the expiration Unix timestamp for a key"),
     command("persist", 2, WRITE_FAST, KeyPositions::ONE, positional::<Persist>)
-        .using(KeyUse::Blind)
+        .with_arguments("key").using(KeyAccess::RW_UPDATE)
         .docs(Group::Generic, "2.2.0", "Remove the expiration from a key"),
     command("pexpire", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::Millis, "pexpire", args, space))
-        .using(KeyUse::Blind)
+        .with_arguments("key milliseconds:int [NX|XX|GT|LT]").using(KeyAccess::RW_UPDATE)
         .docs(Group::Generic, "2.6.0", "Set a key's time to live in milliseconds"),
     command("pexpireat", -3, WRITE_FAST, KeyPositions::ONE, |args, space| expire(TimeUnit::UnixMillis, "pexpireat", args, space))
-        .using(KeyUse::Blind)
+        .with_arguments("key unix-time-milliseconds:time [NX|XX|GT|LT]").using(KeyAccess::RW_UPDATE)
         .docs(Group::Generic, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds"),
     command("pexpiretime", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::UnixMillis, args, space))
+        .with_arguments("key")
         .docs(Group::Generic, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
     command("pttl", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::Millis, args, space))
+        .with_arguments("key")
         .docs(Group::Generic, "2.6.0", "Get the time to live for a key in milliseconds"),
     command("ttl", 2, READ_FAST, KeyPositions::ONE, |args, space| ttl(TimeUnit::Seconds, args, space))
+        .with_arguments("key")
         .docs(Group::Generic, "1.0.0", "Get the time to live for a key in seconds"),
 ];
 

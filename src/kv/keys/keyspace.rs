@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use crate::command::{
-    Call, CommandError, CommandInfo, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, command,
+    Call, Categories, CommandError, CommandInfo, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, command,
 };
 use crate::glob;
 use crate::kv::encoding::meter::{FIND, NEXT, STORE, matching};
@@ -21,12 +21,15 @@ const COMMANDS: &[CommandInfo] = &[
     command("dbsize", 1, READ_FAST, KeyPositions::NONE, positional::<DbSize>)
         .docs(Group::Server, "1.0.0", "Return the number of keys in the selected database"),
     command("flushall", -1, WRITE, KeyPositions::NONE, flush)
+        .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
         .docs(Group::Server, "1.0.0", "Remove all keys from all databases")
         .complexity("O(N) where N is the total number of keys in all databases"),
     command("flushdb", -1, WRITE, KeyPositions::NONE, flush)
+        .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
         .docs(Group::Server, "1.0.0", "Remove all keys from the current database")
         .complexity("O(N) where N is the number of keys in the selected database"),
     command("keys", 2, READ, KeyPositions::NONE, positional::<ListKeys>)
+        .with_arguments("pattern:pattern").also_in(Categories::DANGEROUS)
         .docs(Group::Generic, "1.0.0", "Find all keys matching the given pattern")
         .complexity("O(N) where N is the number of keys, if keys and pattern are short.")
         .needing(Needs::Pieces),

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::command::{CommandInfo, Group, KeyPositions, KeyUse, READ_FAST, WRITE, WRITE_FAST, command};
+use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
 use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -11,22 +11,22 @@ use crate::kv::store::{Db, DbMut};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("del", -2, WRITE, KeyPositions::ALL, positional::<Del>)
-        .using(KeyUse::Blind)
+        .with_arguments("key...").using(KeyAccess::RM_DELETE)
         .docs(Group::Generic, "1.0.0", "Delete a key")
         .complexity("O(N) where N is the number of keys that will be removed."),
     command("exists", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
-        .using(KeyUse::Blind)
+        .with_arguments("key...").using(KeyAccess::RO)
         .docs(Group::Generic, "1.0.0", "Determine if a key exists")
         .complexity("O(N) where N is the number of keys to check."),
     command("touch", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
-        .using(KeyUse::Blind)
+        .with_arguments("key...").using(KeyAccess::RO)
         .docs(Group::Generic, "3.2.1", "Count the keys that exist; no access times are kept")
         .complexity("O(N) where N is the number of keys that will be touched."),
     command("type", 2, READ_FAST, KeyPositions::ONE, positional::<Type>)
-        .using(KeyUse::Blind)
+        .with_arguments("key").using(KeyAccess::RO)
         .docs(Group::Generic, "1.0.0", "Determine the type stored at key"),
     command("unlink", -2, WRITE_FAST, KeyPositions::ALL, positional::<Del>)
-        .using(KeyUse::Blind)
+        .with_arguments("key...").using(KeyAccess::RM_DELETE)
         .docs(Group::Generic, "4.0.0", "Delete keys; the same as DEL")
         .complexity("O(N) where N is the number of keys that will be removed."),
 ];

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    CommandError, CommandInfo, GROW, Group, KeyPositions, KeyUse, WRITE, WRITE_FAST, command,
+    CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, WRITE, WRITE_FAST, command,
 };
 use crate::kv::encoding::meter::{STORE, copying};
 use crate::kv::encoding::*;
@@ -15,14 +15,17 @@ use crate::kv::store::{Classes, DbMut};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("copy", -3, GROW, KeyPositions::TWO, copy)
-        .using(KeyUse::Copy)
+        .with_arguments("source:key destination:key [DB destination-db:int] [REPLACE]")
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::RO_ACCESS), KeySpec::at(2, KeyAccess::OW_UPDATE)])
         .docs(Group::Generic, "6.2.0", "Copy a key")
         .complexity("O(N) where N is the length of the value."),
     command("rename", 3, WRITE, KeyPositions::TWO, |args, space| rename(false, args, space))
-        .using(KeyUse::Move)
+        .with_arguments("key newkey:key")
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::OW_UPDATE)])
         .docs(Group::Generic, "1.0.0", "Rename a key"),
     command("renamenx", 3, WRITE_FAST, KeyPositions::TWO, |args, space| rename(true, args, space))
-        .using(KeyUse::Move)
+        .with_arguments("key newkey:key")
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::OW_INSERT)])
         .docs(Group::Generic, "1.0.0", "Rename a key, only if the new key does not exist"),
 ];
 

@@ -24,6 +24,7 @@ use crate::kv::store::{Db, Value};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("scan", -2, READ, KeyPositions::NONE, scan)
+        .with_arguments("cursor:int [MATCH pattern:pattern] [COUNT count:int] [TYPE type]")
         .docs(Group::Generic, "2.8.0", "Incrementally iterate the keys space")
         .complexity("O(COUNT) for every call. O(N) for a complete iteration."),
 ];

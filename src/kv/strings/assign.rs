@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyPositions, KeyUse, WRITE_FAST, command,
+    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
 };
 use crate::kv::encoding::meter::{STORE, copying, reading};
 use crate::kv::encoding::*;
@@ -15,21 +15,25 @@ use crate::kv::store::{Classes, Db, DbMut, Entry, Value};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("delex", -2, WRITE_FAST, KeyPositions::ONE, delex)
-        .using(KeyUse::BlindWithoutOptions(2))
+        .with_arguments("key [IFEQ value|IFNE value]")
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE).varying(access_of_delex)])
         .docs(Group::String, "8.4.0", "Conditionally removes the specified key based on value comparison"),
     command("getset", 3, GROW_FAST, KeyPositions::ONE, getset)
+        .with_arguments("key value")
         .docs(Group::String, "1.0.0", "Set the string value of a key and return its old value"),
     command("psetex", 4, GROW, KeyPositions::ONE, |args, space| setex(TimeUnit::Millis, "psetex", args, space))
-        .using(KeyUse::Blind)
+        .with_arguments("key milliseconds:int value").using(KeyAccess::OW_UPDATE)
         .docs(Group::String, "2.6.0", "Set the value and expiration in milliseconds of a key"),
     command("set", -3, GROW, KeyPositions::ONE, set)
-        .using(KeyUse::BlindWithoutOptions(3))
+        .with_arguments("key value [NX|XX|IFEQ value|IFNE value] [GET] [EX seconds:int|PX milliseconds:int|\
+            EXAT unix-time-seconds:time|PXAT unix-time-milliseconds:time|KEEPTTL]")
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_UPDATE).varying(access_of_set)])
         .docs(Group::String, "1.0.0", "Set the string value of a key"),
     command("setex", 4, GROW, KeyPositions::ONE, |args, space| setex(TimeUnit::Seconds, "setex", args, space))
-        .using(KeyUse::Blind)
+        .with_arguments("key seconds:int value").using(KeyAccess::OW_UPDATE)
         .docs(Group::String, "2.0.0", "Set the value and expiration of a key"),
     command("setnx", 3, GROW_FAST, KeyPositions::ONE, positional::<SetNx>)
-        .using(KeyUse::Blind)
+        .with_arguments("key value").using(KeyAccess::OW_INSERT)
         .docs(Group::String, "1.0.0", "Set the value of a key, only if the key does not exist"),
 ];
 
@@ -44,6 +48,19 @@ pub(crate) const FAMILY: Family = Family {
         "set k v nx pxat 10",
     ],
 };
+
+/// SET reveals the old value only with an option that returns or compares it.
+fn access_of_set(args: &[Bytes]) -> KeyAccess {
+    let reveals = |option: &Bytes| {
+        ["get", "ifeq", "ifne"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    if args.iter().skip(3).any(reveals) { KeyAccess::RW_ACCESS_UPDATE } else { KeyAccess::OW_UPDATE }
+}
+
+/// Every option of DELEX compares the value.
+fn access_of_delex(args: &[Bytes]) -> KeyAccess {
+    if args.len() > 2 { KeyAccess::RW_ACCESS_DELETE } else { KeyAccess::RM_DELETE }
+}
 
 /// The options of SET that have no value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

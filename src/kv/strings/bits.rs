@@ -14,14 +14,18 @@ use crate::kv::store::{Classes, Db, DbMut};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("bitcount", -2, READ, KeyPositions::ONE, bitcount)
+        .with_arguments("key [start:int end:int [BYTE|BIT]]")
         .docs(Group::Bitmap, "2.6.0", "Count set bits in a string")
         .complexity("O(N)"),
     command("bitpos", -3, READ, KeyPositions::ONE, bitpos)
+        .with_arguments("key bit:int [start:int [end:int [BYTE|BIT]]]")
         .docs(Group::Bitmap, "2.8.7", "Find first bit set or clear in a string")
         .complexity("O(N)"),
     command("getbit", 3, READ_FAST, KeyPositions::ONE, positional::<GetBit>)
+        .with_arguments("key offset:int")
         .docs(Group::Bitmap, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
     command("setbit", 4, GROW, KeyPositions::ONE, setbit)
+        .with_arguments("key offset:int value:int")
         .docs(Group::Bitmap, "2.2.0", "Sets or clears the bit at offset in the string value stored at key"),
 ];
 

@@ -14,14 +14,19 @@ use crate::kv::store::{Classes, DbMut, Value};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("decr", 2, GROW_FAST, KeyPositions::ONE, |args, space| IncrBy::encode((Parser::new(args).take()?, -1), space))
+        .with_arguments("key")
         .docs(Group::String, "1.0.0", "Decrement the integer value of a key by one"),
     command("decrby", 3, GROW_FAST, KeyPositions::ONE, decrby)
+        .with_arguments("key decrement:int")
         .docs(Group::String, "1.0.0", "Decrement the integer value of a key by the given number"),
     command("incr", 2, GROW_FAST, KeyPositions::ONE, |args, space| IncrBy::encode((Parser::new(args).take()?, 1), space))
+        .with_arguments("key")
         .docs(Group::String, "1.0.0", "Increment the integer value of a key by one"),
     command("incrby", 3, GROW_FAST, KeyPositions::ONE, positional::<IncrBy>)
+        .with_arguments("key increment:int")
         .docs(Group::String, "1.0.0", "Increment the integer value of a key by the given amount"),
     command("incrbyfloat", 3, GROW_FAST, KeyPositions::ONE, positional::<IncrByFloat>)
+        .with_arguments("key increment:float")
         .docs(Group::String, "2.6.0", "Increment the float value of a key by the given amount"),
 ];
 

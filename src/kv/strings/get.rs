@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::command::{CommandInfo, Group, KeyPositions, READ_FAST, WRITE_FAST, command};
+use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE_FAST, command};
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -13,10 +13,14 @@ use crate::kv::store::{Db, DbMut, Entry};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("get", 2, READ_FAST, KeyPositions::ONE, positional::<Get>)
+        .with_arguments("key")
         .docs(Group::String, "1.0.0", "Get the value of a key"),
     command("getdel", 2, WRITE_FAST, KeyPositions::ONE, positional::<GetDel>)
+        .with_arguments("key").using(KeyAccess::RW_ACCESS_DELETE)
         .docs(Group::String, "6.2.0", "Get the value of a key and delete the key"),
     command("getex", -2, WRITE_FAST, KeyPositions::ONE, getex)
+        .with_arguments("key [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|\
+            PXAT unix-time-milliseconds:time|PERSIST]")
         .docs(Group::String, "6.2.0", "Get the value of a key and optionally set its expiration"),
 ];
 

@@ -17,6 +17,7 @@ use crate::kv::store::Db;
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("lcs", -3, READ, KeyPositions::TWO, lcs)
+        .with_arguments("key1:key key2:key [LEN] [IDX] [MINMATCHLEN len:int] [WITHMATCHLEN]")
         .docs(Group::String, "7.0.0", "Find longest common substring")
         .complexity("O(N*M) where N and M are the lengths of s1 and s2, respectively"),
 ];

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::assign::{Flags, assign};
 use crate::command::{
-    CommandError, CommandInfo, GROW, GROW_COUNTED, Group, KeyPositions, KeyUse, READ_FAST, command,
+    CommandError, CommandInfo, GROW, GROW_COUNTED, Group, KeyAccess, KeyPositions, READ_FAST, command,
 };
 use crate::kv::encoding::meter::{FIND, copying};
 use crate::kv::encoding::*;
@@ -17,18 +17,21 @@ use crate::kv::store::{Db, DbMut, Entry};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("mget", -2, READ_FAST, KeyPositions::ALL, positional::<MGet>)
+        .with_arguments("key...")
         .docs(Group::String, "1.0.0", "Get the values of all the given keys")
         .complexity("O(N) where N is the number of keys to retrieve."),
     command("mset", -3, GROW, KeyPositions::PAIRS, |args, space| MSet::encode(pairs("mset", args)?, space))
-        .using(KeyUse::Blind)
+        .with_arguments("(key value)...").using(KeyAccess::OW_UPDATE)
         .docs(Group::String, "1.0.1", "Set multiple keys to multiple values")
         .complexity("O(N) where N is the number of keys to set."),
     command("msetex", -4, GROW_COUNTED, KeyPositions::COUNTED_PAIRS, msetex)
-        .using(KeyUse::Blind)
+        .with_arguments("numkeys:int (key value)... [NX|XX] [EX seconds:int|PX milliseconds:int|\
+            EXAT unix-time-seconds:time|PXAT unix-time-milliseconds:time|KEEPTTL]")
+        .using(KeyAccess::OW_UPDATE)
         .docs(Group::String, "8.4.0", "Set multiple keys to multiple values with expiration")
         .complexity("O(N) where N is the number of keys to set."),
     command("msetnx", -3, GROW, KeyPositions::PAIRS, |args, space| MSetNx::encode(pairs("msetnx", args)?, space))
-        .using(KeyUse::Blind)
+        .with_arguments("(key value)...").using(KeyAccess::OW_INSERT)
         .docs(Group::String, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
         .complexity("O(N) where N is the number of keys to set."),
 ];

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyPositions, KeyUse, READ, READ_FAST, command,
+    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, READ, READ_FAST, command,
 };
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
@@ -16,20 +16,22 @@ use crate::kv::store::{Classes, Db, DbMut, Value};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("append", 3, GROW_FAST, KeyPositions::ONE, positional::<Append>)
-        .using(KeyUse::Blind)
+        .with_arguments("key value").using(KeyAccess::RW_INSERT)
         .docs(Group::String, "2.0.0", "Append a value to a key")
         .complexity("O(N) where N is the length of the appended value, amortized."),
     command("getrange", 4, READ, KeyPositions::ONE, positional::<GetRange>)
+        .with_arguments("key start:int end:int")
         .docs(Group::String, "2.4.0", "Get a substring of the string stored at a key")
         .complexity("O(N) where N is the length of the returned string."),
     command("setrange", 4, GROW, KeyPositions::ONE, setrange)
-        .using(KeyUse::Blind)
+        .with_arguments("key offset:int value").using(KeyAccess::RW_UPDATE)
         .docs(Group::String, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
         .complexity("O(M) where M is the length of the part."),
     command("strlen", 2, READ_FAST, KeyPositions::ONE, positional::<StrLen>)
-        .using(KeyUse::Blind)
+        .with_arguments("key").using(KeyAccess::RO)
         .docs(Group::String, "2.2.0", "Get the length of the value stored in a key"),
     command("substr", 4, READ, KeyPositions::ONE, positional::<GetRange>)
+        .with_arguments("key start:int end:int")
         .docs(Group::String, "1.0.0", "Get a substring of the string stored at a key")
         .complexity("O(N) where N is the length of the returned string."),
 ];
