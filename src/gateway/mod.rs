@@ -38,36 +38,60 @@
 //! WATCH, no command runs before the versions of its keys have arrived.
 
 mod acl;
+#[path = "connection/action.rs"]
 mod action;
+#[path = "server/client.rs"]
 mod client;
+#[path = "server/cluster.rs"]
 mod cluster;
+#[path = "connection/dispatch.rs"]
 mod command;
+#[path = "server/command.rs"]
 mod command_docs;
+#[path = "process/command_stats.rs"]
 mod command_stats;
+#[path = "table.rs"]
 mod commands;
+#[path = "server/config.rs"]
 mod config;
+#[path = "connection/step.rs"]
 mod connection;
+#[path = "server/connection.rs"]
 mod control;
+#[path = "connection/edit.rs"]
 mod edit;
 mod glob;
 mod help;
+#[path = "server/info.rs"]
 mod info;
 mod kill;
+#[path = "connection/listing.rs"]
 mod listing;
+#[path = "server/member.rs"]
 mod membership;
+#[path = "connection/order.rs"]
 mod order;
+#[path = "connection/output.rs"]
 mod output;
+#[path = "connection/pipeline.rs"]
 mod pipeline;
 mod process;
+#[path = "connection/queue.rs"]
 mod queue;
 mod reply;
+#[path = "caller.rs"]
 mod scripts;
+#[path = "server/session.rs"]
 mod session;
+#[path = "process/slow_log.rs"]
 mod slow_log;
+#[path = "connection/subscriber.rs"]
 mod subscriber;
 #[cfg(test)]
 mod tests;
+#[path = "connection/continuation.rs"]
 mod then;
+#[path = "connection/transaction.rs"]
 mod transaction;
 
 pub use acl::{Access, UserFile, UserFileError};

@@ -7,9 +7,12 @@
 //!  subject: a command, as rules see it refusals   ACL LOG
 //! ```
 
+#[path = "../connection/audit.rs"]
 mod audit;
+#[path = "../server/acl.rs"]
 mod command;
 mod file;
+#[path = "../connection/login.rs"]
 mod login;
 mod refusals;
 mod rule;

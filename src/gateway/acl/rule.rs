@@ -15,7 +15,7 @@ const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
 /// The commands of Redis that Quorate lacks. Rules may name them, as in `+@all -debug`.
-const ABSENT: &str = include_str!("absent.txt");
+const ABSENT: &str = include_str!("redis_commands.txt");
 
 /// The SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
