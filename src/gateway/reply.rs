@@ -11,11 +11,27 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{Look, Output, Protocol, cluster};
+use super::topology::{Look, split_address};
 use crate::codec::resp::{ProtocolError, downgrade, write};
 use crate::command::CommandError;
 use crate::raft::ChangeRefused;
 use crate::replica::{Outcome, Refused, SessionError};
+
+/// The protocol version of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Resp2,
+    Resp3,
+}
+
+impl Protocol {
+    pub(super) fn number(self) -> u8 {
+        match self {
+            Self::Resp2 => 2,
+            Self::Resp3 => 3,
+        }
+    }
+}
 
 /// A reply, encoded as RESP3.
 #[derive(Debug)]
@@ -56,6 +72,22 @@ impl Reply {
         Self::of(|out| write::simple(out, "OK"))
     }
 
+    /// An integer.
+    pub(super) fn number(value: u64) -> Self {
+        Self::of(|out| number(out, value))
+    }
+
+    /// A string.
+    pub(super) fn bulk(text: &[u8]) -> Self {
+        Self::of(|out| write::bulk(out, text))
+    }
+
+    /// An array of strings.
+    pub(super) fn list(items: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        let items: Vec<_> = items.into_iter().collect();
+        Self::of(|out| write::request(out, &items))
+    }
+
     fn bytes(&self) -> &[u8] {
         match self {
             Self::Canonical(bytes) | Self::Encoded(bytes) => bytes,
@@ -70,17 +102,6 @@ impl Reply {
     /// Whether it is an error.
     pub(super) fn is_error(&self) -> bool {
         self.bytes().first() == Some(&b'-')
-    }
-
-    /// Moves the reply to a connection's output, in the version `protocol`.
-    #[inline]
-    pub(super) fn send(self, protocol: Protocol, output: &mut Output) {
-        match self {
-            // Strings and integers are the same in both versions.
-            Self::Canonical(bytes) if matches!(bytes.first(), Some(b'$' | b'+' | b':')) => output.push(bytes),
-            Self::Encoded(bytes) => output.share(&bytes),
-            other => other.render(protocol, output.end()),
-        }
     }
 
     /// Appends the reply in the version `protocol`.
@@ -117,12 +138,12 @@ pub(super) fn fields<'a>(out: &mut Vec<u8>, pairs: impl IntoIterator<Item = (&'a
 pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Look<'_>) -> Reply {
     match outcome {
         Outcome::Reply(bytes) => Reply::Canonical(bytes),
-        Outcome::SessionOpened(session) => Reply::of(|out| number(out, session)),
+        Outcome::SessionOpened(session) => Reply::number(session),
         Outcome::SessionClosed | Outcome::Transferred => Reply::ok(),
         Outcome::Reconfigured(index) | Outcome::Applied(index) | Outcome::ReadIndex(index) => {
-            Reply::of(|out| number(out, index))
+            Reply::number(index)
         }
-        Outcome::Raised(version) => Reply::of(|out| number(out, version.cluster.into())),
+        Outcome::Raised(version) => Reply::number(version.cluster.into()),
         Outcome::Session(error) => Reply::error(session_error(error)),
         Outcome::Refused(Refused::NotLeader(leader)) => match node.members.get(&leader) {
             Some(member) if redirect => moved(slot, &member.client),
@@ -148,7 +169,7 @@ pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Loo
 /// Redirects the client to the leader.
 pub(super) fn moved(slot: u16, address: &str) -> Reply {
     // As Redis writes it: an IPv6 host without its brackets, the port behind the last colon.
-    let (host, port) = cluster::split(address);
+    let (host, port) = split_address(address);
     Reply::of(|out| write::error(out, &alloc::format!("MOVED {slot} {host}:{port}")))
 }
 
@@ -165,6 +186,12 @@ fn change_code(reason: &ChangeRefused) -> &'static str {
         _ => "ERR",
     }
 }
+
+/// Refuses a command that needs a driver with orders or messages.
+pub(super) const NO_DRIVER: &str = "ERR the driver of this server does not support the command";
+
+/// Refuses a command between MULTI and EXEC.
+pub(super) const NOT_IN_TRANSACTION: &str = "ERR Command not allowed inside a transaction";
 
 /// The reply of a node that is still reading its disk. Clients know Redis's code `LOADING`, and
 /// retry.
@@ -240,7 +267,8 @@ pub(super) fn c_string(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// Redis's text for an error of the state machine's parser.
-pub(super) fn of_error(error: &CommandError) -> Reply {
-    Reply::of(|out| error.reply(out))
+impl From<CommandError> for Reply {
+    fn from(error: CommandError) -> Self {
+        Self::of(|out| error.reply(out))
+    }
 }

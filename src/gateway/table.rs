@@ -1,10 +1,11 @@
-//! What clients may send to a state machine: a table, and what the gateway can do with its commands
-//! besides sending them.
+//! The commands of a server: those of its state machine, and those that every server has.
+
+use core::ops::Deref;
 
 use bytes::{Bytes, BytesMut};
 
-use super::control::{CONTROLS, Control};
-use crate::command::{Call, CommandError, CommandInfo, Needs, position_by_name};
+use super::server::{RUNNER_COMMANDS, Requires, SERVER_COMMANDS, ServerCommand};
+use crate::command::{Call, CommandError, CommandInfo, Needs, is_same, position_by_name};
 use crate::kv::{self, KvStore};
 use crate::replica::StateMachine;
 
@@ -33,6 +34,8 @@ impl Service for KvStore {
 #[derive(Debug, Clone, Copy)]
 pub struct Commands {
     rows: Rows,
+    /// The commands for the runner of scripts, sorted by name. Only the key-value store has any.
+    scripts: &'static [CommandInfo],
     pub(super) joining: Option<&'static Joining>,
     pub(super) transactions: Option<&'static Transactions>,
 }
@@ -74,6 +77,7 @@ impl Commands {
     /// Those of the key-value store.
     pub const KEY_VALUE: Self = Self {
         rows: Rows::Sorted(kv::COMMANDS),
+        scripts: RUNNER_COMMANDS,
         joining: Some(&Joining { may_join: kv::may_join, join: kv::pipeline, unanswered: kv::unanswered }),
         transactions: Some(&Transactions { join: kv::transaction, versions: kv::versions }),
     };
@@ -95,12 +99,12 @@ impl Commands {
             }
             at += 1;
         }
-        Self { rows: Rows::Any(rows), joining: None, transactions: None }
+        Self { rows: Rows::Any(rows), scripts: &[], joining: None, transactions: None }
     }
 
     /// `len` commands, each found by its position. Their names were checked.
     pub(crate) const fn each(len: usize, row: fn(usize) -> Option<&'static CommandInfo>) -> Self {
-        Self { rows: Rows::Each { len, row }, joining: None, transactions: None }
+        Self { rows: Rows::Each { len, row }, scripts: &[], joining: None, transactions: None }
     }
 
     /// The number of commands.
@@ -127,24 +131,8 @@ impl Commands {
         self.get(self.position(name)?)
     }
 
-    /// Whether there are scripts and messages: only the key-value store has them.
-    pub(super) fn has_scripts(&self) -> bool {
-        self.transactions.is_some()
-    }
-
-    /// The control commands that a server with these commands has.
-    pub(super) fn controls(&self) -> impl Iterator<Item = &'static Control> + use<> {
-        let own = *self;
-        let is_replaced =
-            move |control: &Control| control.yields() && own.find(control.name.as_bytes()).is_some();
-        CONTROLS
-            .iter()
-            .filter(move |it| (own.transactions.is_some() || !it.is_for_transactions()) && !is_replaced(it))
-            .filter(move |it| own.has_scripts() || !it.needs_scripts())
-    }
-
     /// The command at this position.
-    pub(super) fn get(&self, at: usize) -> Option<&'static CommandInfo> {
+    fn get(&self, at: usize) -> Option<&'static CommandInfo> {
         match self.rows {
             Rows::Sorted(rows) | Rows::Any(rows) => rows.get(at),
             Rows::Each { row, .. } => row(at),
@@ -152,7 +140,7 @@ impl Commands {
     }
 
     /// Where a command stands.
-    pub(super) fn position(&self, name: &[u8]) -> Option<usize> {
+    fn position(&self, name: &[u8]) -> Option<usize> {
         match self.rows {
             Rows::Sorted(rows) => position_by_name(rows, name, |info| info.name),
             Rows::Any(_) | Rows::Each { .. } => {
@@ -168,37 +156,164 @@ impl Commands {
     ///
     /// There is no such command, or it does not accept these arguments.
     pub fn parse(&self, arguments: &[Bytes], draw: impl FnOnce() -> u64) -> Result<Call, CommandError> {
-        let name = arguments.first().ok_or(CommandError::Empty)?;
-        if let Some(control) = Control::find(name).filter(|_| self.has_scripts())
-            && let Some(writes) = control.script_writes(arguments)
-        {
-            let pack = || kv::scripted::pack(arguments, writes, &mut BytesMut::new());
-            return control.takes(arguments.len()).then(pack).ok_or(CommandError::Arity(control.name));
-        }
-        let info = self.find(name).ok_or_else(|| CommandError::unknown(arguments))?;
+        let Some(Row::Data(info)) = self.resolve(arguments) else {
+            return Err(CommandError::unknown(arguments));
+        };
         let call = info.encode(arguments, u64::MAX, &mut BytesMut::new())?;
         Ok(if info.needs == Needs::RandomNumber { call.drawing(draw) } else { call })
     }
 }
 
-/// Whether every server has a command of this name. Names that later releases add must not be among
-/// these, or programs that use them would not compile any more: there, the service's own command counts.
+/// All rows of a server: the state machine's, then the runner's, then the gateway's own.
+impl Commands {
+    /// Finds a command by its name, in any case. MULTI and its relatives are found even without transactions,
+    /// so that their error can say why.
+    pub(super) fn id_of(&self, name: &[u8]) -> Option<CommandId> {
+        let runner = || Some(self.len() + position_by_name(self.scripts, name, |info| info.name)?);
+        let server = || {
+            let at = position_by_name(SERVER_COMMANDS, name, |command| command.info.name)?;
+            let is_known = self.has_scripts() || SERVER_COMMANDS[at].requires != Requires::Scripts;
+            is_known.then_some(self.len() + self.scripts.len() + at)
+        };
+        self.position(name)
+            .or_else(runner)
+            .or_else(server)
+            .and_then(|at| u16::try_from(at).ok())
+            .map(CommandId)
+    }
+
+    #[inline]
+    pub(super) fn row(&self, id: CommandId) -> Option<Row> {
+        let rest = || {
+            let at = id.index().checked_sub(self.len())?;
+            let server = || SERVER_COMMANDS.get(at - self.scripts.len()).map(Row::Server);
+            self.scripts.get(at).map(Row::Data).or_else(server)
+        };
+        self.get(id.index()).map(Row::Data).or_else(rest)
+    }
+
+    /// The row of each [`CommandId`], in their order.
+    pub(super) fn rows(&self) -> impl Iterator<Item = Row> + use<> {
+        self.iter().chain(self.scripts).map(Row::Data).chain(SERVER_COMMANDS.iter().map(Row::Server))
+    }
+
+    /// The commands that clients can use, without subcommands.
+    pub(super) fn offered(&self) -> impl Iterator<Item = Row> + use<> {
+        let all = *self;
+        self.rows().filter(move |row| match row {
+            Row::Data(_) => true,
+            Row::Server(command) => all.supports(command) && all.find(command.info.name.as_bytes()).is_none(),
+        })
+    }
+
+    /// The same, each followed by its subcommands.
+    pub(super) fn offered_with_subcommands(&self) -> impl Iterator<Item = Row> + use<> {
+        self.offered().flat_map(|row| [row].into_iter().chain(row.subcommands()))
+    }
+
+    pub(super) fn supports(&self, command: &ServerCommand) -> bool {
+        match command.requires {
+            Requires::Nothing => true,
+            Requires::Transactions => self.transactions.is_some(),
+            Requires::Scripts => self.has_scripts(),
+        }
+    }
+
+    pub(super) fn has_scripts(&self) -> bool {
+        !self.scripts.is_empty()
+    }
+
+    pub(super) fn row_of(&self, name: &[u8]) -> Option<Row> {
+        self.row(self.id_of(name)?)
+    }
+
+    /// The command or subcommand that `arguments` call. For an unknown subcommand it is the container.
+    pub(super) fn resolve(&self, arguments: &[Bytes]) -> Option<Row> {
+        let row = self.row_of(arguments.first()?)?;
+        Some(arguments.get(1).and_then(|name| row.subcommand(name)).unwrap_or(row))
+    }
+
+    /// The command within a ONCE, with its arguments.
+    #[inline]
+    pub(super) fn carried<'a>(&self, row: Row, arguments: &'a [Bytes]) -> Option<(Row, &'a [Bytes])> {
+        let inner = arguments.get(row.server()?.carries_at?..)?;
+        Some((self.resolve(inner)?, inner))
+    }
+}
+
+/// The position of a command among [`Commands::rows`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CommandId(u16);
+
+impl CommandId {
+    pub(super) fn index(self) -> usize {
+        self.0.into()
+    }
+}
+
+/// A command or a subcommand.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Row {
+    /// It is encoded, and sent to the node.
+    Data(&'static CommandInfo),
+    /// Its handler decides what happens.
+    Server(&'static ServerCommand),
+}
+
+impl Row {
+    #[inline]
+    pub(super) fn info(self) -> &'static CommandInfo {
+        match self {
+            Self::Data(info) => info,
+            Self::Server(command) => &command.info,
+        }
+    }
+
+    #[inline]
+    pub(super) fn server(self) -> Option<&'static ServerCommand> {
+        match self {
+            Self::Data(_) => None,
+            Self::Server(command) => Some(command),
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_container(self) -> bool {
+        match self {
+            Self::Data(info) => !info.subcommands.is_empty(),
+            Self::Server(command) => !command.subcommands.is_empty(),
+        }
+    }
+
+    pub(super) fn subcommands(self) -> impl Iterator<Item = Self> {
+        let of_server = self.server().map_or(&[][..], |command| command.subcommands);
+        self.info().subcommands.iter().map(Self::Data).chain(of_server.iter().map(Self::Server))
+    }
+
+    /// Finds a subcommand by its own name, in any case.
+    pub(super) fn subcommand(self, name: &[u8]) -> Option<Self> {
+        self.subcommands()
+            .find(|row| row.names().1.is_some_and(|own| name.eq_ignore_ascii_case(own.as_bytes())))
+    }
+}
+
+impl Deref for Row {
+    type Target = CommandInfo;
+
+    #[inline]
+    fn deref(&self) -> &CommandInfo {
+        self.info()
+    }
+}
+
+/// Whether a service must not have a command of this name.
 pub(crate) const fn is_reserved(name: &str) -> bool {
     let mut at = 0;
-    while at < CONTROLS.len() {
-        if is_same(CONTROLS[at].name, name) && !CONTROLS[at].yields() {
+    while at < SERVER_COMMANDS.len() {
+        if SERVER_COMMANDS[at].is_reserved && is_same(SERVER_COMMANDS[at].info.name, name) {
             return true;
         }
         at += 1;
     }
     false
-}
-
-/// Whether two names are the same but for their case.
-pub(crate) const fn is_same(one: &str, other: &str) -> bool {
-    let (one, other, mut at) = (one.as_bytes(), other.as_bytes(), 0);
-    while at < one.len() && at < other.len() && one[at].eq_ignore_ascii_case(&other[at]) {
-        at += 1;
-    }
-    at == one.len() && at == other.len()
 }

@@ -1,14 +1,13 @@
 //! The commands that a script calls.
 
-use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
-use crate::command::{Call, CommandError, CommandInfo};
-use crate::gateway::{Callee, Caller};
+use crate::command::{Call, CommandInfo, Flag};
+use crate::gateway::Caller;
 use crate::kv::{Draft, OOM};
 use crate::pubsub::Audience;
 use crate::replica::Context;
@@ -40,11 +39,11 @@ impl<'a> Calls<'a> {
 
     fn data(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) {
         let call = info.encode(words, self.draft.level(), self.draft.effects.space());
-        if info.flags.contains(&"write") || matches!(call, Ok(Call::Write(_))) {
+        if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 return write::error(out, READ_ONLY);
             }
-            if !self.may_grow && info.flags.contains(&"denyoom") && !self.draft.has_room() {
+            if !self.may_grow && info.has(Flag::DenyOom) && !self.draft.has_room() {
                 return write::error(out, OOM);
             }
             self.may_grow = true;
@@ -55,30 +54,24 @@ impl<'a> Calls<'a> {
         }
     }
 
-    fn control(&mut self, name: &'static str, words: &[Bytes], out: &mut Vec<u8>) {
-        let ms = self.draft.unix_ms();
-        match (name, words) {
-            ("ping", [_]) => write::simple(out, "PONG"),
-            ("ping" | "echo", [_, text]) => write::bulk(out, text),
-            ("select", [_, database]) if database == "0" => write::simple(out, "OK"),
-            ("select", _) => CommandError::Database.reply(out),
-            ("time", _) => {
-                write::request(out, &[ms / 1000, ms % 1000 * 1000].map(|number| number.to_string()))
+    /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.
+    fn message(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) {
+        match words {
+            [_, subcommand, rest @ ..] if info.channels.is_none() => {
+                messages::inspect(subcommand, rest, self.audience, out)
+                    .unwrap_or_else(|text| write::error(out, &text));
             }
-            ("pubsub", [_, subcommand, rest @ ..]) => messages::inspect(subcommand, rest, self.audience, out)
-                .unwrap_or_else(|text| write::error(out, &text)),
-            ("publish" | "spublish", _) if !self.may_write => write::error(out, READ_ONLY),
-            _ => messages::publish(words, self.audience, self.draft.effects, out)
-                .unwrap_or_else(|| CommandError::Arity(name).reply(out)),
+            _ if !self.may_write => write::error(out, READ_ONLY),
+            _ => _ = messages::publish(words, self.audience, self.draft.effects, out),
         }
     }
 }
 
 impl Host for Calls<'_> {
     fn call(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        match self.caller.admit(words, out) {
-            Some(Callee::Data(info)) => self.data(info, words, out),
-            Some(Callee::Control(name)) => self.control(name, words, out),
+        match self.caller.admit(words, self.draft.unix_ms(), out) {
+            Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out),
+            Some(info) => self.data(info, words, out),
             None => {}
         }
         if self.draft.effects.len() > MAX_EFFECTS { Err(Abort::Size) } else { Ok(()) }

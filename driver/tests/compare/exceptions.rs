@@ -169,11 +169,11 @@ fn command_docs_text(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("command", "docs") && redis[0] == ours[0] && (equal || !named)
 }
 
-/// Names, arities and positions of keys are the same; flags, categories, tips and key specifications need not be.
+/// Tips, notes and the list of subcommands may differ. `rows.rs` compares key specifications.
 fn command_info_details(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     let same = |(theirs, mine): (&&[u8], &&[u8])| {
         let (a, b) = (elements(theirs), elements(mine));
-        let facts = |entry: &[&[u8]]| [0, 1, 3, 4, 5].map(|at| entry[at].to_vec());
+        let facts = |entry: &[&[u8]]| [0, 1, 2, 3, 4, 5, 6].map(|at| entry[at].to_vec());
         is_null(theirs) && is_null(mine) || a.len() == 10 && b.len() == 10 && facts(&a) == facts(&b)
     };
     let (theirs, mine) = (elements(redis), elements(ours));

@@ -5,10 +5,11 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;
 
-use super::audit::before_password;
-use super::rule::{RuleError, is_word, words};
-use super::{Rule, User, Users};
-use crate::gateway::commands::Commands;
+use super::Users;
+use super::redact::before_password;
+use super::rule::{Rule, RuleError, is_word, words};
+use super::user::User;
+use crate::gateway::table::Commands;
 
 /// The users of one node's file.
 #[derive(Debug, Clone, Default)]

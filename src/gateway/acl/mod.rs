@@ -1,22 +1,15 @@
 //! Users and their rights, by the ACL rules of Redis. The manual's page "Users and limits" explains them.
 //!
 //! ```text
-//!  file ────┐                          login      AUTH, and whether a command may run
-//!           ├─► rule ─► user ─► Access command    ACL and its subcommands
-//!  catalog ─┘            ▲             audit      lines for the log, without passwords
-//!  subject: a command, as rules see it refusals   ACL LOG
+//!  file ────┐
+//!           ├─► rule ─► user ─► Access      refusals   ACL LOG
+//!  catalog ─┘                               redact     words for logs, without passwords
 //! ```
 
-#[path = "../connection/audit.rs"]
-mod audit;
-#[path = "../server/acl.rs"]
-mod command;
 mod file;
-#[path = "../connection/login.rs"]
-mod login;
+mod redact;
 mod refusals;
 mod rule;
-mod subject;
 mod user;
 
 use alloc::collections::BTreeMap;
@@ -25,10 +18,10 @@ use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 pub use file::{UserFile, UserFileError};
-pub(super) use login::Login;
-pub(super) use rule::Rule;
-pub(super) use subject::{Categories, Subject};
-pub(super) use user::User;
+pub(super) use redact::{MAX_WORD, REDACTED, before_password, escaped};
+pub(super) use refusals::{Reason, Refusal};
+pub(super) use rule::{Hash, Rule, is_password, is_word, words};
+pub(super) use user::{Denial, User};
 
 use crate::replica::Catalog;
 use refusals::Refusals;
@@ -51,8 +44,8 @@ pub struct Access {
     parsed: RefCell<Users>,
     generation: Cell<u64>,
     /// How often the node has caught up with changes that it had missed.
-    catch_ups: Cell<u64>,
-    refusals: RefCell<Refusals>,
+    pub(super) catch_ups: Cell<u64>,
+    pub(super) refusals: RefCell<Refusals>,
 }
 
 impl Access {
@@ -103,7 +96,7 @@ impl Access {
         }
     }
 
-    /// Logins until now may have been judged by outdated users, and are judged again.
+    /// Earlier logins may have been checked against outdated users, and are checked again.
     pub(super) fn caught_up(&self) {
         self.catch_ups.update(|count| count + 1);
         self.changed();
@@ -132,7 +125,7 @@ impl Access {
     }
 
     /// The names of all users, with their rules.
-    fn all(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+    pub(super) fn all(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let (file, catalog) = (self.file.borrow(), self.catalog.borrow());
         let stored = catalog
             .iter()

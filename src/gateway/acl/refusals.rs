@@ -17,7 +17,7 @@ const MAX_TEXT: usize = 256;
 const SIMILAR: Micros = 60_000_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reason {
+pub(crate) enum Reason {
     Auth,
     Command,
     Key,
@@ -37,7 +37,7 @@ impl Reason {
 
 /// What was refused to whom.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(crate) struct Refusal {
     reason: Reason,
     in_transaction: bool,
     object: Vec<u8>,
@@ -45,7 +45,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    pub(super) fn new(reason: Reason, in_transaction: bool, object: &[u8], user: &[u8]) -> Self {
+    pub(crate) fn new(reason: Reason, in_transaction: bool, object: &[u8], user: &[u8]) -> Self {
         let [object, user] = [object, user].map(|text| text.get(..MAX_TEXT).unwrap_or(text).to_vec());
         Self { reason, in_transaction, object, user }
     }
@@ -60,14 +60,14 @@ struct Entry {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Refusals {
+pub(crate) struct Refusals {
     /// The newest first.
     entries: VecDeque<Entry>,
     totals: [u64; 4],
 }
 
 impl Refusals {
-    pub(super) fn add(&mut self, now: Micros, refusal: Refusal, client: Vec<u8>) {
+    pub(crate) fn add(&mut self, now: Micros, refusal: Refusal, client: Vec<u8>) {
         self.totals[refusal.reason as usize] += 1;
         let similar = self
             .entries
@@ -78,16 +78,16 @@ impl Refusals {
         self.entries.push_front(Entry { refusal, count, at: now, client });
     }
 
-    pub(super) fn totals(&self) -> [(&'static str, u64); 4] {
+    pub(crate) fn totals(&self) -> [(&'static str, u64); 4] {
         [Reason::Auth, Reason::Command, Reason::Key, Reason::Channel]
             .map(|reason| (reason.name(), self.totals[reason as usize]))
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
     }
 
-    pub(super) fn describe(&self, now: Micros, most: usize, out: &mut Vec<u8>) {
+    pub(crate) fn describe(&self, now: Micros, most: usize, out: &mut Vec<u8>) {
         write::array(out, self.entries.len().min(most));
         for Entry { refusal, count, at, client } in self.entries.iter().take(most) {
             write::map(out, 7);

@@ -6,23 +6,21 @@ use core::fmt;
 
 use sha2::{Digest, Sha256};
 
-use super::{Categories, Subject};
-use crate::command::Rights;
-use crate::gateway::command_stats::Row;
-use crate::gateway::commands::Commands;
+use crate::command::{Categories, CommandInfo, Rights};
+use crate::gateway::table::Commands;
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
-/// The commands of Redis that Quorate lacks. Rules may name them, as in `+@all -debug`.
-const ABSENT: &str = include_str!("redis_commands.txt");
+/// Commands of Redis that rules may name even if this server lacks them, as in `+@all -debug`.
+const OF_REDIS: &str = include_str!("redis_commands.txt");
 
 /// The SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hash([u8; 32]);
 
 impl Hash {
-    pub(super) fn of(password: &[u8]) -> Self {
+    pub(crate) fn of(password: &[u8]) -> Self {
         Self(Sha256::digest(password).into())
     }
 
@@ -55,7 +53,7 @@ impl fmt::Debug for Hash {
 #[derive(Debug, Clone)]
 pub(crate) struct Rule {
     pub(super) change: Change,
-    pub(super) shown: Vec<u8>,
+    pub(crate) shown: Vec<u8>,
 }
 
 /// What a rule changes about a user.
@@ -122,7 +120,7 @@ impl Rule {
 
     /// Parses rules. The words of a selector are one rule. Names are checked against `commands`, which stored
     /// rules go without: a newer build may have written them.
-    pub(super) fn parse_all<'a>(
+    pub(crate) fn parse_all<'a>(
         mut words: impl Iterator<Item = &'a [u8]>,
         commands: Option<&Commands>,
     ) -> Result<Vec<Self>, RuleError> {
@@ -158,16 +156,16 @@ fn redacted(rule: &[u8]) -> Vec<u8> {
 }
 
 /// Whether `text` stays one word in a list of rules.
-pub(super) fn is_word(text: &[u8]) -> bool {
+pub(crate) fn is_word(text: &[u8]) -> bool {
     !text.iter().any(|byte| matches!(byte, 0 | b'\t'..=b'\r' | b' '))
 }
 
 /// Whether `word` is a rule that adds or removes a password.
-pub(super) fn is_password(word: &[u8]) -> bool {
+pub(crate) fn is_password(word: &[u8]) -> bool {
     matches!(Change::parse(word, None), Ok(Change::AddPassword(_) | Change::RemovePassword(_)))
 }
 
-pub(super) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
 }
 
@@ -247,26 +245,25 @@ impl Target {
 
     /// A first argument can be allowed, but only a real subcommand can be taken away.
     fn exists(&self, allows: bool, commands: &Commands) -> bool {
-        let find = |name| Subject::of(Row::find(name, commands), &[]);
-        let is_absent = |name: &[u8]| words(ABSENT.as_bytes()).any(|absent| absent == name);
+        let is_of_redis = |name: &[u8]| words(OF_REDIS.as_bytes()).any(|known| known == name);
         match self {
             Self::Category(_) => true,
-            Self::Command(name) => find(name).is_some() || is_absent(name),
-            Self::Subcommand(name, first) => match find(name) {
-                Some(command) if command.is_container() => {
-                    command.subcommand(first).is_some() || is_absent(&self.text())
+            Self::Command(name) => commands.row_of(name).is_some() || is_of_redis(name),
+            Self::Subcommand(name, first) => match commands.row_of(name) {
+                Some(row) if row.is_container() => {
+                    row.subcommand(first).is_some() || is_of_redis(&self.text())
                 }
                 Some(_) => allows,
-                None => is_absent(name),
+                None => is_of_redis(name),
             },
         }
     }
 
-    /// Whether it names `subject`, whose first argument is `argument`.
-    pub(super) fn covers(&self, subject: &Subject, argument: &[u8]) -> bool {
-        let is = |name: &[u8]| name.eq_ignore_ascii_case(subject.name.as_bytes());
+    /// Whether it names `command`, whose first argument is `argument`.
+    pub(super) fn covers(&self, command: &CommandInfo, argument: &[u8]) -> bool {
+        let is = |name: &[u8]| name.eq_ignore_ascii_case(command.names().0.as_bytes());
         match self {
-            Self::Category(category) => subject.categories.contain(*category),
+            Self::Category(category) => command.categories().contain(*category),
             Self::Command(name) => is(name),
             Self::Subcommand(name, first) => is(name) && first.eq_ignore_ascii_case(argument),
         }

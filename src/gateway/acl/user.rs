@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::DEFAULT;
 use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
-use super::{DEFAULT, Subject};
 use crate::codec::resp::write;
-use crate::command::Rights;
-use crate::gateway::commands::Commands;
+use crate::command::{CommandInfo, Flag, KeyAccess, Rights};
+use crate::gateway::table::Commands;
 use crate::glob;
 use crate::pubsub::{Scope, Topic};
 
@@ -17,9 +17,9 @@ const MATCHING_STEPS: u64 = 4_000_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct User {
-    pub(super) name: Vec<u8>,
-    /// Tells it from earlier and later users of that name: see `Catalog::identity`. 0 for a user of a file.
-    pub(super) identity: u64,
+    pub(crate) name: Vec<u8>,
+    /// Distinguishes it from earlier and later users of that name: see `Catalog::identity`. 0 for a user of a file.
+    pub(crate) identity: u64,
     is_on: bool,
     accepts_any: bool,
     passwords: Vec<Hash>,
@@ -42,7 +42,7 @@ struct Selector {
 /// What a user may not do.
 #[derive(Debug)]
 pub(crate) struct Denial<'a> {
-    pub(crate) subject: Subject,
+    pub(crate) command: &'static CommandInfo,
     /// A key or a channel. `None` if it is the command itself.
     pub(crate) key: Option<&'a Bytes>,
 }
@@ -101,35 +101,35 @@ impl User {
         Ok(())
     }
 
-    pub(super) fn needs_password(&self) -> bool {
+    pub(crate) fn needs_password(&self) -> bool {
         !self.accepts_any
     }
 
     /// Whether it can log in with this password, or without one.
-    pub(super) fn accepts(&self, password: Option<&Hash>) -> bool {
+    pub(crate) fn accepts(&self, password: Option<&Hash>) -> bool {
         self.is_on
             && (self.accepts_any || password.is_some_and(|hash| self.passwords.iter().any(|it| it.is(hash))))
     }
 
-    pub(super) fn has_all_data(&self) -> bool {
+    pub(crate) fn has_all_data(&self) -> bool {
         self.root.all_keys && self.root.all_commands && self.root.commands.is_empty()
     }
 
-    pub(super) fn has_all_channels(&self) -> bool {
+    pub(crate) fn has_all_channels(&self) -> bool {
         self.root.all_channels
     }
 
     /// Whether it may stay subscribed to `topic`.
-    pub(crate) fn hears(&self, topic: &Topic) -> bool {
+    pub(crate) fn may_subscribe(&self, topic: &Topic) -> bool {
         let mut steps = MATCHING_STEPS;
-        self.all_selectors().any(|selector| selector.hears(topic.scope, &topic.name, &mut steps))
+        self.all_selectors().any(|selector| selector.allows_channel(topic.scope, &topic.name, &mut steps))
     }
 
     /// Whether it may run any command of `@admin`.
-    pub(super) fn is_admin(&self, commands: &Commands) -> bool {
-        Subject::all(commands).filter(|subject| subject.is_admin()).any(|subject| {
-            let argument = subject.subcommand.map_or("", |row| row.name()).as_bytes();
-            self.all_selectors().any(|selector| selector.runs(&subject, argument))
+    pub(crate) fn is_admin(&self, commands: &Commands) -> bool {
+        commands.offered_with_subcommands().filter(|row| row.has(Flag::Admin)).any(|row| {
+            let argument = row.names().1.unwrap_or_default().as_bytes();
+            self.all_selectors().any(|selector| selector.allows_command(&row, argument))
         })
     }
 
@@ -138,30 +138,35 @@ impl User {
     }
 
     /// Whether it may run a command. As in Redis, the selector that got furthest gives the reason.
-    pub(crate) fn judge<'a>(&self, subject: Subject, arguments: &'a [Bytes]) -> Result<(), Denial<'a>> {
-        if subject.is_free() {
+    pub(crate) fn authorize<'a>(
+        &self,
+        command: &'static CommandInfo,
+        arguments: &'a [Bytes],
+    ) -> Result<(), Denial<'a>> {
+        if command.has(Flag::NoAuth) {
             return Ok(());
         }
         let argument = arguments.get(1).map_or(&[][..], |first| first);
         let (mut furthest, mut steps) = (None, MATCHING_STEPS);
-        for selector in self.all_selectors().filter(|selector| selector.runs(&subject, argument)) {
-            let refused = match subject.channels() {
-                Some((scope, count)) => arguments
-                    .iter()
-                    .skip(1)
-                    .take(count)
-                    .enumerate()
-                    .find(|(_, name)| !selector.hears(scope, name, &mut steps)),
-                None => {
-                    subject.first_refused(arguments, |key, needed| selector.reaches(key, needed, &mut steps))
+        for selector in self.all_selectors().filter(|selector| selector.allows_command(command, argument)) {
+            let refused = match command.channels {
+                Some((scope, count)) => {
+                    let mut channels = arguments.iter().skip(1).take(count).enumerate();
+                    channels.find(|(_, name)| !selector.allows_channel(scope, name, &mut steps))
                 }
+                None => command
+                    .keys_in(arguments)
+                    .filter(|(_, access)| *access != KeyAccess::NOT_KEY)
+                    .enumerate()
+                    .find(|(_, (key, access))| !selector.allows_key(key, access.rights, &mut steps))
+                    .map(|(nth, (key, _))| (nth, key)),
             };
             match refused {
                 None => return Ok(()),
                 refused => furthest = furthest.max(refused),
             }
         }
-        Err(Denial { subject, key: furthest.map(|(_, key)| key) })
+        Err(Denial { command, key: furthest.map(|(_, key)| key) })
     }
 
     fn flags(&self) -> impl Iterator<Item = &'static [u8]> {
@@ -182,7 +187,7 @@ impl User {
     }
 
     /// The reply to ACL GETUSER.
-    pub(super) fn describe(&self, out: &mut Vec<u8>) {
+    pub(crate) fn describe(&self, out: &mut Vec<u8>) {
         write::map(out, 6);
         write::bulk(out, b"flags");
         write::set(out, self.flags().count());
@@ -233,12 +238,12 @@ impl Selector {
         Ok(())
     }
 
-    fn runs(&self, subject: &Subject, argument: &[u8]) -> bool {
-        let last = self.commands.iter().rfind(|(_, target)| target.covers(subject, argument));
+    fn allows_command(&self, command: &CommandInfo, argument: &[u8]) -> bool {
+        let last = self.commands.iter().rfind(|(_, target)| target.covers(command, argument));
         last.map_or(self.all_commands, |(allows, _)| *allows)
     }
 
-    fn reaches(&self, key: &[u8], needed: Rights, steps: &mut u64) -> bool {
+    fn allows_key(&self, key: &[u8], needed: Rights, steps: &mut u64) -> bool {
         let grants = |(rights, pattern): &(Rights, Vec<u8>)| {
             rights.cover(needed) && glob::matches(pattern, key, steps) == Some(true)
         };
@@ -246,7 +251,7 @@ impl Selector {
     }
 
     /// As in Redis, a client's pattern must be one of the user's, letter by letter.
-    fn hears(&self, scope: Scope, name: &[u8], steps: &mut u64) -> bool {
+    fn allows_channel(&self, scope: Scope, name: &[u8], steps: &mut u64) -> bool {
         let grants = |pattern: &Vec<u8>| {
             if scope == Scope::Pattern {
                 pattern == name

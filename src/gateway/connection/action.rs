@@ -4,7 +4,8 @@ use alloc::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use super::pipeline::Gathered;
+use super::order::Order;
+use super::pipeline::Batch;
 use crate::node::RequestId;
 use crate::replica::Request;
 
@@ -30,14 +31,14 @@ pub enum Action {
     Close,
     /// Perform the order, and step `Event::Reply` with the client's reply in RESP3 as
     /// [`Outcome::Reply`](crate::replica::Outcome::Reply). Only if
-    /// [`Process::takes_orders`](super::Process::takes_orders) is set.
+    /// [`Process::takes_orders`](crate::gateway::Process::takes_orders) is set.
     Order {
         /// The connection, and the number for the reply.
         id: RequestId,
         /// What to do.
-        order: alloc::boxed::Box<super::Order>,
+        order: alloc::boxed::Box<Order>,
     },
-    /// Step `node::Event::Listen` for this connection. Only if [`Process::delivers`](super::Process::delivers)
+    /// Step `node::Event::Listen` for this connection. Only if [`Process::delivers`](crate::gateway::Process::delivers)
     /// is set.
     Listen {
         /// The topic.
@@ -46,7 +47,7 @@ pub enum Action {
         listens: bool,
     },
     /// Log a refused login or an administrative command. Only if
-    /// [`Process::takes_orders`](super::Process::takes_orders) is set.
+    /// [`Process::takes_orders`](crate::gateway::Process::takes_orders) is set.
     Audit {
         /// Who, from where, and what. Printable ASCII without passwords.
         line: alloc::string::String,
@@ -71,8 +72,8 @@ const BLOCK: usize = 16 << 10;
 pub struct Actions {
     list: VecDeque<Action>,
     /// Empty between steps.
-    pub(super) gathered: Gathered,
-    pub(super) space: BytesMut,
+    pub(in crate::gateway) batch: Batch,
+    pub(in crate::gateway) space: BytesMut,
 }
 
 impl Actions {
@@ -91,7 +92,7 @@ impl Actions {
         self.list.is_empty()
     }
 
-    pub(super) fn push(&mut self, action: Action) {
+    pub(in crate::gateway) fn push(&mut self, action: Action) {
         self.list.push_back(action);
     }
 

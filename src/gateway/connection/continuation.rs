@@ -1,62 +1,71 @@
-//! Replies of the node that are not passed on as they are.
+//! Continues commands that take several requests.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::Bytes;
 
-use super::edit::Editing;
-use super::listing::Listing;
-use super::transaction::Assembly;
-use super::{Connection, Order, Step};
-use crate::replica::Outcome;
+use super::order::Order;
+use super::queue::Stamp;
+use super::step::{Held, Phase};
+use super::{Connection, Continuation, Step};
+use crate::gateway::reply::Reply;
+use crate::raft::Version;
+use crate::replica::{Outcome, Refused, Request};
 
-/// What to do with the reply to a request.
-#[derive(Debug, Default)]
-pub(super) enum Then {
-    /// Pass it on unchanged.
-    #[default]
-    Pass,
-    /// The same, and later commands wait for it.
-    Resume,
-    /// It contains the versions of these watched keys.
-    Watch(Vec<Bytes>),
-    /// It belongs to EXEC.
-    Exec(Assembly),
-    /// It belongs to KEYS, and may be only a part of the list.
-    List(Box<Listing>),
-    /// It belongs to a change of the catalog.
-    Edit(Box<Editing>),
-    /// It belongs to the barrier before a backup.
-    OpenBackup,
-    /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
-    Subscribe(Box<super::subscriber::Change>),
+/// A command that waits until this node knows the cluster's level.
+#[derive(Debug)]
+pub(crate) struct CatchUp {
+    stamp: Stamp,
+    arguments: Vec<Bytes>,
+    has_written: bool,
 }
 
-impl Then {
-    /// Whether no later command is parsed before the reply.
-    pub(super) fn blocks(&self) -> bool {
-        match self {
-            Self::Resume | Self::Watch(_) | Self::Edit(_) | Self::OpenBackup | Self::Subscribe(_) => true,
-            Self::Pass | Self::Exec(_) | Self::List(_) => false,
-        }
+impl CatchUp {
+    pub(super) fn new(stamp: Stamp, arguments: &[Bytes]) -> Self {
+        Self { stamp, arguments: arguments.into(), has_written: false }
     }
 }
 
 impl Connection {
     /// Continues a command that takes several requests. Returns its outcome once it is complete.
     #[cold]
-    pub(super) fn go_on(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) -> Option<Outcome> {
-        let next = match (self.then.get_mut(&number), outcome) {
-            (Some(Then::List(listing)), Outcome::Reply(reply)) => listing.next(reply),
-            (Some(Then::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
-            (Some(Then::OpenBackup), Outcome::Applied(_)) => {
+    pub(super) fn resume(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) -> Option<Outcome> {
+        let next = match (self.continuations.get_mut(&number), outcome) {
+            (Some(Continuation::List(listing)), Outcome::Reply(reply)) => listing.next(reply),
+            (Some(Continuation::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
+            (Some(Continuation::OpenBackup), Outcome::Applied(_)) => {
                 self.send_order(number, Order::OpenBackup, step);
                 return None;
             }
-            (Some(Then::Subscribe(_)), outcome) => {
+            (Some(Continuation::Subscribe(_)), outcome) => {
                 self.continue_change(number, &outcome, step);
                 return None;
+            }
+            (Some(Continuation::CatchUp(_)), Outcome::SessionClosed) => Ok(Request::Barrier),
+            // A new cluster raises itself after its first commit. A write without effect waits behind that.
+            (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_))
+                if step.context.process.version == Version::FIRST && !waiting.has_written =>
+            {
+                waiting.has_written = true;
+                Ok(Request::CloseSession { session: 0 })
+            }
+            (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_)) => {
+                let retry = Held::Retry(waiting.stamp, mem::take(&mut waiting.arguments));
+                self.held = (self.phase == Phase::Open).then_some(retry);
+                self.continuations.remove(&number);
+                self.is_blocked = false;
+                self.queue.answer(number, Reply::Encoded(Bytes::new()));
+                return None;
+            }
+            (Some(Continuation::CatchUp(_)), outcome) => {
+                self.fail_transaction();
+                // The command was never sent, whatever became of the barrier.
+                Err(if outcome == Outcome::Undetermined {
+                    Outcome::Refused(Refused::TimedOut)
+                } else {
+                    outcome
+                })
             }
             (_, outcome) => Err(outcome),
         };

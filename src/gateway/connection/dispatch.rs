@@ -1,192 +1,211 @@
-//! Classifies commands: a request for the node, a control command, or an error.
+//! Takes one parsed command to its response. Every command of a client passes the same checks here.
 
 use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::{String, ToString};
 
 use bytes::{Bytes, BytesMut};
 
-use super::acl::Login;
-use super::command_stats::Row;
-use super::commands::Commands;
-use super::control::{Control, Verb};
+use super::continuation::CatchUp;
 use super::listing::Listing;
-use super::reply::{Reply, of_error};
-use super::then::Then;
-use super::transaction::OnceNumbers;
-use super::{Kind, Look, Process, Settings, membership, scripts, session};
-use crate::codec::resp::write;
-use crate::command::{CommandInfo, KeyPositions, Needs};
-use crate::kv::{self};
+use super::step::{Held, Phase};
+use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
+use crate::command::{Call, CommandError, CommandInfo, Needs};
+use crate::gateway::reply::{Protocol, Reply};
+use crate::gateway::server::{InMulti, help};
+use crate::gateway::table::Row;
+use crate::kv::scripted;
 use crate::replica::Request;
-use crate::slot;
+use crate::rng::Rng;
+use crate::time::Now;
 
-/// A request for the node.
-#[derive(Debug)]
-pub(super) struct Data {
-    pub(super) kind: Kind,
-    pub(super) request: Request,
-    /// The hash slot of its first key, if redirects need it.
-    pub(super) slot: u16,
-    /// The memory that it uses while it is pending, in bytes.
-    pub(super) bytes: usize,
-    /// What to do with its reply.
-    pub(super) then: Then,
-}
-
-impl Data {
+impl Connection {
+    /// Runs the current command, or queues it after MULTI. `is_caught_up` says that this node has just learned
+    /// the cluster's level.
     #[inline]
-    fn of(call: kv::Call, slot: u16, reads_local: bool, then: Then) -> Self {
-        let (kv::Call::Write(packed) | kv::Call::Read(packed)) = &call;
-        let bytes = packed.len();
-        let (kind, request) = match call {
-            kv::Call::Write(command) => (Kind::Write, Request::Write(command)),
-            kv::Call::Read(query) if reads_local => (Kind::Read, Request::ReadLocal(query)),
-            kv::Call::Read(query) => (Kind::Read, Request::Read(query)),
-        };
-        Self { kind, request, slot, bytes, then }
+    pub(super) fn run(&mut self, arguments: &[Bytes], is_caught_up: bool, step: &mut Step<'_>) {
+        match self.current.command.and_then(|id| self.commands.row(id)) {
+            Some(Row::Data(info)) if self.is_plain(info, step) => {
+                match self.request_of(info, arguments, step) {
+                    Ok(request) => self.submit(request, step),
+                    Err(error) => self.reject(error.into()),
+                }
+            }
+            Some(row) => self.admit_and_run(row, arguments, is_caught_up, step),
+            None if is_http(arguments) => self.phase = Phase::Closing,
+            None => self.reject(CommandError::unknown(arguments).into()),
+        }
+    }
+
+    /// Whether [`admit`](Self::admit) has nothing to check that encoding does not: the usual command.
+    #[inline]
+    fn is_plain(&self, info: &CommandInfo, step: &Step<'_>) -> bool {
+        self.login.passes(info)
+            && info.subcommands.is_empty()
+            && info.level <= step.context.process.version.machine
+            && self.transaction.is_none()
+            && self.subscriber.is_none()
+    }
+
+    #[inline(never)]
+    fn admit_and_run(&mut self, mut row: Row, arguments: &[Bytes], is_caught_up: bool, step: &mut Step<'_>) {
+        if row.is_container() {
+            self.client.subcommand = None;
+            if let Some(name) = arguments.get(1) {
+                let Some(subcommand) = row.subcommand(name) else {
+                    return self.reject(unknown_subcommand(&row, name));
+                };
+                (row, self.client.subcommand) = (subcommand, Some(subcommand.name));
+            }
+        }
+        let innermost = self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner);
+        let in_multi = |row: Row| row.server().map_or(InMulti::Queued, |command| command.in_multi);
+        if let Err(error) = self.admit(row, arguments, step) {
+            let ends = in_multi(innermost) == InMulti::Executes && self.commands.transactions.is_some();
+            let reply = if ends { self.abort_transaction(&error) } else { Reply::error(&error) };
+            return self.reject(reply);
+        }
+        match innermost.check_level(step.context.process.version.machine) {
+            Ok(()) => {}
+            Err(error) if is_caught_up => return self.reject(error.into()),
+            Err(_) => return self.catch_up(arguments, step),
+        }
+        let runs_now = in_multi(row) == InMulti::Runs || in_multi(innermost) == InMulti::Executes;
+        if self.transaction.is_some() && !runs_now {
+            return self.enqueue(row, arguments, step);
+        }
+        match (self.respond(row, arguments, step), row) {
+            (Ok(Response::Reply(reply)), _) | (Err(reply), Row::Server(_)) => self.answer_now(reply),
+            (Err(error), Row::Data(_)) => self.reject(error),
+            (Ok(Response::Request(request)), _) => self.submit(request, step),
+            (Ok(Response::Order(order)), _) => self.order(order, step),
+            (Ok(Response::ListClients(filter)), _) => self.list_clients(filter, step),
+            (Ok(Response::Wait), _) => self.held = Some(Held::Wait),
+        }
+    }
+
+    /// Checks a command in Redis's order: arity, login, rights, the state of the connection.
+    fn admit(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) -> Result<(), String> {
+        if row.server().is_some_and(|command| !self.commands.supports(command)) {
+            let name = row.name.to_ascii_uppercase();
+            return Err(format!("ERR this server has no {name}: each command runs by itself"));
+        }
+        if !row.takes(arguments.len()) {
+            return Err(CommandError::Arity(row.name).to_string());
+        }
+        if row.server().is_some() || !self.login.passes(&row) {
+            self.authorize(row, arguments, step)?;
+        }
+        if self.is_in_subscriber_mode() && !row.server().is_some_and(|command| command.is_for_subscribers) {
+            return Err(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
+                 this context",
+                row.name
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether replies and messages could be confused, so that few commands are allowed.
+    pub(in crate::gateway) fn is_in_subscriber_mode(&self) -> bool {
+        self.subscriber.is_some() && self.protocol == Protocol::Resp2
+    }
+
+    /// Answers a command that did not run. A transaction that lacks it must not run either.
+    #[cold]
+    pub(super) fn reject(&mut self, error: Reply) {
+        self.fail_transaction();
+        self.current.rejected = true;
+        self.answer_now(error);
+    }
+
+    /// A node that has just started, or whose cluster has, may not have applied the raise of the level yet.
+    #[cold]
+    fn catch_up(&mut self, arguments: &[Bytes], step: &mut Step<'_>) {
+        // The statistics count the command when it runs again.
+        let catch_up = CatchUp::new(core::mem::take(&mut self.current), arguments);
+        let barrier = NodeRequest::new(Kind::Write, Request::Barrier, 0);
+        self.submit(barrier.then(Continuation::CatchUp(Box::new(catch_up))), step);
+    }
+
+    /// Calls the handler of an admitted command, or encodes it.
+    pub(super) fn respond(
+        &mut self,
+        row: Row,
+        arguments: &[Bytes],
+        step: &mut Step<'_>,
+    ) -> Result<Response, Reply> {
+        match row {
+            Row::Server(command) => (command.handler)(self, arguments, step),
+            Row::Data(info) if info.needs == Needs::Help => help(self, arguments, step),
+            Row::Data(info) => Ok(Response::Request(self.request_of(info, arguments, step)?)),
+        }
+    }
+
+    #[inline(always)]
+    fn request_of(
+        &self,
+        info: &CommandInfo,
+        arguments: &[Bytes],
+        step: &mut Step<'_>,
+    ) -> Result<NodeRequest, CommandError> {
+        let (call, slot) = self.encode(info, arguments, step)?;
+        let is_local = self.reads_local && self.watched.is_empty();
+        Ok(match info.needs {
+            Needs::Nothing | Needs::Help => NodeRequest::of(call, slot, is_local),
+            Needs::RandomNumber => NodeRequest::of(call.drawing(|| self.draw(step.now)), slot, is_local),
+            Needs::Pieces => {
+                let listing = Box::new(Listing::of(arguments, is_local));
+                NodeRequest::of(call, slot, is_local).then(Continuation::List(listing))
+            }
+        })
+    }
+
+    /// Encodes a command. Also returns the hash slot of its first key, if redirects need it.
+    #[inline(always)]
+    pub(in crate::gateway) fn encode(
+        &self,
+        info: &CommandInfo,
+        arguments: &[Bytes],
+        step: &mut Step<'_>,
+    ) -> Result<(Call, u16), CommandError> {
+        let slot = self.settings.check(info, arguments)?;
+        // A queued command may wait for long, and must not keep the memory of others alive.
+        let shared = if self.transaction.is_none() { step.out.space_for(arguments) } else { None };
+        let level = step.context.process.version.machine;
+        Ok((info.encode(arguments, level, shared.unwrap_or(&mut BytesMut::new()))?, slot))
+    }
+
+    /// A random number that differs for each command of each connection.
+    pub(in crate::gateway) fn draw(&self, now: Now) -> u64 {
+        Rng::stream(now.mono ^ self.id.rotate_left(32), self.consumed).next_u64()
+    }
+
+    /// Adds the rules of this connection's user to a script.
+    #[cold]
+    pub(super) fn restrict(&self, request: &mut Request) {
+        if let Request::Write(command)
+        | Request::Once { command, .. }
+        | Request::Read(command)
+        | Request::ReadLocal(command) = request.unowned_mut()
+            && self.commands.has_scripts()
+            && scripted::is_script(command)
+        {
+            *command =
+                scripted::restrict(command, &self.login.user().map(|user| user.grants()).unwrap_or_default());
+        }
     }
 }
 
-/// A command that waits for earlier ones.
-#[derive(Debug)]
-pub(super) enum Held {
-    /// For the node.
-    Data(Data),
-    /// WAIT.
-    Wait,
+fn unknown_subcommand(container: &CommandInfo, name: &[u8]) -> Reply {
+    let end = format!("'. Try {} HELP.", container.name.to_ascii_uppercase());
+    Reply::quoting("ERR unknown subcommand '", name.get(..128).unwrap_or(name), &end)
 }
 
-/// A classified command.
-#[derive(Debug)]
-pub(super) enum Command {
-    Data(Data),
-    Control(&'static Control),
-    /// EXEC, with the numbers of a preceding ONCE.
-    Exec(Option<OnceNumbers>),
-    /// Answered immediately: an error, or something this connection knows.
-    Answer(Reply),
-    /// A line of an HTTP request. A web page can make a browser send a request with commands in its
-    /// body to an address that only the browser's machine reaches. So nothing after this line may
-    /// run. Redis does the same.
-    Http,
-}
-
-/// What commands are checked against.
-pub(super) struct Terms<'a> {
-    pub(super) commands: &'static Commands,
-    pub(super) settings: &'a Settings,
-    pub(super) process: &'a Process,
-    pub(super) login: &'a Login,
-}
-
-/// Classifies `arguments`, whose first element is the name of `row`. `reads_local` is set by
-/// READONLY. `draw` is the random number for commands that choose, and `space` the memory for the
-/// encoded command.
-pub(super) fn classify(
-    arguments: &[Bytes],
-    row: Row,
-    terms: &Terms<'_>,
-    reads_local: bool,
-    draw: impl FnOnce() -> u64,
-    node: &Look<'_>,
-    space: &mut BytesMut,
-) -> Command {
-    let data = match row {
-        Row::None if is_http(arguments) => return Command::Http,
-        Row::Control(control) if control.is_for_transactions() && terms.commands.transactions.is_none() => {
-            return Command::Answer(no_transactions(control));
-        }
-        Row::Control(Control { verb: Verb::Exec, .. }) if arguments.len() == 1 => return Command::Exec(None),
-        Row::Control(Control { verb: Verb::Once, .. }) if session::is_exec(arguments) => {
-            return session::exec(arguments).map_or_else(Command::Answer, |once| Command::Exec(Some(once)));
-        }
-        Row::None => plain(arguments, None, terms, reads_local, draw, space),
-        Row::Data(info) => plain(arguments, Some(info), terms, reads_local, draw, space),
-        Row::Control(control) if !control.takes(arguments.len()) => {
-            Err(of_error(&kv::CommandError::Arity(control.name)))
-        }
-        Row::Control(control) => match control.verb {
-            Verb::Once => session::once(arguments, terms, space),
-            Verb::Session => {
-                session::session(arguments, terms, || u128::from(node.id.0) << 64 | u128::from(draw()))
-            }
-            Verb::Member => membership::member(arguments, node),
-            Verb::Transfer => membership::transfer(arguments),
-            Verb::Upgrade => Ok(membership::upgrade()),
-            _ => match scripts::pack(control, arguments, terms, space) {
-                Some(packed) => packed.map(|(call, slot)| Data::of(call, slot, reads_local, Then::Pass)),
-                None => return Command::Control(control),
-            },
-        },
-    };
-    data.map_or_else(Command::Answer, Command::Data)
-}
-
-fn no_transactions(control: &Control) -> Reply {
-    Reply::of(|out| {
-        let name = control.name.to_ascii_uppercase();
-        let text = alloc::format!("ERR this server has no {name}: each command runs by itself");
-        write::error(out, &text);
-    })
-}
-
-/// Whether these words are the first line or the `Host:` line of an HTTP request.
+/// Whether these words are the first line or the `Host:` line of an HTTP request. A web page can make a browser
+/// send commands in the body of one, to an address that only the browser's machine reaches. So nothing after
+/// this line may run. Redis does the same.
 fn is_http(arguments: &[Bytes]) -> bool {
     let is = |name: &[u8]| arguments.first().is_some_and(|first| first.eq_ignore_ascii_case(name));
     is(b"POST") || is(b"Host:")
-}
-
-/// A command for the state machine, without a session.
-fn plain(
-    arguments: &[Bytes],
-    info: Option<&CommandInfo>,
-    terms: &Terms<'_>,
-    reads_local: bool,
-    draw: impl FnOnce() -> u64,
-    space: &mut BytesMut,
-) -> Result<Data, Reply> {
-    let (call, slot) = pack(arguments, info, terms, space)?;
-    let needs = info.map_or(Needs::Nothing, |info| info.needs);
-    let call = if needs == Needs::RandomNumber { call.drawing(draw) } else { call };
-    let then = match needs {
-        Needs::Pieces => Then::List(Box::new(Listing::of(arguments, reads_local))),
-        Needs::Nothing | Needs::RandomNumber | Needs::Help => Then::Pass,
-    };
-    Ok(Data::of(call, slot, reads_local, then))
-}
-
-/// Encodes a command for the state machine, whose description is `info`. Also returns the hash slot
-/// of its first key, if redirects need it.
-pub(super) fn pack(
-    arguments: &[Bytes],
-    info: Option<&CommandInfo>,
-    terms: &Terms<'_>,
-    space: &mut BytesMut,
-) -> Result<(kv::Call, u16), Reply> {
-    let slot = check_limits(arguments, info.map_or(KeyPositions::NONE, |info| info.keys), terms.settings)?;
-    let info = info.ok_or_else(|| of_error(&kv::CommandError::unknown(arguments)))?;
-    Ok((
-        info.encode(arguments, terms.process.version.machine, space).map_err(|error| of_error(&error))?,
-        slot,
-    ))
-}
-
-/// Checks keys and values against the limits of the connection. Returns the hash slot of the first
-/// key, if redirects need it.
-#[inline(always)]
-pub(super) fn check_limits(
-    arguments: &[Bytes],
-    keys: KeyPositions,
-    settings: &Settings,
-) -> Result<u16, Reply> {
-    if arguments.iter().any(|argument| argument.len() > settings.max_value) {
-        return Err(of_error(&kv::CommandError::ValueTooLong));
-    }
-    let long_key = |key: &Bytes| key.len() > settings.max_key;
-    if !settings.redirect && !arguments.iter().any(long_key) {
-        return Ok(0);
-    }
-    if keys.among(arguments).any(long_key) {
-        return Err(of_error(&kv::CommandError::KeyTooLong));
-    }
-    Ok(keys.among(arguments).next().map_or(0, |key| slot::of_key(key)))
 }

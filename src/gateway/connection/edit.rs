@@ -9,11 +9,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::acl::{Rule, User, record_of};
-use super::command::Data;
-use super::reply::{Reply, number};
-use super::then::Then;
-use super::{Connection, Kind, Process, Step};
+use super::{Continuation, Kind, NodeRequest};
+use crate::gateway::acl::{Rule, User, record_of};
+use crate::gateway::process::Process;
+use crate::gateway::reply::Reply;
 use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
 
 /// How often a change is sent while others change the same records.
@@ -21,7 +20,7 @@ const MAX_TRIES: u32 = 16;
 
 /// A change of one record.
 #[derive(Debug)]
-pub(super) enum Edit {
+pub(crate) enum Edit {
     User(Vec<u8>, Vec<Rule>),
     DeleteUser(Vec<u8>),
     Setting(&'static [u8], String),
@@ -29,7 +28,7 @@ pub(super) enum Edit {
 
 /// Pending changes.
 #[derive(Debug)]
-pub(super) struct Editing {
+pub(crate) struct Editing {
     command: &'static str,
     edits: Vec<Edit>,
     /// The reply if the amendment is made. `None` while this node catches up.
@@ -37,7 +36,7 @@ pub(super) struct Editing {
     tries: u32,
 }
 
-pub(super) fn too_many_rules() -> Reply {
+pub(crate) fn too_many_rules() -> Reply {
     Reply::error(&format!("ERR a user has at most {} rules; nothing was done", Rule::MAX))
 }
 
@@ -65,7 +64,7 @@ impl Editing {
             }
         }
         self.tries += 1;
-        self.reply = Some(deleted.map_or_else(Reply::ok, |count| Reply::of(|out| number(out, count))));
+        self.reply = Some(deleted.map_or_else(Reply::ok, Reply::number));
         Ok(amendment.into_request())
     }
 
@@ -104,24 +103,19 @@ impl Editing {
     }
 }
 
-impl Connection {
-    /// Makes the changes of `command`. Returns an error, or `None` after the node was asked.
-    pub(super) fn edit(
-        &mut self,
+impl Edit {
+    /// The first request for the changes of `command`.
+    pub(crate) fn request(
         command: &'static str,
-        edits: Vec<Edit>,
-        step: &mut Step<'_>,
-    ) -> Option<Reply> {
-        let process = step.context.process;
+        edits: Vec<Self>,
+        process: &Process,
+    ) -> Result<NodeRequest, Reply> {
         for edit in &edits {
-            if let Edit::User(name, _) | Edit::DeleteUser(name) = edit
+            if let Self::User(name, _) | Self::DeleteUser(name) = edit
                 && process.access.is_in_file(name)
             {
-                return Some(Reply::quoting(
-                    "ERR user '",
-                    name,
-                    "' is set in this node's aclfile: change it there, on every node",
-                ));
+                let why = "' is set in this node's aclfile: change it there, on every node";
+                return Err(Reply::quoting("ERR user '", name, why));
             }
         }
         let mut editing = Box::new(Editing { command, edits, reply: None, tries: 0 });
@@ -130,7 +124,6 @@ impl Connection {
             true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
             false => Request::Barrier,
         };
-        self.hold(Data { kind: Kind::Write, request, slot: 0, bytes: 0, then: Then::Edit(editing) }, step);
-        None
+        Ok(NodeRequest::new(Kind::Write, request, 0).then(Continuation::Edit(editing)))
     }
 }

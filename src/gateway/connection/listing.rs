@@ -16,7 +16,7 @@ use crate::replica::{Outcome, Request};
 
 /// A pending KEYS.
 #[derive(Debug)]
-pub(super) struct Listing {
+pub(crate) struct Listing {
     pattern: Bytes,
     is_local: bool,
     /// The number of keys found so far, and the keys as part of a reply. `None` until it is known

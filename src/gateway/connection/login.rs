@@ -7,27 +7,24 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::refusals::{Reason, Refusal};
-use super::rule::Hash;
-use super::user::Denial;
-use super::{Access, DEFAULT, Subject, User};
+use super::{Connection, Step};
 use crate::codec::resp::RequestLimits;
-use crate::command::{CommandError, Group};
-use crate::gateway::command_stats::Row;
-use crate::gateway::control::Verb;
-use crate::gateway::reply::{self, Reply, of_error};
-use crate::gateway::{Connection, Process, Step, help};
+use crate::command::{CommandInfo, Flag, Group};
+use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
+use crate::gateway::process::Process;
+use crate::gateway::reply::{self, Reply};
+use crate::gateway::table::Row;
 use crate::replica::Owner;
 use crate::time::Micros;
 
 /// How long a connection may take to log in, and how long one above the limit of clients may.
-const PATIENCE: Micros = 60_000_000;
-const PATIENCE_IN_RESERVE: Micros = 2_000_000;
+const TIMEOUT: Micros = 60_000_000;
+const TIMEOUT_IN_RESERVE: Micros = 2_000_000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Login {
     user: Option<Arc<User>>,
-    /// What it logged in with, to judge that again.
+    /// What it logged in with, to check that again.
     password: Option<Hash>,
     /// The generation and the catch-ups of the [`Access`] when `user` was looked up.
     generation: Option<u64>,
@@ -35,7 +32,7 @@ pub(crate) struct Login {
     /// Whether it may run all commands on all keys, and whether also on all channels.
     has_all_data: bool,
     pub(crate) is_unrestricted: bool,
-    /// Whether its subscriptions are yet to be judged by new rules.
+    /// Whether its subscriptions have yet to be checked against new rules.
     pub(crate) has_changed: bool,
     /// When the connection is closed unless it has logged in.
     pub(crate) deadline: Option<Micros>,
@@ -60,10 +57,10 @@ impl Login {
         self.generation != Some(access.generation())
     }
 
-    /// Whether a command needs neither a judgement nor an audit line.
+    /// Whether a command for the node needs neither a check of rights nor an audit line.
     #[inline]
-    pub(crate) fn passes(&self, row: Row) -> bool {
-        self.has_all_data && matches!(row, Row::Data(info) if info.group != Group::Server)
+    pub(super) fn passes(&self, info: &CommandInfo) -> bool {
+        self.has_all_data && !matches!(info.group, Group::Server | Group::Pubsub)
     }
 
     /// The owner of this connection's sessions.
@@ -82,27 +79,27 @@ impl Login {
 impl Connection {
     /// Looks the user up again after users have changed. As in Redis, a login outlasts a new password and `off`.
     #[cold]
-    pub(in crate::gateway) fn renew_login(&mut self, step: &Step<'_>) {
+    pub(super) fn renew_login(&mut self, step: &Step<'_>) {
         let access = &step.context.process.access;
         let Some(old) = &self.login.user else { return self.log_out(step) };
         // One step may apply both the deletion of a user and the creation of a namesake.
         let is_same = |new: &Arc<User>| new.identity == old.identity || planted!("namesake-inherits-logins");
         let Some(new) = access.user(&old.name).filter(is_same) else {
             self.set_user(None, step);
-            return self.dismiss();
+            return self.close_after_replies();
         };
         if self.login.catch_ups == access.catch_ups.get() || new.accepts(self.login.password.as_ref()) {
             return self.set_user(Some(new), step);
         }
         self.set_user(None, step);
         // A client with a password does not expect to be asked for it again, but it reconnects. A command that
-        // is held back was judged by the old users.
+        // is held back was admitted by the old users.
         if self.login.password.is_some() || self.held.is_some() {
-            self.dismiss();
+            self.close_after_replies();
         }
     }
 
-    /// Becomes the default user if that needs no password, and nobody otherwise.
+    /// Becomes the default user if that needs no password, and logs out otherwise.
     pub(in crate::gateway) fn log_out(&mut self, step: &Step<'_>) {
         let default = step.context.process.access.user(DEFAULT);
         self.login.password = None;
@@ -111,39 +108,19 @@ impl Connection {
 
     fn set_user(&mut self, user: Option<Arc<User>>, step: &Step<'_>) {
         let (login, access) = (&mut self.login, &step.context.process.access);
-        let patience = if login.is_in_reserve { PATIENCE_IN_RESERVE } else { PATIENCE };
+        let timeout = if login.is_in_reserve { TIMEOUT_IN_RESERVE } else { TIMEOUT };
         let full = RequestLimits { bytes: self.settings.max_command, ..RequestLimits::default() };
         self.parser.limit(if user.is_some() { full } else { Login::LIMITS });
         self.output_limit =
             if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };
         login.deadline =
-            user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(patience)));
+            user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(timeout)));
         login.has_all_data = user.as_ref().is_some_and(|user| user.has_all_data());
         login.is_unrestricted =
             login.has_all_data && user.as_ref().is_some_and(|user| user.has_all_channels());
         login.has_changed = true;
         (login.user, login.generation, login.catch_ups) =
             (user, Some(access.generation()), access.catch_ups.get());
-    }
-
-    /// AUTH \[user] password.
-    pub(in crate::gateway) fn auth(&mut self, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
-        let process = step.context.process;
-        let done = match arguments {
-            [_, _]
-                if !process.may_miss_users()
-                    && process.access.user(DEFAULT).is_some_and(|it| !it.needs_password()) =>
-            {
-                Err(Reply::error(
-                    "ERR AUTH <password> called without any password configured for the default user. Are you sure \
-                     your configuration is correct?",
-                ))
-            }
-            [_, password] => self.log_in(DEFAULT, password, step),
-            [_, name, password] => self.log_in(name, password, step),
-            _ => Err(of_error(&CommandError::Syntax)),
-        };
-        done.err().unwrap_or_else(Reply::ok)
     }
 
     pub(in crate::gateway) fn log_in(
@@ -162,89 +139,76 @@ impl Connection {
             return Err(Reply::error(if may_be_right { reply::LOADING } else { wrong }));
         };
         if self.login.is_in_reserve && !user.is_admin(self.commands) {
-            return Err(Reply::error(self.turn_away()));
+            return Err(Reply::error(self.close_over_limit()));
         }
         self.login.password = Some(password);
         self.set_user(Some(user), step);
         Ok(())
     }
 
-    /// Ends a connection in the reserve, and returns what it is told.
-    pub(in crate::gateway) fn turn_away(&mut self) -> &'static str {
-        self.dismiss();
+    /// Closes a connection in the reserve, and returns its error.
+    pub(in crate::gateway) fn close_over_limit(&mut self) -> &'static str {
+        self.close_after_replies();
         "ERR max number of clients reached"
     }
 
-    /// Whether a command may run, in Redis's order: name, arity, login, rights. If not, it is answered here.
-    #[inline(never)]
-    pub(in crate::gateway) fn admit(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) -> bool {
-        let Some(subject) = Subject::of(row, arguments).filter(|subject| !subject.is_free()) else {
-            return true;
-        };
+    /// Checks the login and the rights for a command, and writes its audit line.
+    pub(super) fn authorize(
+        &mut self,
+        row: Row,
+        arguments: &[Bytes],
+        step: &mut Step<'_>,
+    ) -> Result<(), String> {
+        if row.has(Flag::NoAuth) {
+            return Ok(());
+        }
         let process = step.context.process;
         let verdict = match &self.login.user {
-            None if self.login.is_in_reserve => Err(self.turn_away().into()),
-            None => Err("NOAUTH Authentication required.".into()),
+            None if self.login.is_in_reserve => return Err(self.close_over_limit().into()),
+            None => return Err("NOAUTH Authentication required.".into()),
             // Its rights may be outdated. Requests for the node are refused elsewhere.
             Some(user)
                 if process.may_miss_users()
-                    && subject.is_admin()
+                    && row.has(Flag::Admin)
                     && !process.access.is_in_file(&user.name) =>
             {
                 Err(reply::LOADING.into())
             }
             Some(_) if self.login.is_unrestricted => Ok(()),
-            Some(user) => self.judge(user, subject, arguments).map_err(|denial| self.denied(&denial, step)),
-        };
-        let (audited, words) = self.inner(subject, arguments).unwrap_or((subject, arguments));
-        if self.login.user.is_some() {
-            self.audit_command(audited, words, verdict.is_ok(), step);
-        }
-        let Err(error) = verdict else { return true };
-        let error = subject.arity_error(arguments.len()).unwrap_or(error);
-        let reply = match arguments.get(1) {
-            Some(unknown) if subject.is_container() => {
-                help::other_subcommand(&subject.name.to_ascii_uppercase(), unknown)
+            Some(user) => {
+                self.check_rights(user, row, arguments).map_err(|denial| self.denied(&denial, step))
             }
-            _ if audited.verb() == Some(Verb::Exec) => self.abort_transaction(&error),
-            _ => Reply::error(&error),
         };
-        self.fail_transaction();
-        self.current.rejected = true;
-        self.answer_now(reply);
-        false
-    }
-
-    /// The command within a ONCE.
-    fn inner<'a>(&self, subject: Subject, arguments: &'a [Bytes]) -> Option<(Subject, &'a [Bytes])> {
-        let inner = arguments.get(4..).filter(|_| subject.verb() == Some(Verb::Once))?;
-        Some((Subject::find(self.commands, inner)?, inner))
+        let (audited, words) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
+        self.audit_command(audited, words, verdict.is_ok(), step);
+        verdict
     }
 
     /// Whether `user` may run a command, and the one within it.
-    pub(super) fn judge<'a>(
+    pub(in crate::gateway) fn check_rights<'a>(
         &self,
         user: &User,
-        subject: Subject,
+        row: Row,
         arguments: &'a [Bytes],
     ) -> Result<(), Denial<'a>> {
-        user.judge(subject, arguments)?;
-        self.inner(subject, arguments).map_or(Ok(()), |(subject, arguments)| user.judge(subject, arguments))
+        user.authorize(row.info(), arguments)?;
+        let inner = self.commands.carried(row, arguments);
+        inner.map_or(Ok(()), |(row, arguments)| user.authorize(row.info(), arguments))
     }
 
     /// The error for a queued command that the user may not run any more.
-    pub(in crate::gateway) fn judge_again(&self, arguments: &[Bytes], step: &Step<'_>) -> Option<String> {
-        let subject = Subject::find(self.commands, arguments)?;
-        let denial = self.judge(self.login.user()?, subject, arguments).err()?;
+    pub(super) fn check_rights_again(&self, arguments: &[Bytes], step: &Step<'_>) -> Option<String> {
+        let denial =
+            self.check_rights(self.login.user()?, self.commands.resolve(arguments)?, arguments).err()?;
         Some(self.denied(&denial, step))
     }
 
     /// Records a denial, and returns its error.
     #[cold]
     fn denied(&self, denial: &Denial<'_>, step: &Step<'_>) -> String {
-        let name = denial.subject.full_name();
+        let name = denial.command.name.to_ascii_lowercase();
         let (reason, object, what) = match denial.key {
-            Some(name) if denial.subject.has_channels() => {
+            Some(name) if denial.command.channels.is_some() => {
                 (Reason::Channel, &name[..], "access one of the channels used as arguments".into())
             }
             Some(key) => (Reason::Key, &key[..], "access one of the keys used as arguments".into()),

@@ -6,15 +6,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::command::Data;
-use super::help::other_subcommand;
-use super::reply::{Reply, of_error};
-use super::session::number;
-use super::then::Then;
-use super::{Action, Connection, Kind, Step, Victims};
-use crate::command::CommandError;
+use super::action::Action;
+use super::client_info::ClientType;
+use super::{Connection, Continuation, Kind, Step};
+use crate::codec::resp::write;
+use crate::gateway::reply::{NO_DRIVER, Reply, number};
 use crate::node::RequestId;
-use crate::replica::Request;
 
 /// What [`Action::Order`] asks for, and the reply that the client expects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,9 +21,9 @@ pub enum Order {
     Kill(Victims),
     /// ACL LOAD: read the file of users again. `+OK`.
     LoadUsers,
-    /// ACL GENPASS: a string of so many hexadecimal digits that nobody can guess.
+    /// ACL GENPASS: a string of so many hexadecimal digits that cannot be guessed.
     RandomDigits(usize),
-    /// CONFIG SET: change these of [`Process::settings`](super::Process::settings), all or none. `+OK`.
+    /// CONFIG SET: change these of [`Process::settings`](crate::gateway::Process::settings), all or none. `+OK`.
     Configure(Vec<(&'static str, String)>),
     /// SNAPSHOT OPEN: begin a [backup](crate::node::Node::backup). A map with `id`, `index`, `term` and `digest`.
     OpenBackup,
@@ -43,52 +40,57 @@ pub enum Order {
     CloseBackup(u64),
 }
 
-impl Connection {
-    /// Asks the driver. No later command runs before its reply. Returns an error if it takes no orders.
-    pub(super) fn order(&mut self, order: Order, step: &mut Step<'_>) -> Option<Reply> {
-        if !step.context.process.takes_orders {
-            return Some(Reply::error("ERR the driver of this server does not support the command"));
+/// The connections that CLIENT KILL names: those that match all of its filters.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Victims {
+    pub(in crate::gateway) id: Option<u64>,
+    pub(in crate::gateway) address: Option<Bytes>,
+    pub(in crate::gateway) local_address: Option<Bytes>,
+    pub(in crate::gateway) user: Option<Bytes>,
+    pub(in crate::gateway) kind: Option<ClientType>,
+    pub(in crate::gateway) spared: Option<u64>,
+    /// `CLIENT KILL address`, which has other replies.
+    pub(in crate::gateway) is_old_form: bool,
+}
+
+impl Victims {
+    /// Whether `connection` is one. `local_address` returns the server's end of its socket, as `host:port`.
+    pub fn include(&self, connection: &Connection, local_address: impl FnOnce() -> String) -> bool {
+        self.kind.is_none_or(|kind| kind == ClientType::of(connection.subscriber.is_some()))
+            && self.spared != Some(connection.id)
+            && self.id.is_none_or(|id| id == connection.id)
+            && self.address.as_ref().is_none_or(|address| *address == connection.client.peer)
+            && self.user.as_ref().is_none_or(|user| user == connection.login.name())
+            && self.local_address.as_ref().is_none_or(|address| *address == local_address())
+    }
+
+    /// The reply after so many connections were killed.
+    pub fn reply(&self, killed: usize) -> Vec<u8> {
+        let mut out = Vec::new();
+        match (self.is_old_form, killed) {
+            (true, 0) => write::error(&mut out, "ERR No such client"),
+            (true, _) => write::simple(&mut out, "OK"),
+            (false, _) => number(&mut out, killed as u64),
         }
-        self.send_gathered(step);
+        out
+    }
+}
+
+impl Connection {
+    /// Mode the driver. No later command runs before its reply.
+    pub(super) fn order(&mut self, order: Order, step: &mut Step<'_>) {
+        if !step.context.process.takes_orders {
+            return self.answer_now(Reply::error(NO_DRIVER));
+        }
+        self.send_batch(step);
         let number = self.queue.wait(Kind::Read, self.protocol, self.current, 0, 0);
-        self.then.insert(number, Then::Resume);
+        self.continuations.insert(number, Continuation::Resume);
         self.is_blocked = true;
         self.send_order(number, order, step);
-        None
     }
 
     pub(super) fn send_order(&self, number: u64, order: Order, step: &mut Step<'_>) {
         step.out
             .push(Action::Order { id: RequestId { connection: self.id, number }, order: Box::new(order) });
-    }
-
-    /// The reply to SNAPSHOT, or `None` if it comes later.
-    pub(super) fn snapshot(
-        &mut self,
-        arguments: &[Bytes],
-        step: &mut Step<'_>,
-    ) -> Result<Option<Reply>, Reply> {
-        let [_, subcommand, rest @ ..] = arguments else {
-            return Err(of_error(&CommandError::Arity("snapshot")));
-        };
-        let order = match (&subcommand.to_ascii_lowercase()[..], rest) {
-            (b"open", []) if step.context.process.takes_orders => {
-                let (request, then) = (Request::Barrier, Then::OpenBackup);
-                self.hold(Data { kind: Kind::Read, request, slot: 0, bytes: 0, then }, step);
-                return Ok(None);
-            }
-            (b"open", options) if options.iter().all(|option| option.eq_ignore_ascii_case(b"stale")) => {
-                Order::OpenBackup
-            }
-            (b"open", _) => return Err(of_error(&CommandError::Syntax)),
-            (b"read", [id, offset, count]) => {
-                Order::ReadBackup { id: number(id)?, offset: number(offset)?, count: number(count)?.max(1) }
-            }
-            (b"read", _) => return Err(of_error(&CommandError::Arity("snapshot|read"))),
-            (b"close", [id]) => Order::CloseBackup(number(id)?),
-            (b"close", _) => return Err(of_error(&CommandError::Arity("snapshot|close"))),
-            _ => return Err(other_subcommand("SNAPSHOT", subcommand)),
-        };
-        Ok(self.order(order, step))
     }
 }

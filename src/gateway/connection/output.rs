@@ -5,6 +5,8 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, Bytes};
 
+use crate::gateway::reply::{Protocol, Reply};
+
 /// Capacity that an empty buffer keeps.
 const KEEP: usize = 4 * 1024;
 
@@ -21,8 +23,19 @@ pub(super) struct Output {
 }
 
 impl Output {
+    /// Appends a reply in the version `protocol`.
+    #[inline]
+    pub(super) fn add(&mut self, reply: Reply, protocol: Protocol) {
+        match reply {
+            // Strings and integers are the same in both versions.
+            Reply::Canonical(bytes) if matches!(bytes.first(), Some(b'$' | b'+' | b':')) => self.push(bytes),
+            Reply::Encoded(bytes) => self.share(&bytes),
+            other => other.render(protocol, self.end()),
+        }
+    }
+
     /// The buffer to append to.
-    pub(super) fn end(&mut self) -> &mut Vec<u8> {
+    fn end(&mut self) -> &mut Vec<u8> {
         if self.is_alone {
             self.gather();
         }
@@ -40,7 +53,7 @@ impl Output {
 
     /// Appends `bytes`. If they are long and nothing waits, they are not copied.
     #[inline]
-    pub(super) fn push(&mut self, bytes: Bytes) {
+    fn push(&mut self, bytes: Bytes) {
         if bytes.len() > KEEP && self.len() == 0 {
             (self.is_alone, self.in_pieces) = (true, bytes.len());
             self.pieces.push_back(bytes);
@@ -119,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_appended_is_written_in_order_and_memory_is_let_go() {
+    fn what_is_appended_is_written_in_order_and_memory_is_freed() {
         let mut output = Output::default();
         let all: Vec<u8> = (0..200_000u32).map(|i| i as u8).collect();
         output.end().extend_from_slice(&all);

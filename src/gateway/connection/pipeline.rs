@@ -10,12 +10,10 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::command::Data;
-use super::commands::Joining;
-use super::reply::Reply;
-use super::then::Then;
-use super::{Connection, Kind, Step};
+use super::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::codec::resp::reply_length;
+use crate::gateway::reply::Reply;
+use crate::gateway::table::Joining;
 use crate::kv;
 use crate::replica::{Outcome, Request};
 
@@ -30,13 +28,13 @@ const LENGTH: usize = 2;
 
 /// The kinds of requests that can be joined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Asks {
+enum Mode {
     Write,
     Read,
     ReadLocal,
 }
 
-impl Asks {
+impl Mode {
     /// The kind and the command of a request, if it can be joined.
     fn of(request: &Request) -> Option<(Self, &Bytes)> {
         match request {
@@ -65,54 +63,54 @@ impl Asks {
 
 /// Commands of one kind that are sent at the end of the step. No other request is between them.
 #[derive(Debug)]
-pub(super) struct Gathered {
-    asks: Asks,
+pub(crate) struct Batch {
+    mode: Mode,
     first: u64,
     commands: Vec<Bytes>,
     bytes: usize,
 }
 
-impl Default for Gathered {
+impl Default for Batch {
     fn default() -> Self {
-        Self { asks: Asks::Read, first: 0, commands: Vec::new(), bytes: 0 }
+        Self { mode: Mode::Read, first: 0, commands: Vec::new(), bytes: 0 }
     }
 }
 
-impl Gathered {
+impl Batch {
     /// Whether the command of a request can be added without exceeding `most` bytes.
     pub(super) fn admits(&self, request: &Request, most: usize) -> bool {
-        let Some((asks, command)) = Asks::of(request) else { return false };
-        let len = match asks {
-            Asks::Write => MAX_WRITES,
-            Asks::Read | Asks::ReadLocal => kv::MAX_PIPELINE,
+        let Some((mode, command)) = Mode::of(request) else { return false };
+        let len = match mode {
+            Mode::Write => MAX_WRITES,
+            Mode::Read | Mode::ReadLocal => kv::MAX_PIPELINE,
         };
         self.is_empty()
-            || (self.asks == asks && self.commands.len() < len && self.bytes + LENGTH + command.len() <= most)
+            || (self.mode == mode && self.commands.len() < len && self.bytes + LENGTH + command.len() <= most)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }
 
     /// Adds the command of a request.
     pub(super) fn add(&mut self, number: u64, request: &Request) {
-        let Some((asks, command)) = Asks::of(request) else { return };
+        let Some((mode, command)) = Mode::of(request) else { return };
         if self.is_empty() {
-            (self.asks, self.first, self.bytes) = (asks, number, 1);
+            (self.mode, self.first, self.bytes) = (mode, number, 1);
         }
         self.bytes += LENGTH + command.len();
         self.commands.push(command.clone());
     }
 
     /// Empties the collection, and returns what has to be sent, if anything.
-    fn leave(&mut self, joining: &Joining, space: &mut BytesMut) -> Option<Sent> {
+    fn take(&mut self, joining: &Joining, space: &mut BytesMut) -> Option<Sent> {
         let len = self.commands.len();
         let command = match &self.commands[..] {
             [] => return None,
             [_] => self.commands.pop()?,
             several => (joining.join)(several, space),
         };
-        let sent = Sent { first: self.first, len, asks: self.asks, command };
+        let sent = Sent { first: self.first, len, mode: self.mode, command };
         self.commands.clear();
         Some(sent)
     }
@@ -125,7 +123,7 @@ struct Sent {
     first: u64,
     /// The number of commands: the next ones from `first` on that wait for a reply of this kind.
     len: usize,
-    asks: Asks,
+    mode: Mode,
     command: Bytes,
 }
 
@@ -137,7 +135,7 @@ impl Pipelines {
     /// Whether joined reads are pending. Some of them may have to be sent again, and a later read
     /// must not have seen an older state. So no read is sent after them.
     pub(super) fn has_reads(&self) -> bool {
-        self.0.front().is_some_and(|sent| sent.asks != Asks::Write)
+        self.0.front().is_some_and(|sent| sent.mode != Mode::Write)
     }
 
     fn remove(&mut self, first: u64) -> Option<Sent> {
@@ -152,17 +150,18 @@ impl Pipelines {
 }
 
 /// Whether a request can be joined with others.
-pub(super) fn may_join(data: &Data, joining: Option<&Joining>) -> bool {
+pub(super) fn may_join(data: &NodeRequest, joining: Option<&Joining>) -> bool {
     let Some(joining) = joining else { return false };
     let is_short = |command: &Bytes| command.len() <= SHORT && (joining.may_join)(command);
-    matches!(data.then, Then::Pass) && Asks::of(&data.request).is_some_and(|(_, command)| is_short(command))
+    matches!(data.continuation, Continuation::Pass)
+        && Mode::of(&data.request).is_some_and(|(_, command)| is_short(command))
 }
 
 impl Connection {
     /// Sends the collected commands.
-    pub(super) fn send_gathered(&mut self, step: &mut Step<'_>) {
+    pub(super) fn send_batch(&mut self, step: &mut Step<'_>) {
         if let Some(joining) = self.commands.joining
-            && let Some(sent) = step.out.gathered.leave(joining, &mut step.out.space)
+            && let Some(sent) = step.out.batch.take(joining, &mut step.out.space)
         {
             self.send(sent, step);
         }
@@ -172,15 +171,17 @@ impl Connection {
         if sent.len > 1 {
             self.pipelines.0.push_back(Sent { command: sent.command.clone(), ..sent });
         }
-        self.send_request(sent.first, sent.asks.request(sent.command), step);
+        self.send_request(sent.first, sent.mode.request(sent.command), step);
     }
 
     /// Handles the outcome of a request, which may answer several commands.
     pub(super) fn on_outcome(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
         match (self.pipelines.remove(number), outcome) {
-            (None, outcome) if self.then.is_empty() => self.on_reply(number, outcome, step.context.node),
+            (None, outcome) if self.continuations.is_empty() => {
+                self.on_reply(number, outcome, step.context.node)
+            }
             (None, outcome) => {
-                if let Some(outcome) = self.go_on(number, outcome, step) {
+                if let Some(outcome) = self.resume(number, outcome, step) {
                     self.on_reply(number, outcome, step.context.node);
                 }
             }
@@ -203,11 +204,11 @@ impl Connection {
         }
         sent.len -= answered;
         let Some(first) = self.next_of(&sent).filter(|_| sent.len > 0) else { return };
-        let may_go_on = answered > 0 && sent.asks != Asks::Write;
+        let may_continue = answered > 0 && sent.mode != Mode::Write;
         let rest = self.commands.joining.and_then(|joining| (joining.unanswered)(&sent.command, answered));
-        match rest.filter(|_| may_go_on) {
+        match rest.filter(|_| may_continue) {
             Some(command) => self.send(Sent { first, command, ..sent }, step),
-            // No state machine of ours answers so: nothing is known of what became of these.
+            // The reply has too few parts, so the outcome of the other commands is unknown.
             None => self.on_end(&sent, &Outcome::Undetermined, step),
         }
     }
@@ -216,7 +217,7 @@ impl Connection {
     fn on_end(&mut self, sent: &Sent, outcome: &Outcome, step: &mut Step<'_>) {
         let mut from = sent.first;
         for _ in 0..sent.len {
-            let Some(number) = self.queue.next_waiting(from, sent.asks.kind()) else { return };
+            let Some(number) = self.queue.next_waiting(from, sent.mode.kind()) else { return };
             self.on_reply(number, outcome.clone(), step.context.node);
             from = number.wrapping_add(1);
         }
@@ -224,6 +225,6 @@ impl Connection {
 
     /// The number of the next command that waits.
     fn next_of(&self, sent: &Sent) -> Option<u64> {
-        self.queue.next_waiting(sent.first, sent.asks.kind())
+        self.queue.next_waiting(sent.first, sent.mode.kind())
     }
 }

@@ -2,9 +2,10 @@
 
 use alloc::collections::VecDeque;
 
-use super::command_stats::{CommandId, CommandStats};
-use super::reply::Reply;
-use super::{Kind, Protocol};
+use super::Kind;
+use crate::gateway::process::CommandStats;
+use crate::gateway::reply::{Protocol, Reply};
+use crate::gateway::table::CommandId;
 use crate::time::Micros;
 
 /// What the statistics need to know about a command.
@@ -48,14 +49,14 @@ pub(super) struct Queue {
     places: VecDeque<Place>,
     /// The number of the first command in the queue.
     first: u64,
-    under_way: UnderWay,
+    pending: Pending,
     /// Bytes of replies that wait for an earlier one.
     reply_bytes: usize,
 }
 
 /// The requests that the node has not answered.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct UnderWay {
+pub(super) struct Pending {
     pub(super) writes: usize,
     pub(super) reads: usize,
     pub(super) lists: usize,
@@ -63,7 +64,7 @@ pub(super) struct UnderWay {
     pub(super) bytes: usize,
 }
 
-impl UnderWay {
+impl Pending {
     pub(super) fn is_empty(&self) -> bool {
         self.writes == 0 && self.reads == 0 && self.lists == 0
     }
@@ -100,8 +101,8 @@ impl Queue {
         slot: u16,
     ) -> u64 {
         let number = self.next();
-        *self.under_way.count(kind) += 1;
-        self.under_way.bytes = self.under_way.bytes.saturating_add(bytes);
+        *self.pending.count(kind) += 1;
+        self.pending.bytes = self.pending.bytes.saturating_add(bytes);
         self.places.push_back(Place { kind, protocol, stamp, bytes, slot, reply: None });
         number
     }
@@ -143,9 +144,9 @@ impl Queue {
         if place.reply.is_some() {
             return;
         }
-        let count = self.under_way.count(place.kind);
+        let count = self.pending.count(place.kind);
         *count = count.saturating_sub(1);
-        self.under_way.bytes = self.under_way.bytes.saturating_sub(place.bytes);
+        self.pending.bytes = self.pending.bytes.saturating_sub(place.bytes);
         self.reply_bytes = self.reply_bytes.saturating_add(reply.len());
         place.reply = Some(reply);
     }
@@ -172,8 +173,8 @@ impl Queue {
         self.places.is_empty()
     }
 
-    pub(super) fn under_way(&self) -> UnderWay {
-        self.under_way
+    pub(super) fn pending(&self) -> Pending {
+        self.pending
     }
 
     pub(super) fn reply_bytes(&self) -> usize {
@@ -197,7 +198,7 @@ mod tests {
         let a = queue.wait(Kind::Write, Protocol::Resp2, Stamp::default(), 10, 7);
         queue.answered(Protocol::Resp2, Stamp::default(), reply("+PONG\r\n"));
         let b = queue.wait(Kind::Write, Protocol::Resp3, Stamp::default(), 5, 0);
-        assert_eq!(queue.under_way(), UnderWay { writes: 2, reads: 0, lists: 0, bytes: 15 });
+        assert_eq!(queue.pending(), Pending { writes: 2, reads: 0, lists: 0, bytes: 15 });
         assert_eq!(queue.waiting(a), Some(Waiting { kind: Kind::Write, slot: 7 }));
         queue.answer(b, reply(":2\r\n"));
         assert!(queue.pop().is_none(), "the second reply waits for the first");
@@ -206,11 +207,11 @@ mod tests {
         let order: alloc::vec::Vec<_> =
             core::iter::from_fn(|| queue.pop()).map(|(p, _, r)| (p, r.len())).collect();
         assert_eq!(order, [(Protocol::Resp2, 4), (Protocol::Resp2, 7), (Protocol::Resp3, 4)]);
-        assert!(queue.is_empty() && queue.under_way().is_empty() && queue.reply_bytes() == 0);
+        assert!(queue.is_empty() && queue.pending().is_empty() && queue.reply_bytes() == 0);
     }
 
     #[test]
-    fn a_reply_nobody_waits_for_changes_nothing() {
+    fn an_unexpected_reply_changes_nothing() {
         let mut queue = Queue::default();
         let a = queue.wait(Kind::Read, Protocol::Resp2, Stamp::default(), 1, 0);
         queue.answer(a + 1, reply("+x\r\n"));

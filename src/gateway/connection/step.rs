@@ -1,28 +1,26 @@
-//! The steps of a connection: parse, classify, send to the node or hold back, answer in order,
-//! close.
+//! The steps of a connection: parse, send to the node or hold back, answer in order, close.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::acl::Login;
-use super::command::{Command, Data, Held, Terms, classify};
-use super::command_stats::Row;
-use super::commands::Commands;
+use super::action::Action;
+use super::client_info::{ClientInfo, Filter};
+use super::login::Login;
+use super::output::Output;
 use super::pipeline::{self, Pipelines};
 use super::queue::{Queue, Stamp};
-use super::reply::{self, Reply};
-use super::then::Then;
-use super::{
-    Action, Connection, Deadlines, Event, Kind, Look, Output, Protocol, Settings, Step, client, cluster,
-};
+use super::{Connection, Continuation, Event, Kind, NodeRequest, Step};
 use crate::codec::input::Input;
 use crate::codec::resp::{RequestParser, write};
+use crate::gateway::reply::{self, Protocol, Reply};
+use crate::gateway::settings::{Deadlines, Settings};
+use crate::gateway::table::Commands;
+use crate::gateway::topology::{self, Look};
 use crate::node::RequestId;
 use crate::replica::{Outcome, Request};
-use crate::rng::Rng;
 use crate::time::{Micros, Now};
 
 /// Bytes that are read at a time.
@@ -43,6 +41,16 @@ pub(super) enum Phase {
     Closed,
 }
 
+/// A command that waits for earlier ones.
+#[derive(Debug)]
+pub(super) enum Held {
+    Request(NodeRequest),
+    /// WAIT.
+    Wait,
+    /// A command that runs again, now that this node knows the cluster's level.
+    Retry(Stamp, Vec<Bytes>),
+}
+
 impl Connection {
     pub(super) fn open(
         id: u64,
@@ -53,13 +61,13 @@ impl Connection {
     ) -> Self {
         Self {
             id,
-            about: client::About::new(peer, now),
+            client: ClientInfo::new(peer, now),
             settings: settings.clone(),
             commands,
             deadlines: Deadlines::default(),
             protocol: Protocol::Resp2,
             reads_local: false,
-            is_astray: false,
+            has_missing_database: false,
             input: Input::new(CHUNK),
             parser: RequestParser::new(Login::LIMITS),
             login: Login::default(),
@@ -72,7 +80,7 @@ impl Connection {
             subscriber: None,
             transaction: None,
             watched: BTreeMap::new(),
-            then: BTreeMap::new(),
+            continuations: BTreeMap::new(),
             is_blocked: false,
             epoch: 0,
             consumed: 0,
@@ -80,7 +88,7 @@ impl Connection {
             refused_up_to: None,
             phase: Phase::Open,
             input_ended: false,
-            has_spoken: false,
+            has_sent_command: false,
             stopped_by_output: false,
             has_written: false,
             lists: VecDeque::new(),
@@ -91,29 +99,29 @@ impl Connection {
 
     pub(super) fn on_event(&mut self, event: Event, step: &mut Step<'_>) {
         if mem::take(&mut self.has_written) {
-            self.about.heard(step.now);
+            self.client.note_activity(step.now);
         }
         match event {
-            Event::Input => self.about.heard(step.now),
+            Event::Input => self.client.note_activity(step.now),
             Event::InputEnded => self.end_input(),
             Event::Reply { number, outcome } => self.on_outcome(number, outcome, step),
             Event::Clients(lines) => self.on_clients(&lines),
             Event::Wake => self.on_wake(step.now),
-            Event::Kill => self.dismiss(),
+            Event::Kill => self.close_after_replies(),
         }
         if self.login.is_outdated(&step.context.process.access) {
             self.renew_login(step);
             self.review_subscriptions();
         }
         self.pump(step);
-        if !step.out.gathered.is_empty() {
-            self.send_gathered(step);
+        if !step.out.batch.is_empty() {
+            self.send_batch(step);
         }
         if self.phase == Phase::Closed {
             return;
         }
         if self.output.len().saturating_add(self.queue.reply_bytes()) > self.settings.output_hard_limit {
-            // Nobody reads: what waits would never be written.
+            // The client does not read, so the output would never be written.
             self.output = Output::default();
             self.close(step);
         } else if self.phase == Phase::Closing && self.queue.is_empty() && self.held.is_none() {
@@ -141,7 +149,7 @@ impl Connection {
         self.stopped_by_output = false;
         loop {
             self.flush(step);
-            self.lift_refusal();
+            self.end_refusal();
             if self.phase == Phase::Closed {
                 return;
             }
@@ -191,101 +199,48 @@ impl Connection {
 
     fn on_command(&mut self, step: &mut Step<'_>) {
         let mut arguments = mem::take(&mut self.arguments);
-        self.has_spoken = true;
-        let command = arguments.first().and_then(|name| self.about.runs(name, self.commands));
+        self.has_sent_command = true;
+        let command = arguments.first().and_then(|name| self.client.note_command(name, self.commands));
         self.current = Stamp { command, parsed: step.now.mono, rejected: false };
-        let row = command.map_or(Row::None, |command| command.row(self.commands));
-        if self.login.passes(row) || self.admit(row, &arguments, step) {
-            match self.subscriber.as_ref().and_then(|_| self.reply_of_subscriber(row, &arguments)) {
-                Some(reply) => self.answer_now(reply),
-                None => self.run(row, &arguments, step),
-            }
-        }
+        self.run(&arguments, false, step);
         arguments.clear();
         arguments.shrink_to(ARGUMENTS_KEPT);
         self.arguments = arguments;
     }
 
-    #[inline]
-    fn run(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
-        let reads_local = self.reads_local && (self.watched.is_empty() || self.transaction.is_some());
-        let node = step.context.node;
-        let draw = || self.draw(step.now);
-        // What waits for EXEC may do so for long: it keeps no others' memory alive.
-        let shared = if self.transaction.is_none() { step.out.space_for(arguments) } else { None };
-        let mut own = BytesMut::new();
-        let space = shared.unwrap_or(&mut own);
-        let terms = Terms {
-            commands: self.commands,
-            settings: &self.settings,
-            process: step.context.process,
-            login: &self.login,
-        };
-        let command = classify(arguments, row, &terms, reads_local, draw, node, space);
-        match command {
-            Command::Data(data) if self.transaction.is_none() => self.hold(data, step),
-            command => self.queue_up_or_run(command, arguments, step),
-        }
-    }
-
-    /// Queues a command after MULTI, and runs it otherwise.
-    fn queue_up_or_run(&mut self, command: Command, arguments: &[Bytes], step: &mut Step<'_>) {
-        match self.queue_up(command, arguments, step.context.node) {
-            Some(Command::Data(data)) => self.hold(data, step),
-            Some(Command::Control(control)) => {
-                if let Some(reply) = self.control(control, arguments, step) {
-                    self.answer_now(reply);
-                }
-            }
-            Some(Command::Exec(once)) => self.exec(once, step),
-            Some(Command::Answer(reply)) => {
-                self.current.rejected = reply.is_error();
-                self.answer_now(reply);
-            }
-            Some(Command::Http) => self.phase = Phase::Closing,
-            None => {}
-        }
-    }
-
-    /// The random number for a command that chooses, different for each command of each connection.
-    fn draw(&self, now: Now) -> u64 {
-        Rng::stream(now.mono ^ self.id.rotate_left(32), self.consumed).next_u64()
-    }
-
     /// Sends a request to the node, or holds it back until earlier ones allow it.
-    pub(super) fn hold(&mut self, data: Data, step: &mut Step<'_>) {
-        if (self.refused_up_to.is_some() || self.is_astray || step.context.process.loading)
+    pub(super) fn submit(&mut self, data: NodeRequest, step: &mut Step<'_>) {
+        if (self.refused_up_to.is_some() || self.has_missing_database || step.context.process.loading)
             && let Some(reply) = self.refusal(&data, step)
         {
-            self.current.rejected = true;
-            return self.answer_now(reply);
+            return self.reject(reply);
         }
         let joins = pipeline::may_join(&data, self.commands.joining);
-        if !joins || !step.out.gathered.admits(&data.request, self.settings.max_joined) {
-            self.send_gathered(step);
+        if !joins || !step.out.batch.admits(&data.request, self.settings.max_joined) {
+            self.send_batch(step);
         }
         if self.has_to_wait(data.kind) {
-            self.held = Some(Held::Data(data));
+            self.held = Some(Held::Request(data));
         } else {
-            self.dispatch(data, joins, step);
+            self.start(data, joins, step);
         }
     }
 
     /// Why a request is refused, or `None` if it is accepted.
     #[cold]
-    fn refusal(&mut self, data: &Data, step: &Step<'_>) -> Option<Reply> {
+    fn refusal(&mut self, data: &NodeRequest, step: &Step<'_>) -> Option<Reply> {
         let is_loading = step.context.process.loading;
         if is_loading || self.refused_up_to.is_some() {
             // The cause may be over before the rest of this command's pipeline is parsed.
             let is_covered = self.refused_up_to.is_some_and(|mark| self.command_start < mark);
-            let is_needed = data.kind == Kind::Write || matches!(data.then, Then::Watch(_));
+            let is_needed = data.kind == Kind::Write || matches!(data.continuation, Continuation::Watch(_));
             if is_needed && !is_covered && !planted!("own-refusal-leaves-a-gap") {
                 self.refused_up_to = Some(self.received());
             }
             return Some(if is_loading { Reply::error(reply::LOADING) } else { reply::after_refusal() });
         }
         let writes = matches!(data.request.unowned(), Request::Write(_) | Request::Once { .. });
-        (self.is_astray && writes).then(|| {
+        (self.has_missing_database && writes).then(|| {
             Reply::error(
                 "ERR this connection has selected a database that is not there: there is database 0 only; nothing is written \
                  until a SELECT succeeds",
@@ -295,11 +250,11 @@ impl Connection {
 
     /// Whether a request has to wait for the pending ones.
     fn has_to_wait(&self, kind: Kind) -> bool {
-        let under_way = self.queue.under_way();
+        let pending = self.queue.pending();
         match kind {
-            Kind::Write => under_way.reads > 0 && !planted!("write-overtakes-read"),
+            Kind::Write => pending.reads > 0 && !planted!("write-overtakes-read"),
             Kind::Read | Kind::List => {
-                (under_way.writes > 0 && !planted!("read-overtakes-write")) || self.pipelines.has_reads()
+                (pending.writes > 0 && !planted!("read-overtakes-write")) || self.pipelines.has_reads()
             }
         }
     }
@@ -308,9 +263,13 @@ impl Connection {
     /// any more.
     fn release(&mut self, step: &mut Step<'_>) -> bool {
         match self.held.take() {
-            Some(Held::Data(data)) => self.hold(data, step),
-            Some(Held::Wait) if self.queue.under_way().is_empty() => {
-                self.answer_now(cluster::wait(step.context.node));
+            Some(Held::Request(data)) => self.submit(data, step),
+            Some(Held::Wait) if self.queue.pending().is_empty() => {
+                self.answer_now(Reply::number(topology::durable_replicas(step.context.node)));
+            }
+            Some(Held::Retry(stamp, arguments)) => {
+                self.current = stamp;
+                self.run(&arguments, true, step);
             }
             held => self.held = held,
         }
@@ -319,17 +278,17 @@ impl Connection {
 
     /// Sends a request to the node. If it `joins`, it leaves together with the collected ones at
     /// the end of the step.
-    fn dispatch(&mut self, mut data: Data, joins: bool, step: &mut Step<'_>) {
+    fn start(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if joins {
-            return step.out.gathered.add(number, &data.request);
+            return step.out.batch.add(number, &data.request);
         }
-        if !matches!(data.then, Then::Pass) {
-            self.is_blocked |= data.then.blocks();
-            if let Then::Subscribe(change) = &mut data.then {
+        if !matches!(data.continuation, Continuation::Pass) {
+            self.is_blocked |= data.continuation.blocks();
+            if let Continuation::Subscribe(change) = &mut data.continuation {
                 self.begin_change(change, step);
             }
-            self.then.insert(number, data.then);
+            self.continuations.insert(number, data.continuation);
         }
         if !self.login.is_unrestricted {
             self.restrict(&mut data.request);
@@ -347,18 +306,14 @@ impl Connection {
         self.queue.answered(self.protocol, self.current, reply);
     }
 
-    pub(super) fn list_clients(&mut self, filter: client::Filter, step: &mut Step<'_>) {
+    pub(super) fn list_clients(&mut self, filter: Filter, step: &mut Step<'_>) {
         self.queue.wait(Kind::List, self.protocol, self.current, 0, 0);
         self.lists.push_back(filter);
         step.out.push(Action::ListClients);
     }
 
-    pub(super) fn hold_wait(&mut self) {
-        self.held = Some(Held::Wait);
-    }
-
     /// Runs no more commands, and closes after the replies to those that the node has.
-    pub(super) fn dismiss(&mut self) {
+    pub(in crate::gateway) fn close_after_replies(&mut self) {
         if self.phase == Phase::Open {
             (self.phase, self.held) = (Phase::Closing, None);
         }
@@ -366,9 +321,11 @@ impl Connection {
 
     pub(super) fn on_reply(&mut self, number: u64, outcome: Outcome, node: &Look<'_>) {
         let Some(waiting) = self.queue.waiting(number) else { return };
-        let then = if self.then.is_empty() { None } else { self.then.remove(&number) }.unwrap_or_default();
-        let is_watch = matches!(then, Then::Watch(_));
-        if then.blocks() {
+        let continuation =
+            if self.continuations.is_empty() { None } else { self.continuations.remove(&number) }
+                .unwrap_or_default();
+        let is_watch = matches!(continuation, Continuation::Watch(_));
+        if continuation.blocks() {
             self.is_blocked = false;
         }
         // An EXEC that was sent behind a WATCH relies on it as on a write.
@@ -380,7 +337,11 @@ impl Connection {
         if is_refusal && !(is_watch && planted!("refused-watch-is-no-refusal")) {
             self.refused_up_to = self.refused_up_to.or(Some(self.received()));
         }
-        let reply = self.reply_of(then, outcome, waiting.slot, node);
+        let reply = match (continuation, outcome) {
+            (Continuation::Watch(keys), Outcome::Reply(versions)) => self.begin_watching(keys, versions),
+            (Continuation::Exec(assembly), Outcome::Reply(reply)) => assembly.assemble(&reply),
+            (_, outcome) => reply::of_outcome(outcome, waiting.slot, self.settings.redirect, node),
+        };
         self.queue.answer(number, reply);
     }
 
@@ -397,10 +358,10 @@ impl Connection {
     }
 
     /// Ends a refusal once all commands that it covers are answered, and starts a new epoch.
-    fn lift_refusal(&mut self) {
+    fn end_refusal(&mut self) {
         let Some(mark) = self.refused_up_to else { return };
         let next = if self.parser.is_in_array() { self.command_start } else { self.consumed };
-        if next >= mark && self.held.is_none() && self.queue.under_way().is_empty() {
+        if next >= mark && self.held.is_none() && self.queue.pending().is_empty() {
             self.refused_up_to = None;
             self.epoch = self.epoch.wrapping_add(u32::from(!planted!("refusal-never-ends")));
         }
@@ -410,7 +371,7 @@ impl Connection {
     fn flush(&mut self, step: &Step<'_>) {
         while let Some((protocol, stamp, reply)) = self.queue.pop() {
             stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
-            reply.send(protocol, &mut self.output);
+            self.output.add(reply, protocol);
             self.answered = self.answered.wrapping_add(1);
         }
     }
@@ -418,7 +379,7 @@ impl Connection {
     /// Whether too much is pending to accept another command.
     fn is_full(&self) -> bool {
         self.queue.len() >= self.settings.max_pipeline.max(1)
-            || self.queue.under_way().bytes >= self.settings.max_command
+            || self.queue.pending().bytes >= self.settings.max_command
             || self.has_much_output()
     }
 
@@ -438,14 +399,14 @@ impl Connection {
         match self.phase {
             Phase::Closed => return None,
             Phase::Closing => {}
-            // What was left because of the output is taken up again without waiting for anything else.
+            // Input that waited for the output is parsed at once.
             Phase::Open if self.is_runnable() => return Some(0),
             Phase::Open => {}
         }
-        if !self.queue.under_way().is_empty() {
+        if !self.queue.pending().is_empty() {
             return None;
         }
-        let silence = self.patience().map(|patience| self.about.last_heard.saturating_add(patience));
+        let silence = self.timeout().map(|timeout| self.client.last_activity.saturating_add(timeout));
         self.login.deadline.map_or(silence, |login| Some(silence.map_or(login, |at| at.min(login))))
     }
 
@@ -454,15 +415,15 @@ impl Connection {
         self.stopped_by_output && !self.has_much_output()
     }
 
-    fn patience(&self) -> Option<Micros> {
+    fn timeout(&self) -> Option<Micros> {
         let Deadlines { first_command, stalled_command, idle } = self.deadlines;
-        let first = first_command.filter(|_| !self.has_spoken);
+        let first = first_command.filter(|_| !self.has_sent_command);
         let next = if self.parser.is_midway(&self.input) {
             stalled_command
         } else {
             idle.filter(|_| self.subscriber.is_none())
         };
-        if self.has_spoken { next } else { first.into_iter().chain(next).min() }
+        if self.has_sent_command { next } else { first.into_iter().chain(next).min() }
     }
 
     fn on_wake(&mut self, now: Now) {
@@ -470,7 +431,7 @@ impl Connection {
         if late && self.phase == Phase::Open {
             self.current = Stamp::default();
             if self.login.is_in_reserve && self.login.user().is_none() {
-                let error = self.turn_away();
+                let error = self.close_over_limit();
                 self.answer_now(Reply::error(error));
             } else if self.parser.is_midway(&self.input) {
                 self.answer_now(Reply::error("ERR half a command came, and nothing more for a long time"));

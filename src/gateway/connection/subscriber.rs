@@ -11,23 +11,18 @@
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
-use alloc::format;
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 
 use bytes::Bytes;
 
-use super::acl::Subject;
-use super::command::Data;
-use super::command_stats::Row;
-use super::connection::Phase;
-use super::control::Verb;
+use super::action::Action;
 use super::queue::Stamp;
-use super::reply::{Reply, number};
-use super::then::Then;
-use super::{Action, Connection, Kind, Protocol, Step};
+use super::step::Phase;
+use super::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::codec::resp::write;
-use crate::pubsub::{Delivery, MAX_NAME, MAX_TOPIC_BYTES, Scope, Topic, counted};
+use crate::gateway::reply::{Protocol, Reply, number};
+use crate::pubsub::{Delivery, Scope, Topic};
 use crate::raft::LogIndex;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
@@ -87,11 +82,11 @@ pub(super) struct Subscriber {
 
 /// A pending SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Debug)]
-pub(super) struct Change {
+pub(crate) struct Change {
     scope: Scope,
     names: Vec<Bytes>,
     listens: bool,
-    is_node_told: bool,
+    is_node_notified: bool,
 }
 
 impl Subscriber {
@@ -174,62 +169,45 @@ impl Connection {
         self.subscriber.as_ref().map_or([0; 3], |it| it.topics.each_ref().map(BTreeMap::len))
     }
 
-    /// Begins a change. Returns an error, or `None` after the node was asked.
-    pub(super) fn subscribe(
-        &mut self,
+    /// The first request of a change. Without names, it ends all subscriptions of the scope.
+    pub(in crate::gateway) fn change_subscriptions(
+        &self,
         scope: Scope,
         listens: bool,
-        arguments: &[Bytes],
-        step: &mut Step<'_>,
-    ) -> Option<Reply> {
-        if !step.context.process.delivers {
-            return Some(Reply::error("ERR the driver of this server does not support the command"));
-        }
-        if arguments.len() > crate::kv::MAX_KEYS + 1 || arguments.iter().any(|name| name.len() > MAX_NAME) {
-            return Some(Reply::error(&format!(
-                "ERR at most {} channels of {MAX_NAME} bytes each in one command",
-                crate::kv::MAX_KEYS
-            )));
-        }
-        let bytes: usize = arguments.iter().skip(1).map(|name| counted(name)).sum();
-        if listens && step.context.process.topic_bytes + bytes > MAX_TOPIC_BYTES {
-            return Some(Reply::error(
-                "ERR the channels of one node may have names of 16 MiB together: use another node",
-            ));
-        }
-        let names = match (arguments, &self.subscriber) {
-            ([_], Some(subscriber)) => subscriber.topics[scope as usize].keys().cloned().collect(),
-            _ => arguments.iter().skip(1).map(|name| Bytes::copy_from_slice(name)).collect(),
+        names: &[Bytes],
+    ) -> NodeRequest {
+        let names = match (names, &self.subscriber) {
+            ([], Some(subscriber)) => subscriber.topics[scope as usize].keys().cloned().collect(),
+            _ => names.iter().map(|name| Bytes::copy_from_slice(name)).collect(),
         };
-        let then = Then::Subscribe(Box::new(Change { scope, names, listens, is_node_told: false }));
+        let change = Box::new(Change { scope, names, listens, is_node_notified: false });
         let request = if listens { Request::ReadIndex } else { Request::Barrier };
-        self.hold(Data { kind: Kind::Read, request, slot: 0, bytes: 0, then }, step);
-        None
+        NodeRequest::new(Kind::Read, request, 0).then(Continuation::Subscribe(change))
     }
 
-    /// The first request of a change leaves.
+    /// Called when the first request of a change is sent.
     pub(super) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
         self.subscriber.get_or_insert_default().held = Some(Vec::new());
         if change.listens {
-            self.tell_node(change, step);
+            self.notify_node(change, step);
         }
     }
 
-    fn tell_node(&self, change: &mut Change, step: &mut Step<'_>) {
-        change.is_node_told = true;
+    fn notify_node(&self, change: &mut Change, step: &mut Step<'_>) {
+        change.is_node_notified = true;
         for name in change.names.iter().cloned() {
             step.out
                 .push(Action::Listen { topic: Topic { scope: change.scope, name }, listens: change.listens });
         }
     }
 
-    /// A request of the change `number` has ended. Without a read index, old messages cannot be told from
+    /// A request of the change `number` has ended. Without a read index, old messages cannot be distinguished from
     /// new ones, so the connection is closed: clients repeat a SUBSCRIBE after that, and not after an error.
     pub(super) fn continue_change(&mut self, number: u64, outcome: &Outcome, step: &mut Step<'_>) {
-        let Some(Then::Subscribe(mut change)) = self.then.remove(&number) else { return };
-        if !change.is_node_told {
-            self.tell_node(&mut change, step);
-            self.then.insert(number, Then::Subscribe(change));
+        let Some(Continuation::Subscribe(mut change)) = self.continuations.remove(&number) else { return };
+        if !change.is_node_notified {
+            self.notify_node(&mut change, step);
+            self.continuations.insert(number, Continuation::Subscribe(change));
             return self.send_request(number, Request::ReadIndex, step);
         }
         let index = match outcome {
@@ -240,7 +218,7 @@ impl Connection {
             _ if !change.listens => 0,
             _ => {
                 self.queue.answer(number, Reply::Encoded(Bytes::new()));
-                return self.dismiss();
+                return self.close_after_replies();
             }
         };
         let reply = self.subscriber.get_or_insert_default().change(*change, index, self.protocol);
@@ -250,8 +228,8 @@ impl Connection {
         self.review_subscriptions();
     }
 
-    /// Ends all subscriptions without a word, for RESET.
-    pub(super) fn forget_subscriptions(&mut self, step: &mut Step<'_>) {
+    /// Ends all subscriptions without confirmations, for RESET.
+    pub(in crate::gateway) fn forget_subscriptions(&mut self, step: &mut Step<'_>) {
         for topic in self.subscriber.take().iter().flat_map(|it| it.all()) {
             step.out.push(Action::Listen { topic, listens: false });
         }
@@ -262,29 +240,11 @@ impl Connection {
         if !self.login.has_changed {
             return;
         }
-        // A pending change was judged by the old rules, and is reviewed when it is made.
+        // A pending change was admitted by the old rules, and is reviewed when it is made.
         self.login.has_changed = self.is_blocked || self.held.is_some();
-        let may_hear = |topic| self.login.user().is_some_and(|user| user.hears(&topic));
-        if !self.subscriber.iter().flat_map(|it| it.all()).all(may_hear) {
-            self.dismiss();
-        }
-    }
-
-    /// The reply of a subscriber to a command that RESP2 does not allow it, or answers in another form.
-    #[cold]
-    pub(super) fn reply_of_subscriber(&self, row: Row, arguments: &[Bytes]) -> Option<Reply> {
-        let subject = Subject::of(row, arguments)
-            .filter(|it| self.protocol == Protocol::Resp2 && it.arity_error(arguments.len()).is_none())?;
-        match subject.verb() {
-            Some(Verb::Ping) if arguments.len() <= 2 => Some(Reply::of(|out| {
-                write::request(out, &[&b"pong"[..], arguments.get(1).map_or(&[], |text| text)])
-            })),
-            Some(Verb::Subscribe(_) | Verb::Unsubscribe(_) | Verb::Ping | Verb::Quit | Verb::Reset) => None,
-            _ => Some(Reply::error(&format!(
-                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in \
-                 this context",
-                subject.full_name()
-            ))),
+        let is_allowed = |topic| self.login.user().is_some_and(|user| user.may_subscribe(&topic));
+        if !self.subscriber.iter().flat_map(|it| it.all()).all(is_allowed) {
+            self.close_after_replies();
         }
     }
 }

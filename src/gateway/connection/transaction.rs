@@ -1,6 +1,6 @@
-//! MULTI, EXEC, DISCARD, WATCH and UNWATCH: collects commands and sends them as one request.
+//! Collects the commands between MULTI and EXEC, and sends them as one request.
 //!
-//! EXEC becomes one entry of the log, or one query if none of its commands writes. Control commands
+//! EXEC becomes one entry of the log, or one query if none of its commands writes. Server commands
 //! may stand between them. They are answered here, and their replies are inserted when the node's
 //! reply arrives.
 //!
@@ -18,23 +18,22 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::acl::User;
-use super::command::{Command, Data};
-use super::commands::Commands;
-use super::control::Control;
-use super::reply::{self, Reply};
-use super::then::Then;
-use super::{Connection, Kind, Look, Protocol, Step, cluster, help};
+use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
 use crate::codec::resp::{Value, parse_integer, reply_length, write};
 use crate::command::Call;
-use crate::replica::{Outcome, Request};
+use crate::gateway::acl::User;
+use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
+use crate::gateway::server::{InMulti, ServerCommand};
+use crate::gateway::table::{Row, Transactions};
+use crate::gateway::topology;
+use crate::replica::Request;
 
 /// The most commands of a transaction. It runs as one entry, and all others wait for it.
 const MAX_COMMANDS: usize = 16 << 10;
 
-/// After this many bytes of replies to control commands, EXEC answers no more of them. A few bytes
+/// After this many bytes of replies to server commands, EXEC answers no more of them. A few bytes
 /// can ask for half a megabyte, and all other clients wait meanwhile.
-const MAX_TOLD: usize = 1 << 20;
+const MAX_SERVER_REPLIES: usize = 1 << 20;
 
 /// The most keys that a connection can watch.
 const MAX_WATCHED: usize = 1 << 10;
@@ -47,7 +46,7 @@ pub(super) struct Transaction {
     bytes: usize,
     /// Whether a command could not be queued. EXEC then fails.
     failed: bool,
-    /// The user at MULTI, and the commands as RESP: they are judged again if users change before EXEC.
+    /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
     user: Option<Arc<User>>,
     words: Vec<u8>,
 }
@@ -57,8 +56,8 @@ pub(super) struct Transaction {
 enum Queued {
     /// A command for the node, with the hash slot of its first key.
     Call(Call, u16),
-    /// A control command, which is answered here.
-    Control(&'static Control, Vec<Bytes>),
+    /// A server command, which is answered here.
+    Server(&'static ServerCommand, Vec<Bytes>),
     /// A reply that is known already: mostly an error that Redis reports only when the command
     /// runs.
     Answer(Reply),
@@ -66,7 +65,7 @@ enum Queued {
 
 /// The parts of the reply to EXEC, and the protocol version for it.
 #[derive(Debug)]
-pub(super) struct Assembly {
+pub(crate) struct Assembly {
     /// `None` stands for a reply of the node.
     parts: Vec<Option<Reply>>,
     protocol: Protocol,
@@ -74,10 +73,10 @@ pub(super) struct Assembly {
 
 /// The numbers of a ONCE that contains EXEC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct OnceNumbers {
-    pub(super) session: u64,
-    pub(super) seq: u64,
-    pub(super) ack: u64,
+pub(crate) struct OnceNumbers {
+    pub(crate) session: u64,
+    pub(crate) seq: u64,
+    pub(crate) ack: u64,
 }
 
 impl Transaction {
@@ -100,39 +99,11 @@ impl Transaction {
     }
 }
 
-impl Queued {
-    fn of_control(control: &'static Control, arguments: &[Bytes]) -> Result<Self, Reply> {
-        if let Some(subcommand) = other_subcommand(control, arguments) {
-            return Err(help::other_subcommand(&control.name.to_uppercase(), subcommand));
-        }
-        if !control.may_be_queued(arguments) {
-            return Err(not_allowed());
-        }
-        // A copy: it may wait for long, and shares the bytes of the whole input otherwise.
-        let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
-        Ok(Self::Control(control, arguments))
-    }
-
-    /// `redirect` is the address of the leader, if clients are redirected to it.
-    fn of_data(data: Data, reads_local: bool, redirect: Option<String>) -> Result<Self, Reply> {
-        let call = match data.request {
-            Request::Write(command) => Ok(Call::Write(command)),
-            Request::Read(query) | Request::ReadLocal(query) => Ok(Call::Read(query)),
-            _ => Err(not_allowed()),
-        };
-        let is_here = reads_local && matches!(call, Ok(Call::Read(_)));
-        match redirect.filter(|_| !is_here) {
-            Some(address) => Err(reply::moved(data.slot, &address)),
-            None => call.map(|call| Self::Call(call, data.slot)),
-        }
-    }
-}
-
 impl Assembly {
     /// Builds the reply to EXEC from the node's reply.
-    fn assemble(self, node: &Bytes) -> Reply {
+    pub(super) fn assemble(self, node: &Bytes) -> Reply {
         match node.first() {
-            // A watched key has changed. Redis's older protocol has a null for arrays, and sends it here alone.
+            // A watched key has changed. In RESP2, Redis sends the null of arrays here.
             Some(b'_') if self.protocol == Protocol::Resp2 => {
                 Reply::of(|out| out.extend_from_slice(b"*-1\r\n"))
             }
@@ -172,38 +143,25 @@ fn split_reply(replies: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 impl Connection {
-    pub(super) fn multi(&mut self) -> Reply {
-        if self.transaction.is_some() {
-            return Reply::error("ERR MULTI calls can not be nested");
-        }
+    pub(in crate::gateway) fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
+    pub(in crate::gateway) fn begin_transaction(&mut self) {
         self.transaction = Some(Transaction { user: self.login.user().cloned(), ..Transaction::default() });
-        Reply::ok()
     }
 
-    pub(super) fn discard(&mut self) -> Reply {
-        if self.transaction.is_none() {
-            return Reply::error("ERR DISCARD without MULTI");
-        }
-        if planted!("discard-keeps-watching") {
-            self.transaction = None;
-            return Reply::ok();
-        }
-        self.forget_transaction();
-        Reply::ok()
-    }
-
-    pub(super) fn unwatch(&mut self) -> Reply {
-        self.watched = BTreeMap::new();
-        Reply::ok()
-    }
-
-    pub(super) fn forget_transaction(&mut self) {
+    /// Drops the queued commands. The keys stay watched.
+    pub(in crate::gateway) fn discard_transaction(&mut self) {
         self.transaction = None;
+    }
+
+    pub(in crate::gateway) fn unwatch(&mut self) {
         self.watched = BTreeMap::new();
     }
 
     /// Makes EXEC fail, because a command was not queued.
-    pub(super) fn fail_transaction(&mut self) {
+    pub(in crate::gateway) fn fail_transaction(&mut self) {
         if let Some(transaction) = &mut self.transaction {
             transaction.failed = true;
         }
@@ -211,7 +169,8 @@ impl Connection {
 
     /// Discards the transaction of an EXEC that is refused with `error`.
     pub(super) fn abort_transaction(&mut self, error: &str) -> Reply {
-        self.forget_transaction();
+        self.discard_transaction();
+        self.unwatch();
         Reply::error(&alloc::format!(
             "EXECABORT Transaction discarded because of: {}",
             error.trim_start_matches("ERR ")
@@ -230,7 +189,7 @@ impl Connection {
                 return Some("NOPERM the rights have changed".into());
             };
             let words: Vec<Bytes> = words.iter().filter_map(Value::text).cloned().collect();
-            if let Some(error) = self.judge_again(&words, step) {
+            if let Some(error) = self.check_rights_again(&words, step) {
                 return Some(error);
             }
             rest = after;
@@ -238,86 +197,82 @@ impl Connection {
         None
     }
 
-    /// WATCH. Returns an error, or `None` after the node was asked.
-    pub(super) fn watch(&mut self, arguments: &[Bytes], step: &mut Step<'_>) -> Option<Reply> {
-        if self.transaction.is_some() {
-            return Some(Reply::error("ERR WATCH inside MULTI is not allowed"));
-        }
-        let keys: Vec<Bytes> = arguments.iter().skip(1).map(|key| Bytes::copy_from_slice(key)).collect();
+    /// The request for the versions of `keys`.
+    pub(in crate::gateway) fn watch(&self, keys: &[Bytes]) -> Result<NodeRequest, Reply> {
         if self.watched.len() + keys.len() > MAX_WATCHED {
-            return Some(Reply::error("ERR too many keys are watched: at most 1024 by one connection"));
+            return Err(Reply::error("ERR too many keys are watched: at most 1024 by one connection"));
         }
-        let query = match (self.commands.transactions?.versions)(&keys) {
-            Ok(Call::Read(query) | Call::Write(query)) => query,
-            Err(error) => return Some(reply::of_error(&error)),
-        };
-        let bytes = query.len();
+        let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
+        let query = (self.transactions()?.versions)(&keys)?;
         let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
-        let then = Then::Watch(keys);
-        self.hold(Data { kind: Kind::Read, request: Request::Read(query), slot, bytes, then }, step);
-        None
+        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(keys)))
     }
 
-    /// Handles a command after MULTI. Most commands are queued and answered here, which returns
-    /// `None`.
-    pub(super) fn queue_up(
-        &mut self,
-        command: Command,
-        arguments: &[Bytes],
-        node: &Look<'_>,
-    ) -> Option<Command> {
-        let is_exec = arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
-        if is_exec && matches!(command, Command::Answer(_)) {
-            // With an argument it ends what it was to run, and says the same if there is nothing.
-            let reply = self.abort_transaction("wrong number of arguments for 'exec' command");
-            self.answer_now(reply);
-            return None;
-        }
-        let Some(transaction) = &mut self.transaction else { return Some(command) };
-        let queued = match command {
-            Command::Exec(_) | Command::Http => return Some(command),
-            Command::Control(control) if control.ends_or_begins_transaction() => return Some(command),
-            Command::Control(control) => Queued::of_control(control, arguments),
-            Command::Data(data) => {
-                let redirect = self.settings.redirect.then(|| cluster::elsewhere(node)).flatten();
-                Queued::of_data(data, self.reads_local, redirect)
-            }
-            Command::Answer(reply) if !reply.is_error() => Err(not_allowed()),
-            // Redis finds out about an argument when it runs the command, and about name and number of arguments before.
-            Command::Answer(error) if is_known(self.commands, arguments) => Ok(Queued::Answer(error)),
-            Command::Answer(error) => Err(error),
-        };
+    fn transactions(&self) -> Result<&'static Transactions, Reply> {
+        self.commands.transactions.ok_or_else(|| Reply::error("ERR this server has no transactions"))
+    }
+
+    /// Queues an admitted command, and answers it.
+    pub(super) fn enqueue(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
+        let queued = self.queued(row, arguments, step);
+        let Some(transaction) = &mut self.transaction else { return };
         let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
-        let most = self.settings.max_command;
-        let reply = match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
+        match queued.and_then(|queued| transaction.push(queued, bytes, self.settings.max_command)) {
             Ok(()) => {
                 write::request(&mut transaction.words, arguments);
-                Reply::of(|out| write::simple(out, "QUEUED"))
+                self.answer_now(Reply::of(|out| write::simple(out, "QUEUED")));
             }
-            Err(error) => {
-                transaction.failed = true;
-                error
-            }
-        };
-        self.answer_now(reply);
-        None
+            Err(error) => self.reject(error),
+        }
     }
 
-    /// EXEC.
-    pub(super) fn exec(&mut self, once: Option<OnceNumbers>, step: &mut Step<'_>) {
-        if let Some(error) = self.revoked(step) {
-            let reply = self.abort_transaction(&error);
-            return self.answer_now(reply);
+    fn queued(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) -> Result<Queued, Reply> {
+        if let Row::Server(command) = row {
+            if command.in_multi != InMulti::Queued {
+                return Err(Reply::error(NOT_IN_TRANSACTION));
+            }
+            // The arguments share the memory of the whole input, and may wait for long.
+            let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
+            return Ok(Queued::Server(command, arguments));
         }
-        let Some(transaction) = self.transaction.take() else {
-            return self.answer_now(Reply::error("ERR EXEC without MULTI"));
+        let (call, slot) = match self.respond(row, arguments, step) {
+            Ok(Response::Request(NodeRequest { request: Request::Write(command), slot, .. })) => {
+                (Call::Write(command), slot)
+            }
+            Ok(Response::Request(NodeRequest {
+                request: Request::Read(query) | Request::ReadLocal(query),
+                slot,
+                ..
+            })) => (Call::Read(query), slot),
+            // Redis reports a wrong argument only when the command runs.
+            Ok(Response::Reply(reply)) | Err(reply) => return Ok(Queued::Answer(reply)),
+            Ok(_) => return Err(Reply::error(NOT_IN_TRANSACTION)),
         };
+        let is_local = self.reads_local && matches!(call, Call::Read(_));
+        match (self.settings.redirect && !is_local)
+            .then(|| topology::leader_address(step.context.node))
+            .flatten()
+        {
+            Some(address) => Err(reply::moved(slot, &address)),
+            None => Ok(Queued::Call(call, slot)),
+        }
+    }
+
+    /// Runs the queued server commands, and joins the others into one request.
+    pub(in crate::gateway) fn exec(
+        &mut self,
+        once: Option<OnceNumbers>,
+        step: &mut Step<'_>,
+    ) -> Result<Response, Reply> {
+        if let Some(error) = self.revoked(step) {
+            return Err(self.abort_transaction(&error));
+        }
+        let transaction = self.transaction.take().ok_or_else(|| Reply::error("ERR EXEC without MULTI"))?;
         let watched: Vec<_> = core::mem::take(&mut self.watched).into_iter().collect();
         if transaction.failed && !planted!("exec-runs-after-a-failed-queue") {
-            let text = "EXECABORT Transaction discarded because of previous errors.";
-            return self.answer_now(Reply::error(text));
+            return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
-        let (mut calls, mut parts, mut slot, mut told) = (Vec::new(), Vec::new(), None, 0);
+        let (mut calls, mut parts, mut slot, mut reply_bytes) = (Vec::new(), Vec::new(), None, 0);
         for queued in transaction.queued {
             parts.push(match queued {
                 Queued::Call(call, of_first_key) => {
@@ -325,10 +280,12 @@ impl Connection {
                     calls.push(call);
                     None
                 }
-                Queued::Control(..) if told > MAX_TOLD => Some(told_too_much()),
-                Queued::Control(control, arguments) => {
-                    let reply = self.control_in_transaction(control, &arguments, step);
-                    told += reply.len();
+                Queued::Server(..) if reply_bytes > MAX_SERVER_REPLIES => Some(Reply::error(
+                    "ERR the replies before this one are too long together, and the command was not done",
+                )),
+                Queued::Server(command, arguments) => {
+                    let reply = self.run_in_exec(command, &arguments, step);
+                    reply_bytes += reply.len();
                     Some(reply)
                 }
                 Queued::Answer(reply) => Some(reply),
@@ -336,44 +293,54 @@ impl Connection {
         }
         let assembly = Assembly { parts, protocol: self.protocol };
         if calls.is_empty() && watched.is_empty() && once.is_none() {
-            return self.answer_now(assembly.interleave(b""));
+            return Ok(Response::Reply(assembly.interleave(b"")));
         }
-        let Some(transactions) = self.commands.transactions else { return };
-        let (kind, request) = match ((transactions.join)(&watched, &calls), once) {
-            (Call::Write(command) | Call::Read(command), Some(OnceNumbers { session, seq, ack })) => {
-                let owner = self.login.owner(step.context.process);
-                (Kind::Write, owner.sign(Request::Once { session: owner.claim(session), seq, ack, command }))
-            }
-            (Call::Write(command), None) => (Kind::Write, Request::Write(command)),
-            (Call::Read(query), None) if self.reads_local && watched.is_empty() => {
-                (Kind::Read, Request::ReadLocal(query))
-            }
-            (Call::Read(query), None) => (Kind::Read, Request::Read(query)),
+        let (call, slot) = ((self.transactions()?.join)(&watched, &calls), slot.unwrap_or_default());
+        let request = match (call, once) {
+            (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
+            (call, None) => NodeRequest::of(call, slot, self.reads_local && watched.is_empty()),
         };
-        let slot = slot.unwrap_or_default();
-        let bytes = transaction.bytes;
-        self.hold(Data { kind, request, slot, bytes, then: Then::Exec(assembly) }, step);
+        Ok(Response::Request(
+            NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly)),
+        ))
     }
 
-    /// The reply to a request that the node has answered.
-    pub(super) fn reply_of(&mut self, then: Then, outcome: Outcome, slot: u16, node: &Look<'_>) -> Reply {
-        match (then, outcome) {
-            (Then::Watch(keys), Outcome::Reply(told)) => self.watch_told(keys, told),
-            (Then::Exec(assembly), Outcome::Reply(reply)) => assembly.assemble(&reply),
-            (_, outcome) => reply::of_outcome(outcome, slot, self.settings.redirect, node),
+    /// The reply to a queued server command. Nothing may be waited for within EXEC.
+    fn run_in_exec(&mut self, command: &ServerCommand, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
+        match (command.handler)(self, arguments, step) {
+            Ok(Response::Reply(reply)) | Err(reply) => reply,
+            Ok(Response::Wait) => Reply::number(topology::durable_replicas(step.context.node)),
+            Ok(Response::Request(_) | Response::Order(_) | Response::ListClients(_)) => {
+                Reply::error(NOT_IN_TRANSACTION)
+            }
         }
     }
 
-    fn watch_told(&mut self, keys: Vec<Bytes>, told: Bytes) -> Reply {
-        if told.first() != Some(&b'*') {
-            return Reply::Canonical(told);
+    /// The request that runs an encoded command once in a session of this connection's user.
+    pub(in crate::gateway) fn once(
+        &self,
+        numbers: OnceNumbers,
+        command: Bytes,
+        slot: u16,
+        step: &Step<'_>,
+    ) -> NodeRequest {
+        let (OnceNumbers { session, seq, ack }, bytes) = (numbers, command.len());
+        let owner = self.login.owner(step.context.process);
+        let request = owner.sign(Request::Once { session: owner.claim(session), seq, ack, command });
+        NodeRequest { slot, ..NodeRequest::new(Kind::Write, request, bytes) }
+    }
+
+    /// Stores the versions that the node has returned for WATCH.
+    pub(super) fn begin_watching(&mut self, keys: Vec<Bytes>, reply: Bytes) -> Reply {
+        if reply.first() != Some(&b'*') {
+            return Reply::Canonical(reply);
         }
-        let versions = told.split(|byte| *byte == b'\n').filter_map(|line| {
+        let versions = reply.split(|byte| *byte == b'\n').filter_map(|line| {
             let digits = line.strip_prefix(b":")?.strip_suffix(b"\r")?;
             parse_integer(digits).and_then(|version| u64::try_from(version).ok())
         });
         for (key, version) in keys.into_iter().zip(versions) {
-            // Who watches a key twice has watched it since the first time.
+            // A key that is watched twice keeps its first version.
             self.watched.entry(key).or_insert(version);
         }
         Reply::ok()
@@ -387,27 +354,4 @@ fn too_long(most: usize) -> Reply {
         );
         write::error(out, &text);
     })
-}
-
-pub(super) fn not_allowed() -> Reply {
-    Reply::error("ERR Command not allowed inside a transaction")
-}
-
-fn told_too_much() -> Reply {
-    Reply::error("ERR the replies before this one are too long together, and the command was not done")
-}
-
-/// The subcommand, if `control` has subcommands but not this one.
-fn other_subcommand<'a>(control: &Control, arguments: &'a [Bytes]) -> Option<&'a [u8]> {
-    let known = help::subcommands(control.name);
-    let name = arguments.get(1).filter(|_| !known.is_empty())?;
-    let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-    (!is("help") && !known.iter().any(|(known, _)| is(known))).then_some(name)
-}
-
-/// Whether the command exists and accepts this number of arguments.
-fn is_known(commands: &Commands, arguments: &[Bytes]) -> bool {
-    let Some(name) = arguments.first() else { return false };
-    commands.find(name).is_some_and(|info| info.takes(arguments.len()))
-        || Control::find(name).is_some_and(|control| control.takes(arguments.len()))
 }

@@ -10,52 +10,8 @@ use alloc::vec::Vec;
 use core::cell::{Cell, OnceCell};
 use core::fmt::{self, Write};
 
-use super::commands::Commands;
-use super::control::{CONTROLS, Control};
-use crate::command::{CommandInfo, position_by_name};
+use crate::gateway::table::{CommandId, Commands};
 use crate::time::Micros;
-
-/// An index into both tables of commands, those of the state machine first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct CommandId(u16);
-
-impl CommandId {
-    /// Finds a command by its name, in any case.
-    pub(super) fn find(name: &[u8], commands: &Commands) -> Option<Self> {
-        let at = commands.position(name).or_else(|| {
-            let at = position_by_name(CONTROLS, name, |control| control.name);
-            at.filter(|at| commands.has_scripts() || !CONTROLS[*at].needs_scripts())
-                .map(|at| at + commands.len())
-        });
-        at.and_then(|at| u16::try_from(at).ok()).map(Self)
-    }
-
-    /// The row of the table.
-    pub(super) fn row(self, commands: &Commands) -> Row {
-        let at = usize::from(self.0);
-        match commands.get(at) {
-            Some(info) => Row::Data(info),
-            None => CONTROLS.get(at.wrapping_sub(commands.len())).map_or(Row::None, Row::Control),
-        }
-    }
-}
-
-/// A row of one of the tables.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Row {
-    /// A command of the state machine.
-    Data(&'static CommandInfo),
-    /// A command of the gateway.
-    Control(&'static Control),
-    /// An unknown command.
-    None,
-}
-
-impl Row {
-    pub(super) fn find(name: &[u8], commands: &Commands) -> Self {
-        CommandId::find(name, commands).map_or(Self::None, |id| id.row(commands))
-    }
-}
 
 /// The calls of one command since the start of the process. CONFIG RESETSTAT does not reset them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -134,12 +90,12 @@ fn add(to: &Cell<u64>, n: u64) {
 impl CommandStats {
     /// For these commands, and those of the gateway.
     pub fn new(commands: &'static Commands) -> Self {
-        Self { commands, all: alloc::vec![Stats::default(); commands.len() + CONTROLS.len()] }
+        Self { commands, all: alloc::vec![Stats::default(); commands.rows().count()] }
     }
 
     /// Counts a call that was answered `micros` after it was parsed.
-    pub(super) fn answered(&self, command: CommandId, micros: Micros, failed: bool) {
-        let Some(stats) = self.all.get(usize::from(command.0)) else { return };
+    pub(in crate::gateway) fn answered(&self, command: CommandId, micros: Micros, failed: bool) {
+        let Some(stats) = self.all.get(command.index()) else { return };
         add(&stats.calls, 1);
         add(&stats.micros, micros);
         add(&stats.failed, u64::from(failed));
@@ -147,19 +103,19 @@ impl CommandStats {
     }
 
     /// Counts a call that was refused.
-    pub(super) fn rejected(&self, command: CommandId) {
-        if let Some(stats) = self.all.get(usize::from(command.0)) {
+    pub(in crate::gateway) fn rejected(&self, command: CommandId) {
+        if let Some(stats) = self.all.get(command.index()) {
             add(&stats.rejected, 1);
         }
     }
 
     /// The number of calls of all commands.
-    pub(super) fn total(&self) -> u64 {
+    pub(in crate::gateway) fn total(&self) -> u64 {
         self.all.iter().fold(0, |sum, stats| sum.saturating_add(stats.calls.get()))
     }
 
     /// Sets all counters to 0.
-    pub(super) fn reset(&self) {
+    pub(in crate::gateway) fn reset(&self) {
         for stats in &self.all {
             stats.before.set(stats.totals());
             for count in [&stats.calls, &stats.micros, &stats.rejected, &stats.failed] {
@@ -179,12 +135,11 @@ impl CommandStats {
     }
 
     fn each(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
-        let names = self.commands.iter().map(|info| info.name);
-        names.chain(CONTROLS.iter().map(|control| control.name)).zip(&self.all)
+        self.commands.rows().map(|row| row.info().name).zip(&self.all)
     }
 
     /// Writes the lines of the section `commandstats`.
-    pub(super) fn describe_counts(&self, to: &mut impl Write) -> fmt::Result {
+    pub(in crate::gateway) fn describe_counts(&self, to: &mut impl Write) -> fmt::Result {
         for (name, stats) in self.each() {
             let [calls, micros] = [&stats.calls, &stats.micros].map(Cell::get);
             let [rejected, failed] = [&stats.rejected, &stats.failed].map(Cell::get);
@@ -201,7 +156,7 @@ impl CommandStats {
     }
 
     /// Writes the lines of the section `latencystats`.
-    pub(super) fn describe_latencies(&self, to: &mut impl Write) -> fmt::Result {
+    pub(in crate::gateway) fn describe_latencies(&self, to: &mut impl Write) -> fmt::Result {
         for (name, stats) in self.each() {
             let Some(latencies) = stats.latencies.get().filter(|_| stats.calls.get() > 0) else { continue };
             let [p50, p99, p999] = [500, 990, 999].map(|share| latencies.quantile(share));
@@ -283,11 +238,11 @@ mod tests {
     }
 
     #[test]
-    fn counts_and_quantiles_are_told_of_what_was_called() {
+    fn only_commands_that_were_called_have_counts_and_quantiles() {
         let stats = CommandStats::default();
-        let [get, ping] = [&b"GET"[..], b"ping"]
-            .map(|name| CommandId::find(name, &Commands::KEY_VALUE).expect("a command"));
-        assert_eq!(CommandId::find(b"nonsense", &Commands::KEY_VALUE), None);
+        let [get, ping] =
+            [&b"GET"[..], b"ping"].map(|name| Commands::KEY_VALUE.id_of(name).expect("a command"));
+        assert_eq!(Commands::KEY_VALUE.id_of(b"nonsense"), None);
         (1..=100).for_each(|n| stats.answered(get, n * 10, n == 7));
         stats.rejected(get);
         stats.rejected(ping);

@@ -1,6 +1,12 @@
 //! What all connections of a server share.
 
-use super::{Access, CommandStats, SlowLog};
+mod command_stats;
+mod slow_log;
+
+pub use command_stats::{CommandStats, Totals};
+pub use slow_log::{SlowCommand, SlowLog};
+
+use super::acl::Access;
 use crate::node::Node;
 use crate::raft::Version;
 use crate::replica::{StateMachine, Usage};

@@ -10,20 +10,15 @@ use core::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 
-use super::help::other_subcommand;
-use super::reply::{Reply, number, of_error};
-use crate::codec::resp::{parse_integer, write};
-use crate::command::CommandError;
-use crate::kv::{self};
+use crate::codec::resp::write;
+use crate::gateway::reply::number;
+use crate::kv;
 use crate::time::{Micros, Millis};
 
 /// The most arguments of a command that are kept, and the most bytes of each. These are Redis's
 /// limits.
 const MAX_WORDS: usize = 32;
 const MAX_WORD: usize = 128;
-
-/// The number of entries that SLOWLOG GET returns by default.
-const SHOWN: usize = 10;
 
 /// A slow command, shortened.
 #[derive(Debug, Clone)]
@@ -102,18 +97,23 @@ impl SlowLog {
     }
 
     /// Removes all entries. Their ids are not used again.
-    fn reset(&self) {
+    pub(in crate::gateway) fn reset(&self) {
         self.entries.borrow_mut().clear();
     }
 
-    fn get(&self, count: usize, out: &mut Vec<u8>) {
+    pub(in crate::gateway) fn len(&self) -> usize {
+        self.entries.borrow().len()
+    }
+
+    /// Writes the newest `count` entries.
+    pub(in crate::gateway) fn get(&self, count: usize, out: &mut Vec<u8>) {
         let entries = self.entries.borrow();
         let count = count.min(entries.len());
         write::array(out, count);
         for SlowEntry { id, wall, command } in entries.iter().take(count) {
             write::array(out, 6);
-            for told in [*id, wall / 1000, command.spent] {
-                number(out, told);
+            for field in [*id, wall / 1000, command.spent] {
+                number(out, field);
             }
             write::array(out, command.words.len());
             command.words.iter().for_each(|word| write::bulk(out, word));
@@ -121,34 +121,6 @@ impl SlowLog {
             write::bulk(out, b"");
             write::bulk(out, b"");
         }
-    }
-}
-
-/// The reply to SLOWLOG.
-pub(super) fn reply(arguments: &[Bytes], log: &SlowLog) -> Reply {
-    let [_, subcommand, rest @ ..] = arguments else {
-        return of_error(&CommandError::Arity("slowlog"));
-    };
-    match (&subcommand.to_ascii_lowercase()[..], rest) {
-        (b"get", []) => Reply::of(|out| log.get(SHOWN, out)),
-        (b"get", [count]) => match parse_integer(count) {
-            Some(-1) => Reply::of(|out| log.get(usize::MAX, out)),
-            count => match count.and_then(|count| usize::try_from(count).ok()) {
-                Some(count) => Reply::of(|out| log.get(count, out)),
-                None => Reply::error("ERR count should be greater than or equal to -1"),
-            },
-        },
-        (b"get", _) => {
-            Reply::error("ERR unknown subcommand or wrong number of arguments for 'get'. Try SLOWLOG HELP.")
-        }
-        (b"len", []) => Reply::of(|out| number(out, log.entries.borrow().len() as u64)),
-        (b"len", _) => of_error(&CommandError::Arity("slowlog|len")),
-        (b"reset", []) => {
-            log.reset();
-            Reply::ok()
-        }
-        (b"reset", _) => of_error(&CommandError::Arity("slowlog|reset")),
-        _ => other_subcommand("SLOWLOG", subcommand),
     }
 }
 

@@ -1,4 +1,4 @@
-//! CLUSTER and WAIT: describes the cluster in the terms of Redis Cluster.
+//! CLUSTER, READONLY, WAIT and their relatives: describes the cluster in the terms of Redis Cluster.
 //!
 //! The leader is the master of all 16,384 slots, and the other nodes are its replicas. So cluster
 //! clients find the leader, and follow it after an election.
@@ -16,34 +16,90 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Context;
-use super::help::other_subcommand;
-use super::reply::{Reply, fields, number, of_error};
+use super::{ANY_TIME_FAST, Answer, ServerCommand, answer, argument, container, help, ok};
 use crate::codec::resp::{parse_integer, write};
-use crate::command::CommandError;
+use crate::command::{self, Categories, CommandError, Group, describe};
+use crate::gateway::connection::{Connection, Response, Step};
+use crate::gateway::reply::{Reply, fields, number};
+use crate::gateway::topology::{leader, leads, split_address};
 use crate::node::{Addresses, Phase, Status};
-use crate::raft::{NodeId, Role};
+use crate::raft::NodeId;
 use crate::slot;
 
+const STALE: &[&str] = &["stale"];
+const ADMIN: &[&str] = &["admin", "stale"];
+
+#[rustfmt::skip]
+pub(super) const CLUSTER: ServerCommand = container("cluster", Group::Cluster, "3.0.0", "Nodes and slots.", &[
+    describe("cluster|countkeysinslot", 3, STALE, "slot:int", "Refused: DBSIZE counts all keys.").runs(count_keys),
+    describe("cluster|info", 2, STALE, "", "Return information about the cluster.")
+        .runs(|_, _, step| text(&cluster_info(step.context.node))),
+    describe("cluster|keyslot", 3, STALE, "name", "Return the hash slot of a key.")
+        .runs(|_, arguments, _| answer(Reply::number(slot::of_key(argument(arguments, 2)).into()))),
+    describe("cluster|links", 2, STALE, "", "Return an empty list.")
+        .runs(|_, _, _| answer(Reply::of(|out| write::array(out, 0)))),
+    describe("cluster|myid", 2, STALE, "", "Return the node id.")
+        .runs(|_, _, step| answer(Reply::bulk(name(step.context.node.id).as_bytes()))),
+    describe("cluster|nodes", 2, STALE, "", "Return the members: the leader is the master of all slots.")
+        .runs(|_, _, step| text(&nodes(step.context.node))),
+    describe("cluster|replicas", 3, ADMIN, "node-id", "Return the replicas of a node.").runs(replicas).routine(),
+    describe("cluster|shards", 2, STALE, "", "Return the slot range and the nodes associated with it.")
+        .runs(|_, _, step| answer(Reply::of(|out| shards(step.context.node, out)))),
+    describe("cluster|slaves", 3, ADMIN, "node-id", "The older name of REPLICAS.").runs(replicas).routine(),
+    describe("cluster|slots", 2, STALE, "", "Return the slot range with its master and replicas.")
+        .runs(|_, _, step| answer(Reply::of(|out| slots(step.context.node, out)))),
+    command::help("cluster|help").runs(help),
+]);
+
+pub(super) const ASKING: ServerCommand =
+    describe("asking", 1, &["fast"], "", "Accepted: no slot is ever being moved.")
+        .since(Group::Cluster, "3.0.0")
+        .also_in(Categories::CONNECTION)
+        .runs(|_, _, _| ok());
+
+pub(super) const READONLY: ServerCommand =
+    describe("readonly", 1, ANY_TIME_FAST, "", "Allows reads of this node's own, possibly older state.")
+        .since(Group::Cluster, "3.0.0")
+        .also_in(Categories::CONNECTION)
+        .runs(|connection, _, _| read_locally(connection, true));
+
+pub(super) const READWRITE: ServerCommand =
+    describe("readwrite", 1, ANY_TIME_FAST, "", "Makes reads linearizable again.")
+        .since(Group::Cluster, "3.0.0")
+        .also_in(Categories::CONNECTION)
+        .runs(|connection, _, _| read_locally(connection, false));
+
+pub(super) const WAIT: ServerCommand = describe("wait", 3, &["noscript"], "numreplicas:int timeout:int", "")
+    .docs(
+        Group::Generic,
+        "3.0.0",
+        "Returns how many replicas surely have the earlier writes of this connection.",
+    )
+    .also_in(Categories::CONNECTION)
+    .runs(wait);
+
+fn text(text: &str) -> Answer {
+    answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
+}
+
+fn read_locally(connection: &mut Connection, reads_local: bool) -> Answer {
+    connection.reads_local = reads_local;
+    ok()
+}
+
+/// WAIT never waits for replicas, because writes are safe without it.
+fn wait(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    parse_integer(argument(arguments, 1)).ok_or(CommandError::NotInteger)?;
+    match parse_integer(argument(arguments, 2)) {
+        None => Err(Reply::error("ERR timeout is not an integer or out of range")),
+        Some(..0) => Err(Reply::error("ERR timeout is negative")),
+        Some(_) => Ok(Response::Wait),
+    }
+}
+
 /// The Redis name of a node: its id as 40 hexadecimal digits.
-pub(super) fn name(id: NodeId) -> String {
+fn name(id: NodeId) -> String {
     format!("{:040x}", id.0)
-}
-
-/// Whether this node is the leader.
-pub(super) fn leads(node: &Status) -> bool {
-    node.raft.as_ref().is_some_and(|raft| raft.role == Role::Leader)
-}
-
-/// The leader, if one is known.
-pub(super) fn leader(node: &Status) -> Option<NodeId> {
-    node.raft.as_ref().and_then(|raft| raft.leader)
-}
-
-/// The client address of the leader, if it is another node.
-pub(super) fn elsewhere(node: &Status) -> Option<String> {
-    let leader = leader(node).filter(|leader| *leader != node.id)?;
-    node.members.get(&leader).map(|member| member.client.clone())
 }
 
 /// The node to show as the master.
@@ -71,57 +127,13 @@ fn serves(node: &Status, id: NodeId) -> bool {
     is_online(node, id) && (id == node.id || !leads(node) || node.matched.get(&id).is_some_and(is_near))
 }
 
-/// Splits `host:port`. An IPv6 host is returned without brackets.
-pub(super) fn split(address: &str) -> (&str, i64) {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    // Earlier builds stored any text as an address.
-    (host.split(is_separator).next().unwrap_or(host), port.parse::<u16>().map_or(0, i64::from))
-}
-
-/// Whether a character ends a field in the lines of CLUSTER NODES and INFO.
-pub(super) fn is_separator(c: char) -> bool {
-    c.is_whitespace() || c.is_control() || matches!(c, ',' | '@')
-}
-
-/// The reply to CLUSTER.
-pub(super) fn reply(arguments: &[Bytes], context: &Context<'_>) -> Reply {
-    let node = context.node;
-    let [_, subcommand, rest @ ..] = arguments else {
-        return of_error(&CommandError::Arity("cluster"));
-    };
-    let lower = subcommand.to_ascii_lowercase();
-    match (&lower[..], rest) {
-        (b"myid", []) => Reply::of(|out| write::bulk(out, name(node.id).as_bytes())),
-        (b"myid", _) => of_error(&CommandError::Arity("cluster|myid")),
-        (b"slots", []) => Reply::of(|out| slots(node, out)),
-        (b"slots", _) => of_error(&CommandError::Arity("cluster|slots")),
-        (b"shards", []) => Reply::of(|out| shards(node, out)),
-        (b"shards", _) => of_error(&CommandError::Arity("cluster|shards")),
-        (b"nodes", []) => Reply::of(|out| write::verbatim(out, nodes(node).as_bytes())),
-        (b"nodes", _) => of_error(&CommandError::Arity("cluster|nodes")),
-        (b"info", []) => Reply::of(|out| write::verbatim(out, cluster_info(node).as_bytes())),
-        (b"info", _) => of_error(&CommandError::Arity("cluster|info")),
-        (b"links", []) => Reply::of(|out| write::array(out, 0)),
-        (b"links", _) => of_error(&CommandError::Arity("cluster|links")),
-        (b"replicas" | b"slaves", [of]) => replicas(node, of),
-        (b"replicas" | b"slaves", _) => of_error(&CommandError::Arity("cluster|replicas")),
-        (b"keyslot", [key]) => Reply::of(|out| write::integer(out, i64::from(slot::of_key(key)))),
-        (b"keyslot", _) => of_error(&CommandError::Arity("cluster|keyslot")),
-        (b"countkeysinslot", [slot]) => count_keys(slot),
-        (b"countkeysinslot", _) => of_error(&CommandError::Arity("cluster|countkeysinslot")),
-        _ => other_subcommand("CLUSTER", subcommand),
-    }
-}
-
 /// Fails, because keys are not kept by slot: counting them would read all keys.
-fn count_keys(slot: &[u8]) -> Reply {
-    match parse_integer(slot) {
-        None => of_error(&CommandError::NotInteger),
-        Some(n) if !(0..i64::from(slot::SLOTS)).contains(&n) => Reply::error("ERR Invalid slot"),
-        Some(_) => {
-            Reply::error("ERR keys are not counted by slot: every node has all slots, DBSIZE counts all keys")
-        }
+fn count_keys(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    match parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)? {
+        n if !(0..i64::from(slot::SLOTS)).contains(&n) => Err(Reply::error("ERR Invalid slot")),
+        _ => Err(Reply::error(
+            "ERR keys are not counted by slot: every node has all slots, DBSIZE counts all keys",
+        )),
     }
 }
 
@@ -129,14 +141,14 @@ fn slots(node: &Status, out: &mut Vec<u8>) {
     if master(node).is_none() {
         return write::array(out, 0);
     }
-    // Clients spread their reads over all that they are told of, and wait for each.
+    // Clients spread their reads over all listed nodes, and wait for each.
     let members: Vec<_> = members(node).into_iter().filter(|&(id, _)| serves(node, id)).collect();
     write::array(out, 1);
     write::array(out, 2 + members.len());
     write::integer(out, 0);
     write::integer(out, i64::from(slot::SLOTS) - 1);
     for (id, addresses) in members {
-        let (host, port) = split(&addresses.client);
+        let (host, port) = split_address(&addresses.client);
         write::array(out, 4);
         write::bulk(out, host.as_bytes());
         write::integer(out, port);
@@ -161,7 +173,7 @@ fn shards(node: &Status, out: &mut Vec<u8>) {
     write::bulk(out, b"nodes");
     write::array(out, members.len());
     for (id, addresses) in members {
-        let (host, port) = split(&addresses.client);
+        let (host, port) = split_address(&addresses.client);
         write::map(out, 7);
         write::bulk(out, b"id");
         write::bulk(out, name(id).as_bytes());
@@ -192,8 +204,8 @@ fn offset(node: &Status, id: NodeId) -> u64 {
 /// One line of CLUSTER NODES.
 fn node_line(node: &Status, id: NodeId, addresses: &Addresses) -> String {
     let master = master(node);
-    let (host, port) = split(&addresses.client);
-    let (_, bus) = split(&addresses.peer);
+    let (host, port) = split_address(&addresses.client);
+    let (_, bus) = split_address(&addresses.peer);
     let myself = if id == node.id { "myself," } else { "" };
     let (role, of, range) = match master {
         Some(master) if master == id => ("master", String::from("-"), " 0-16383"),
@@ -209,9 +221,10 @@ fn nodes(node: &Status) -> String {
     node.members.iter().map(|(&id, addresses)| node_line(node, id, addresses)).collect()
 }
 
-fn replicas(node: &Status, of: &[u8]) -> Reply {
+fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let (node, of): (&Status, _) = (step.context.node, argument(arguments, 2));
     let known = node.members.keys().find(|&&id| name(id).as_bytes() == of);
-    match (known, master(node)) {
+    answer(match (known, master(node)) {
         (None, _) => Reply::of(|out| write::error_bytes(out, &[b"ERR Unknown node ", of])),
         (Some(id), Some(master)) if *id == master => Reply::of(|out| {
             let replicas: Vec<_> = members(node).into_iter().filter(|&(id, _)| id != master).collect();
@@ -221,7 +234,7 @@ fn replicas(node: &Status, of: &[u8]) -> Reply {
             }
         }),
         (Some(_), _) => Reply::error("ERR The specified node is not a master"),
-    }
+    })
 }
 
 fn cluster_info(node: &Status) -> String {
@@ -241,34 +254,4 @@ fn cluster_info(node: &Status) -> String {
         node.counters.frames_out,
         node.counters.frames_in,
     )
-}
-
-/// The reply to WAIT, given once every earlier write of the connection is answered: on how many
-/// other members those writes are durable. An acknowledged write is durable on a majority, so this
-/// is at least a majority minus the leader. The leader also counts members that have acknowledged
-/// since. WAIT never blocks, because writes are safe without it.
-pub(super) fn wait(node: &Status) -> Reply {
-    let majority = node.members.len() / 2;
-    let count = match &node.raft {
-        Some(raft) if leads(node) => {
-            node.matched.iter().filter(|&(&id, &at)| id != node.id && at >= raft.commit).count()
-        }
-        _ => 0,
-    };
-    Reply::of(|out| number(out, count.max(majority) as u64))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_are_split_at_their_last_colon() {
-        assert_eq!(split("127.0.0.1:7101"), ("127.0.0.1", 7101));
-        assert_eq!(split("[::1]:7101"), ("::1", 7101));
-        assert_eq!(split("host"), ("host", 0));
-        assert_eq!(split("host\nforged line:1"), ("host", 1));
-        assert_eq!(split("host:99999"), ("host", 0));
-        assert_eq!(name(NodeId(255)), format!("{}ff", "0".repeat(38)));
-    }
 }

@@ -1,273 +1,275 @@
-//! COMMAND: describes the commands, for clients that route by keys and for the hints of redis-cli.
+//! COMMAND and HELP: describe the commands, for clients that route by keys and for the hints of redis-cli.
 
-use alloc::string::String;
+use alloc::format;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::acl::Categories;
-use super::commands::Commands;
-use super::control::{Control, Verb};
-use super::glob;
-use super::help::{self, other_subcommand};
-use super::reply::{Reply, fields, number, of_error};
+use super::{ANY_TIME, Answer, ServerCommand, answer, argument, matches_name, rest};
 use crate::codec::resp::write;
-use crate::command::{CommandError, CommandInfo, KeyPositions};
+use crate::command::{
+    self, Argument, ArgumentKind, Categories, CommandError, CommandInfo, Flag, Group, KeyAccess,
+    KeyPositions, KeySpec, describe,
+};
+use crate::gateway::connection::{Connection, Step};
+use crate::gateway::reply::{Reply, fields, number};
+use crate::gateway::table::{Commands, Row};
+
+#[rustfmt::skip]
+pub(super) const COMMAND: ServerCommand = row("command", -1, "", "Returns details about all commands.")
+    .since(Group::Server, "2.8.13").runs(info).containing(&[
+        row("command|count", 2, "", "Return the total number of commands in this server.")
+            .runs(|connection, _, _| answer(Reply::number(connection.commands.offered().count() as u64))),
+        row("command|docs", -2, "[name...]", "Return documentation details about commands.").runs(docs),
+        row("command|getkeys", -4, "command arg...", "Return the keys of a call.").runs(getkeys),
+        row("command|getkeysandflags", -4, "command arg...", "Return the keys of a call, and how it uses them.")
+            .runs(getkeysandflags),
+        row("command|info", -2, "[name...]", "Return details about commands.").runs(info),
+        row("command|list", -2, "[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern:pattern)]",
+            "Return the names of all commands and subcommands.").runs(list),
+        command::help("command|help").also_in(Categories::CONNECTION).runs(help),
+    ]);
+
+const fn row(name: &'static str, arity: i32, syntax: &'static str, summary: &'static str) -> CommandInfo {
+    describe(name, arity, ANY_TIME, syntax, summary).also_in(Categories::CONNECTION)
+}
 
 /// The most names that COMMAND INFO and COMMAND DOCS accept. There are fewer commands, and the
 /// reply stays short.
 const MAX_NAMES: usize = 1024;
 
-/// A command of either table.
-#[derive(Clone, Copy)]
-enum Known {
-    Data(&'static CommandInfo),
-    Control(&'static Control),
-}
-
-fn all(commands: &Commands) -> impl Iterator<Item = Known> + use<> {
-    commands.iter().map(Known::Data).chain(commands.controls().map(Known::Control))
-}
-
-fn find(name: &[u8], commands: &Commands) -> Option<Known> {
-    all(commands).find(|known| name.eq_ignore_ascii_case(known.name().as_bytes()))
-}
-
-/// The reply to COMMAND.
-pub(super) fn reply(arguments: &[Bytes], commands: &Commands) -> Reply {
-    let [_, subcommand, rest @ ..] = arguments else {
-        return Reply::of(|out| infos(all(commands).map(Some), out));
+/// The rows of these names, such as `get` or `client|list`. Without names, all commands.
+fn named(commands: &Commands, names: &[Bytes]) -> Result<Vec<Option<Row>>, Reply> {
+    let find =
+        |name: &[u8]| commands.row_of(name).filter(|row| row.server().is_none_or(|it| commands.supports(it)));
+    let find_subcommand = |name: &[u8]| {
+        let mut parts = name.splitn(2, |byte| *byte == b'|');
+        find(parts.next()?)?.subcommand(parts.next()?)
     };
-    match (&subcommand.to_ascii_lowercase()[..], rest) {
-        (b"count", []) => Reply::of(|out| number(out, all(commands).count() as u64)),
-        (b"count", _) => of_error(&CommandError::Arity("command|count")),
-        (b"info" | b"docs", names) if names.len() > MAX_NAMES => {
-            Reply::error("ERR too many names: at most 1024 at once")
-        }
-        (b"info", []) => Reply::of(|out| infos(all(commands).map(Some), out)),
-        (b"info", names) => Reply::of(|out| infos(names.iter().map(|name| find(name, commands)), out)),
-        (b"docs", []) => Reply::of(|out| docs(all(commands).collect(), out)),
-        (b"docs", names) => {
-            Reply::of(|out| docs(names.iter().filter_map(|name| find(name, commands)).collect(), out))
-        }
-        (b"list", filter) => list(filter, commands),
-        (b"getkeys", [_, _, ..]) => getkeys(rest, commands),
-        (b"getkeys", _) => of_error(&CommandError::Arity("command|getkeys")),
-        _ => other_subcommand("COMMAND", subcommand),
+    match names.len() {
+        0 => Ok(commands.offered().map(Some).collect()),
+        1..=MAX_NAMES => Ok(names.iter().map(|name| find(name).or_else(|| find_subcommand(name))).collect()),
+        _ => Err(Reply::error("ERR too many names: at most 1024 at once")),
     }
 }
 
-fn infos(commands: impl Iterator<Item = Option<Known>>, out: &mut Vec<u8>) {
-    let commands: Vec<_> = commands.collect();
-    write::array(out, commands.len());
-    for command in commands {
-        match command {
-            Some(known) => known.info(out),
-            None => write::null(out),
-        }
+fn list(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let mut rows: Vec<_> = connection.commands.offered_with_subcommands().collect();
+    match rest(arguments, 2) {
+        [] => {}
+        [by, kind, wanted] if by.eq_ignore_ascii_case(b"filterby") => match &kind.to_ascii_lowercase()[..] {
+            b"pattern" => rows.retain(|row| matches_name(wanted, &row.name.to_ascii_lowercase())),
+            b"aclcat" => {
+                rows.retain(|row| Categories::find(wanted).is_some_and(|it| row.categories().contain(it)))
+            }
+            b"module" => rows.clear(),
+            _ => return Err(CommandError::Syntax.into()),
+        },
+        _ => return Err(CommandError::Syntax.into()),
     }
+    answer(Reply::list(rows.iter().map(|row| row.name.to_ascii_lowercase())))
 }
 
-fn docs(commands: Vec<Known>, out: &mut Vec<u8>) {
-    write::map(out, commands.len());
-    commands.iter().for_each(|known| known.docs(out));
+fn getkeys(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    answer(Reply::list(keys_of(connection.commands, rest(arguments, 2))?.into_iter().map(|(key, _)| key)))
 }
 
-fn list(filter: &[Bytes], commands: &Commands) -> Reply {
-    let names = |keep: &dyn Fn(&Known) -> bool| {
-        let names: Vec<_> = all(commands).filter(|known| keep(known)).map(Known::name).collect();
-        Reply::of(|out| {
-            write::array(out, names.len());
-            names.iter().for_each(|name| write::bulk(out, name.as_bytes()));
-        })
+fn getkeysandflags(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let keys = keys_of(connection.commands, rest(arguments, 2))?;
+    answer(Reply::of(|out| {
+        write::array(out, keys.len());
+        for (key, access) in keys {
+            write::array(out, 2);
+            write::bulk(out, key);
+            write_flags(out, access.flags());
+        }
+    }))
+}
+
+fn keys_of<'a>(commands: &Commands, call: &'a [Bytes]) -> Result<Vec<(&'a Bytes, KeyAccess)>, Reply> {
+    let row = commands.resolve(call).filter(|row| !row.is_container());
+    let row = row.ok_or_else(|| Reply::error("ERR Invalid command specified"))?;
+    if !row.takes(call.len()) {
+        return Err(Reply::error("ERR Invalid number of arguments specified for command"));
+    }
+    let (row, call) = commands.carried(row, call).unwrap_or((row, call));
+    let keys: Vec<_> = row.keys_in(call).filter(|(_, access)| *access != KeyAccess::NOT_KEY).collect();
+    if keys.is_empty() && !row.has(Flag::NoMandatoryKeys) {
+        return Err(Reply::error("ERR The command has no key arguments"));
+    }
+    Ok(keys)
+}
+
+fn info(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let rows = named(connection.commands, rest(arguments, 2))?;
+    answer(Reply::of(|out| {
+        write::array(out, rows.len());
+        for row in rows {
+            match row {
+                Some(row) => write_info(out, row),
+                None => write::null(out),
+            }
+        }
+    }))
+}
+
+/// Writes the ten elements of COMMAND INFO. No command has tips, because every node can run it.
+fn write_info(out: &mut Vec<u8>, row: Row) {
+    write::array(out, 10);
+    write::bulk(out, row.name.to_ascii_lowercase().as_bytes());
+    write::integer(out, row.arity.into());
+    write_flags(out, row.flags.iter());
+    for position in [row.keys.first, row.keys.last, row.keys.step] {
+        write::integer(out, position.into());
+    }
+    write_flags(out, row.categories().names().map(|name| format!("@{name}")));
+    write::set(out, 0);
+    write::set(out, row.key_specs().count());
+    row.key_specs().for_each(|spec| write_key_spec(out, spec));
+    if row.is_container() {
+        write::array(out, row.subcommands().count())
+    } else {
+        write::set(out, 0)
+    }
+    row.subcommands().for_each(|subcommand| write_info(out, subcommand));
+}
+
+fn write_flags(out: &mut Vec<u8>, flags: impl Iterator<Item: AsRef<str>>) {
+    let flags: Vec<_> = flags.collect();
+    write::set(out, flags.len());
+    flags.iter().for_each(|flag| write::simple(out, flag.as_ref()));
+}
+
+fn write_key_spec(out: &mut Vec<u8>, spec: KeySpec) {
+    let KeyPositions { first, last, step, are_counted } = spec.positions;
+    let part = |out: &mut Vec<u8>, name: &str, kind, keyword: Option<&str>, numbers: &[(&str, i32)]| {
+        write::bulk(out, name.as_bytes());
+        write::map(out, 2);
+        fields(out, [("type", kind)]);
+        write::bulk(out, b"spec");
+        write::map(out, usize::from(keyword.is_some()) + numbers.len());
+        fields(out, keyword.map(|keyword| ("keyword", keyword)));
+        for (name, number) in numbers {
+            write::bulk(out, name.as_bytes());
+            write::integer(out, (*number).into());
+        }
     };
-    match filter {
-        [] => names(&|_| true),
-        [by, kind, argument] if by.eq_ignore_ascii_case(b"filterby") => {
-            match &kind.to_ascii_lowercase()[..] {
-                b"pattern" => names(&|known| glob::fits(argument, known.name().as_bytes())),
-                b"aclcat" => names(&|known| {
-                    Categories::find(argument).is_some_and(|category| known.categories().contain(category))
-                }),
-                b"module" => names(&|_| false),
-                _ => of_error(&CommandError::Syntax),
-            }
+    write::map(out, 3);
+    write::bulk(out, b"flags");
+    write_flags(out, spec.access.flags().chain(spec.variable.map(|_| "variable_flags")));
+    match spec.keyword {
+        Some((keyword, from)) => {
+            part(out, "begin_search", "keyword", Some(keyword), &[("startfrom", from.into())])
         }
-        _ => of_error(&CommandError::Syntax),
+        None => part(out, "begin_search", "index", None, &[("index", first - i32::from(are_counted))]),
+    }
+    if are_counted {
+        return part(
+            out,
+            "find_keys",
+            "keynum",
+            None,
+            &[("keynumidx", 0), ("firstkey", 1), ("keystep", step)],
+        );
+    }
+    // The last key is relative to the first, unless it counts from the end.
+    let last = if last < 0 { last } else { last - first };
+    part(
+        out,
+        "find_keys",
+        "range",
+        None,
+        &[("lastkey", last), ("keystep", step), ("limit", spec.limit.into())],
+    );
+}
+
+fn docs(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let rows: Vec<_> = named(connection.commands, rest(arguments, 2))?.into_iter().flatten().collect();
+    answer(Reply::of(|out| write_docs(out, &rows, connection.commands)))
+}
+
+fn write_docs(out: &mut Vec<u8>, rows: &[Row], commands: &Commands) {
+    write::map(out, rows.len());
+    for row in rows {
+        // A subcommand has the group and the age of its container.
+        let container = commands.row_of(row.names().0.as_bytes()).unwrap_or(*row);
+        let (group, since, arguments) = (container.group.name(), container.since, row.arguments());
+        write::bulk(out, row.name.to_ascii_lowercase().as_bytes());
+        write::map(out, 4 + usize::from(!arguments.is_empty()) + usize::from(row.is_container()));
+        fields(
+            out,
+            [("summary", row.summary), ("since", since), ("group", group), ("complexity", row.complexity)],
+        );
+        if !arguments.is_empty() {
+            let last_spec = row.key_specs().count().saturating_sub(1) as u64;
+            write_arguments(out, &arguments, &mut (0..).map(|nth| last_spec.min(nth)));
+        }
+        if row.is_container() {
+            write::bulk(out, b"subcommands");
+            write_docs(out, &row.subcommands().collect::<Vec<_>>(), commands);
+        }
     }
 }
 
-fn getkeys(command: &[Bytes], commands: &Commands) -> Reply {
-    let known = command.first().and_then(|name| find(name, commands));
-    let Some(known) = known else { return Reply::error("ERR Invalid command specified") };
-    if !known.takes(command.len()) {
-        return Reply::error("ERR Invalid number of arguments specified for command");
-    }
-    let found: Vec<_> = match known {
-        Known::Control(Control { verb: Verb::Once, .. }) => {
-            let inner = command.get(4..).unwrap_or_default();
-            let info = inner.first().and_then(|name| find(name, commands));
-            info.map_or_else(Vec::new, |info| info.keys().among(inner).collect())
+/// Writes the field `arguments`. `specs` yields the index of each key's specification.
+fn write_arguments(out: &mut Vec<u8>, arguments: &[Argument], specs: &mut dyn Iterator<Item = u64>) {
+    write::bulk(out, b"arguments");
+    write::array(out, arguments.len());
+    for argument in arguments {
+        let (of_type, parts) = match &argument.kind {
+            ArgumentKind::Token => ("pure-token", None),
+            ArgumentKind::Value { of_type, .. } => (*of_type, None),
+            ArgumentKind::Block(parts) => ("block", Some(parts)),
+            ArgumentKind::OneOf(parts) => ("oneof", Some(parts)),
+        };
+        let spec = if of_type == "key" { specs.next() } else { None };
+        let flags = [
+            ("optional", argument.is_optional),
+            ("multiple", argument.is_multiple),
+            ("multiple_token", argument.repeats_token),
+        ];
+        let has_flags = argument.is_optional || argument.is_multiple;
+        let others = [spec.is_some(), argument.token.is_some(), has_flags, parts.is_some()];
+        write::map(out, 2 + others.into_iter().filter(|is_there| *is_there).count());
+        fields(out, [("name", name_of(argument).as_str()), ("type", of_type)]);
+        if let Some(spec) = spec {
+            write::bulk(out, b"key_spec_index");
+            number(out, spec);
         }
-        known => known.keys().among(command).collect(),
-    };
-    if found.is_empty() && !known.has("no_mandatory_keys") {
-        return Reply::error("ERR The command has no key arguments");
+        fields(out, argument.token.map(|token| ("token", token)));
+        if has_flags {
+            write::bulk(out, b"flags");
+            write_flags(out, flags.into_iter().filter_map(|(name, is_set)| is_set.then_some(name)));
+        }
+        if let Some(parts) = parts {
+            write_arguments(out, parts, specs);
+        }
     }
-    Reply::of(|out| {
-        write::array(out, found.len());
-        found.iter().for_each(|key| write::bulk(out, key));
-    })
 }
 
-impl Known {
-    /// Its name in lower case, as Redis tells it.
-    fn name(self) -> String {
-        match self {
-            Self::Data(info) => info.name.to_ascii_lowercase(),
-            Self::Control(control) => control.name.into(),
+fn name_of(argument: &Argument) -> String {
+    match &argument.kind {
+        ArgumentKind::Token => argument.token.unwrap_or_default().to_ascii_lowercase(),
+        ArgumentKind::Value { name, .. } => name.to_string(),
+        ArgumentKind::Block(parts) | ArgumentKind::OneOf(parts) => {
+            parts.iter().map(name_of).collect::<Vec<_>>().join("_")
         }
     }
+}
 
-    fn arity(self) -> i32 {
-        match self {
-            Self::Data(info) => info.arity,
-            Self::Control(control) => control.arity,
-        }
+/// The HELP of any container.
+pub(in crate::gateway) fn help(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let container = connection.commands.row_of(argument(arguments, 0)).ok_or(CommandError::Syntax)?;
+    let title = container.name.to_ascii_uppercase();
+    let mut lines = alloc::vec![format!("{title} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:")];
+    for row in container.takes(1).then_some(container).into_iter().chain(container.subcommands()) {
+        let name = row.names().1.map_or("(no subcommand)".into(), str::to_ascii_uppercase);
+        lines.push(row.arguments().iter().fold(name, |usage, argument| format!("{usage} {argument}")));
+        lines.push(format!("    {}", row.summary));
     }
-
-    fn keys(self) -> KeyPositions {
-        match self {
-            Self::Data(info) => info.keys,
-            Self::Control(control) => control.keys(),
-        }
-    }
-
-    fn takes(self, arguments: usize) -> bool {
-        match self {
-            Self::Data(info) => info.takes(arguments),
-            Self::Control(control) => control.takes(arguments),
-        }
-    }
-
-    fn flags(self) -> &'static [&'static str] {
-        match self {
-            Self::Data(info) => info.flags,
-            // The key of ONCE is that of the command inside it: clients have to ask COMMAND GETKEYS.
-            Self::Control(Control { verb: Verb::Once, .. }) => &["write", "denyoom", "movablekeys"],
-            Self::Control(Control { verb: Verb::Session, .. }) => &["write"],
-            Self::Control(Control { verb: Verb::Eval, .. }) => {
-                &["noscript", "no_mandatory_keys", "movablekeys"]
-            }
-            Self::Control(Control { verb: Verb::EvalRo, .. }) => {
-                &["readonly", "noscript", "no_mandatory_keys", "movablekeys"]
-            }
-            Self::Control(Control { verb: Verb::Publish(_), .. }) => &["pubsub", "fast"],
-            Self::Control(Control { verb: Verb::Subscribe(_) | Verb::Unsubscribe(_), .. }) => {
-                &["pubsub", "noscript"]
-            }
-            Self::Control(_) => &["noscript", "loading", "stale", "fast"],
-        }
-    }
-
-    fn has(self, flag: &str) -> bool {
-        self.flags().contains(&flag)
-    }
-
-    fn group(self) -> &'static str {
-        match self {
-            Self::Data(info) => info.group.name(),
-            Self::Control(control) => control.group,
-        }
-    }
-
-    fn categories(&self) -> Categories {
-        match self {
-            Self::Data(info) => Categories::of_data(info),
-            Self::Control(control) => control.categories,
-        }
-    }
-
-    /// Writes the ten elements of COMMAND INFO.
-    fn info(&self, out: &mut Vec<u8>) {
-        write::array(out, 10);
-        write::bulk(out, self.name().as_bytes());
-        write::integer(out, i64::from(self.arity()));
-        write::set(out, self.flags().len());
-        self.flags().iter().for_each(|flag| write::simple(out, flag));
-        let keys = self.keys();
-        for position in [keys.first, keys.last, keys.step] {
-            write::integer(out, if self.has("no_mandatory_keys") { 0 } else { position.into() });
-        }
-        write::set(out, self.categories().names().count());
-        self.categories().names().for_each(|name| write::simple(out, &alloc::format!("@{name}")));
-        write::set(out, 0);
-        write::set(out, usize::from(keys.first != 0));
-        if keys.first != 0 {
-            self.key_specification(keys, out);
-        }
-        write::set(out, 0);
-    }
-
-    fn key_specification(&self, keys: KeyPositions, out: &mut Vec<u8>) {
-        let KeyPositions { first, last, step, are_counted } = keys;
-        // Relative to the first key, unless it counts from the end.
-        let last = if last < 0 { last } else { last - first };
-        let (start, kind, numbers) = if are_counted {
-            (first - 1, "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", step)])
-        } else {
-            (first, "range", [("lastkey", last), ("keystep", step), ("limit", 0)])
-        };
-        write::map(out, 3);
-        write::bulk(out, b"flags");
-        let access = if self.has("write") || matches!(self, Self::Control(Control { verb: Verb::Eval, .. })) {
-            ["RW", "update"]
-        } else {
-            ["RO", "access"]
-        };
-        write::set(out, access.len());
-        access.iter().for_each(|flag| write::simple(out, flag));
-        for (part, kind, numbers) in
-            [("begin_search", "index", &[("index", start)][..]), ("find_keys", kind, &numbers)]
-        {
-            write::bulk(out, part.as_bytes());
-            write::map(out, 2);
-            fields(out, [("type", kind)]);
-            write::bulk(out, b"spec");
-            write::map(out, numbers.len());
-            for (name, number) in numbers {
-                write::bulk(out, name.as_bytes());
-                write::integer(out, i64::from(*number));
-            }
-        }
-    }
-
-    fn docs(&self, out: &mut Vec<u8>) {
-        let (summary, since, complexity) = match self {
-            Self::Data(info) => (info.summary, info.since, info.complexity),
-            Self::Control(control) => (control.summary, control.since, "O(1)"),
-        };
-        let subcommands = match self {
-            Self::Data(_) => Vec::new(),
-            Self::Control(control) => help::subcommands(control.name),
-        };
-        write::bulk(out, self.name().as_bytes());
-        write::map(out, if subcommands.is_empty() { 4 } else { 5 });
-        let about = |out: &mut Vec<u8>, summary: &str| {
-            let group = self.group();
-            let all = [("summary", summary), ("since", since), ("group", group), ("complexity", complexity)];
-            fields(out, all);
-        };
-        about(out, summary);
-        if subcommands.is_empty() {
-            return;
-        }
-        write::bulk(out, b"subcommands");
-        write::map(out, subcommands.len());
-        for (name, summary) in subcommands {
-            write::bulk(out, alloc::format!("{}|{name}", self.name()).as_bytes());
-            write::map(out, 4);
-            about(out, summary);
-        }
-    }
+    answer(Reply::of(|out| {
+        write::array(out, lines.len());
+        lines.iter().for_each(|line| write::simple(out, line));
+    }))
 }

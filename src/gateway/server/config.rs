@@ -7,93 +7,110 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::acl::{DEFAULT, Rule};
-use super::edit::Edit;
-use super::help::other_subcommand;
-use super::reply::{Reply, fields, of_error};
-use super::{Connection, Context, Order, Process, Settings, SlowLog, Step, glob};
+use super::{ADMIN, Answer, ServerCommand, answer, container, help, matches_name, ok, rest};
 use crate::codec::resp::write;
-use crate::command::CommandError;
+use crate::command::{self, CommandError, Group, describe};
+use crate::gateway::acl::{DEFAULT, REDACTED, Rule, before_password};
+use crate::gateway::connection::{Connection, Context, Edit, Order, Response, Step};
+use crate::gateway::process::{Process, SlowLog};
+use crate::gateway::reply::{Reply, fields};
+use crate::gateway::settings::{Settings, parse_size};
 use crate::replica::Catalog;
 
-pub(super) const REQUIREPASS: &str = "requirepass";
+#[rustfmt::skip]
+pub(super) const CONFIG: ServerCommand = container("config", Group::Server, "2.0.0", "Settings.", &[
+    describe("config|get", -3, ADMIN, "parameter...", "Return the settings that match these patterns.")
+        .runs(get).routine().redacted_by(redact_get),
+    describe("config|resetstat", 2, ADMIN, "", "Reset statistics reported by the INFO command.").runs(resetstat),
+    describe("config|rewrite", 2, ADMIN, "", "Refused: edit the file, and send SIGHUP.")
+        .runs(|_, _, _| Err(Reply::error("ERR The server is running without a config file"))),
+    describe("config|set", -4, ADMIN, "(parameter value)...", "Change settings of this node, or of the cluster.")
+        .runs(set).redacted_by(redact_set),
+    command::help("config|help").runs(help),
+]);
+
+const REQUIREPASS: &str = "requirepass";
 
 /// A name and its value.
 type Setting = (&'static str, String);
 
-impl Connection {
-    /// The reply to CONFIG, or `None` if it comes later.
-    pub(super) fn config(&mut self, arguments: &[Bytes], step: &mut Step<'_>) -> Option<Reply> {
-        let [_, subcommand, rest @ ..] = arguments else {
-            return Some(of_error(&CommandError::Arity("config")));
-        };
-        Some(match (&subcommand.to_ascii_lowercase()[..], rest) {
-            (b"get", []) => of_error(&CommandError::Arity("config|get")),
-            (b"get", patterns) => Reply::of(|out| {
-                let mut table = table(&self.settings, step.context);
-                table.retain(|(name, _)| patterns.iter().any(|pattern| glob::fits(pattern, name.as_bytes())));
-                write::map(out, table.len());
-                fields(out, table.iter().map(|(name, value)| (*name, value.as_str())));
-            }),
-            (b"set", pairs) => match pairs.as_chunks() {
-                ([], _) => of_error(&CommandError::Arity("config|set")),
-                (pairs, []) => return self.set_config(pairs, step).unwrap_or_else(Some),
-                _ => of_error(&CommandError::Syntax),
-            },
-            (b"resetstat", []) => {
-                step.context.process.command_stats.reset();
-                Reply::ok()
-            }
-            (b"resetstat", _) => of_error(&CommandError::Arity("config|resetstat")),
-            (b"rewrite", []) => Reply::error("ERR The server is running without a config file"),
-            _ => other_subcommand("CONFIG", subcommand),
-        })
-    }
+fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let mut table = table(&connection.settings, step.context);
+    table.retain(|(name, _)| rest(arguments, 2).iter().any(|pattern| matches_name(pattern, name)));
+    answer(Reply::of(|out| {
+        write::map(out, table.len());
+        fields(out, table.iter().map(|(name, value)| (*name, value.as_str())));
+    }))
+}
 
-    fn set_config(&mut self, pairs: &[[Bytes; 2]], step: &mut Step<'_>) -> Result<Option<Reply>, Reply> {
-        let (table, process) = (table(&self.settings, step.context), step.context.process);
-        let (mut seen, mut edits, mut own) = (Vec::new(), Vec::new(), Vec::new());
-        for [given, value] in pairs {
-            let unknown =
-                || Reply::quoting("ERR Unknown option or number of arguments for CONFIG SET - '", given, "'");
-            let failed = |why| {
-                Reply::quoting(
-                    "ERR CONFIG SET failed (possibly related to argument '",
-                    given,
-                    &format!("') - {why}"),
-                )
-            };
-            let (name, current) = find(&table, given).ok_or_else(unknown)?;
-            let name = if *name == "maxclients" { "max-clients" } else { name };
-            if seen.contains(&name) {
-                return Err(failed("duplicate parameter"));
-            }
-            seen.push(name);
-            if name == "maxmemory" && step.context.node.raft.is_none() {
-                return Err(Reply::error(
-                    "CLUSTERDOWN this node belongs to no cluster yet; nothing was done",
-                ));
-            }
-            // Frameworks set `save ""` and the like when they start, and end at an error.
-            let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
-            match cluster_edit(name, value, process).map_err(failed)? {
-                Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
-                _ if is_in_force => {}
-                _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
-                    own.push((name, String::from_utf8_lossy(value).into_owned()));
-                }
-                _ => return Err(failed("can't set immutable config")),
-            }
-            if !edits.is_empty() && !own.is_empty() {
-                return Err(failed("settings of the cluster and of one node need separate commands"));
-            }
+fn resetstat(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    step.context.process.command_stats.reset();
+    ok()
+}
+
+fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let (pairs, []) = rest(arguments, 2).as_chunks() else { return Err(CommandError::Syntax.into()) };
+    let (table, process) = (table(&connection.settings, step.context), step.context.process);
+    let (mut seen, mut edits, mut own) = (Vec::new(), Vec::new(), Vec::new());
+    for [given, value] in pairs {
+        let unknown =
+            || Reply::quoting("ERR Unknown option or number of arguments for CONFIG SET - '", given, "'");
+        let failed = |why| {
+            Reply::quoting(
+                "ERR CONFIG SET failed (possibly related to argument '",
+                given,
+                &format!("') - {why}"),
+            )
+        };
+        let (name, current) = find(&table, given).ok_or_else(unknown)?;
+        let name = if *name == "maxclients" { "max-clients" } else { name };
+        if seen.contains(&name) {
+            return Err(failed("duplicate parameter"));
         }
-        Ok(match (edits.is_empty(), own.is_empty()) {
-            (false, _) => self.edit("CONFIG SET", edits, step),
-            (true, false) => self.order(Order::Configure(own), step),
-            (true, true) => Some(Reply::ok()),
-        })
+        seen.push(name);
+        if name == "maxmemory" && step.context.node.raft.is_none() {
+            return Err(Reply::error("CLUSTERDOWN this node belongs to no cluster yet; nothing was done"));
+        }
+        // Frameworks set `save ""` and the like when they start, and end at an error.
+        let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
+        match cluster_edit(name, value, process).map_err(failed)? {
+            Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
+            _ if is_in_force => {}
+            _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
+                own.push((name, String::from_utf8_lossy(value).into_owned()));
+            }
+            _ => return Err(failed("can't set immutable config")),
+        }
+        if !edits.is_empty() && !own.is_empty() {
+            return Err(failed("settings of the cluster and of one node need separate commands"));
+        }
     }
+    match (edits.is_empty(), own.is_empty()) {
+        (false, _) => Edit::request("CONFIG SET", edits, process).map(Response::Request),
+        (true, false) => Ok(Response::Order(Order::Configure(own))),
+        (true, true) => ok(),
+    }
+}
+
+/// The command may be a mistyped CONFIG SET.
+fn redact_get(_: &Connection, shown: &[Bytes], _: &Step<'_>) -> Vec<String> {
+    match shown {
+        [name, _, ..] if name.eq_ignore_ascii_case(REQUIREPASS.as_bytes()) => {
+            alloc::vec![REQUIREPASS.into(), REDACTED.into()]
+        }
+        _ => shown.iter().map(|word| before_password(word)).collect(),
+    }
+}
+
+/// Shows only known settings: a mistyped command may have a password anywhere.
+fn redact_set(connection: &Connection, shown: &[Bytes], step: &Step<'_>) -> Vec<String> {
+    let table = table(&connection.settings, step.context);
+    let pair = |pair: &[Bytes]| match (pair.first().and_then(|name| find(&table, name)), pair.get(1)) {
+        (Some((REQUIREPASS, _)), _) => format!("{REQUIREPASS} {REDACTED}"),
+        (Some((name, _)), Some(value)) => format!("{name} {}", before_password(value)),
+        _ => REDACTED.into(),
+    };
+    shown.chunks(2).map(pair).collect()
 }
 
 /// The change of the catalog, if the setting belongs to the cluster.
@@ -120,26 +137,13 @@ fn cluster_edit(name: &str, value: &[u8], process: &Process) -> Result<Option<Ed
     }))
 }
 
-/// Reads a number of bytes: digits, with `k`, `m` or `g` for powers of 1,024, also as in `kb` or `KiB`.
-pub fn parse_size(text: &str) -> Option<u64> {
-    let (digits, unit) = text.split_at(text.trim_end_matches(|c: char| c.is_ascii_alphabetic()).len());
-    let shift = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 0,
-        "k" | "kb" | "kib" => 10,
-        "m" | "mb" | "mib" => 20,
-        "g" | "gb" | "gib" => 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(1 << shift)
-}
-
 pub(super) fn find<'a>(table: &'a [Setting], name: &[u8]) -> Option<&'a Setting> {
     table.iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 
 /// All settings. `appendonly yes` and `appendfsync always` tell clients that every acknowledged
 /// write is synced.
-pub(super) fn table(settings: &Settings, context: &Context<'_>) -> Vec<Setting> {
+fn table(settings: &Settings, context: &Context<'_>) -> Vec<Setting> {
     let catalog = context.process.access.catalog();
     let limit = catalog.memory_limit();
     let text = |value: &str| String::from(value);

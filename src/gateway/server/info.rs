@@ -6,13 +6,22 @@ use core::fmt::Write;
 
 use bytes::Bytes;
 
-use super::reply::Reply;
-use super::{Context, cluster};
+use super::{ANY_TIME, Answer, ServerCommand, answer, rest};
 use crate::codec::resp::write;
+use crate::command::{Categories, Group, describe};
+use crate::gateway::connection::{Connection, Context, Step};
+use crate::gateway::reply::Reply;
+use crate::gateway::topology;
 use crate::node::Phase;
 use crate::raft::{self, Entry, PACKED_HEADER, Role};
 use crate::replica::{Saves, StateSize};
 use crate::time::Now;
+
+pub(super) const INFO: ServerCommand =
+    describe("info", -1, ANY_TIME, "[section...]", "Returns information and statistics about the server.")
+        .since(Group::Server, "1.0.0")
+        .also_in(Categories::DANGEROUS)
+        .runs(info);
 
 /// The Redis version whose behaviour is followed. Clients choose their commands by it.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
@@ -38,8 +47,8 @@ const SECTIONS: [(&str, &str, Section); 12] = [
 ];
 
 /// The reply to INFO: the requested sections, or the default ones.
-pub(super) fn reply(arguments: &[Bytes], now: Now, context: &Context<'_>) -> Reply {
-    let wanted = arguments.get(1..).unwrap_or_default();
+fn info(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let wanted = rest(arguments, 1);
     let names = |section: &str| wanted.iter().any(|name| name.eq_ignore_ascii_case(section.as_bytes()));
     let everything = names("all") || names("everything");
     let default = wanted.is_empty() || names("default");
@@ -53,9 +62,9 @@ pub(super) fn reply(arguments: &[Bytes], now: Now, context: &Context<'_>) -> Rep
         }
         // Writing to a String cannot fail.
         let _ = write!(text, "# {title}\r\n");
-        let _ = section(&mut text, now, context);
+        let _ = section(&mut text, step.now, step.context);
     }
-    Reply::of(|out| write::verbatim(out, text.as_bytes()))
+    answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
 }
 
 fn server(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Result {
@@ -161,18 +170,19 @@ fn replication(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Res
     let node = context.node;
     let last = node.raft.as_ref().map_or(0, |raft| raft.last.index);
     let replid = node.cluster.unwrap_or_default();
-    if cluster::leads(node) {
+    if topology::leads(node) {
         let replicas =
             || node.members.iter().filter(|&(&id, _)| id != node.id && node.connected.contains(&id));
         write!(to, "role:master\r\nconnected_slaves:{}\r\n", replicas().count())?;
         for (n, (id, addresses)) in replicas().enumerate() {
-            let (host, port) = cluster::split(&addresses.client);
+            let (host, port) = topology::split_address(&addresses.client);
             let at = node.matched.get(id).copied().unwrap_or_default();
             write!(to, "slave{n}:ip={host},port={port},state=online,offset={at},lag=0\r\n")?;
         }
     } else {
-        let leader = cluster::leader(node).and_then(|id| Some((id, node.members.get(&id)?)));
-        let (host, port) = leader.map_or(("", 0), |(_, addresses)| cluster::split(&addresses.client));
+        let leader = topology::leader(node).and_then(|id| Some((id, node.members.get(&id)?)));
+        let (host, port) =
+            leader.map_or(("", 0), |(_, addresses)| topology::split_address(&addresses.client));
         let up = leader.is_some_and(|(id, _)| node.connected.contains(&id));
         let link = if up { "up" } else { "down" };
         write!(
@@ -190,11 +200,11 @@ fn cluster_section(to: &mut String, _: Now, _: &Context<'_>) -> core::fmt::Resul
 }
 
 fn keyspace(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
-    let StateSize { keys, mortal } = context.node.size;
+    let StateSize { keys, mortal: expiring } = context.node.size;
     if keys == 0 {
         return Ok(());
     }
-    write!(to, "db0:keys={keys},expires={mortal},avg_ttl=0\r\n")
+    write!(to, "db0:keys={keys},expires={expiring},avg_ttl=0\r\n")
 }
 
 /// The section of values that Redis does not have.

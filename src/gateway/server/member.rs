@@ -21,94 +21,126 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Kind;
-use super::command::Data;
-use super::help::other_subcommand;
-use super::reply::{Reply, fields, number, of_error};
-use super::then::Then;
+use super::{ADMIN, Answer, Handler, ServerCommand, answer, container, help, rest, unsigned};
 use crate::codec::resp::write;
-use crate::command::CommandError;
+use crate::command::{self, CommandError, Group, describe};
+use crate::gateway::connection::{Connection, Kind, NodeRequest, Response, Step};
+use crate::gateway::reply::{Reply, fields, number};
+use crate::gateway::topology;
 use crate::node::Status;
 use crate::raft::{Change, DiskId, Member, MemberChange, NodeId, Version};
 use crate::replica::Request;
 
+#[rustfmt::skip]
+pub(super) const MEMBER: ServerCommand = container("member", Group::Server, "0.1.0", "The members of the cluster.", &[
+    row("member|add", -5, add, "id:int peer client [DISK disk]",
+        "Add a node as a learner, with the disk that it has announced."),
+    row("member|demote", -3, |_, arguments, _| change(arguments, "member|demote", MemberChange::Demote),
+        "id:int [FORCE]", "Take a voter's vote: it becomes a learner."),
+    row("member|leave", -2, leave, "", "End a joint configuration that does not end by itself."),
+    row("member|list", 2, |_, _, step| answer(Reply::of(|out| list(step.context.node, out))),
+        "", "Return the members, and the nodes that wait to be added.").routine(),
+    row("member|move", -5, readdress, "id:int peer client", "Change where a node is reached."),
+    row("member|promote", -3, |_, arguments, _| change(arguments, "member|promote", MemberChange::Promote),
+        "id:int [FORCE]", "Give a vote to a learner that has caught up."),
+    row("member|remove", -3, |_, arguments, _| change(arguments, "member|remove", MemberChange::Remove),
+        "id:int [FORCE]", "Remove a node."),
+    command::help("member|help").with_flags(ADMIN).runs(help).routine(),
+]);
+
+pub(super) const TRANSFER: ServerCommand =
+    describe("transfer", -1, ADMIN, "[id:int]", "Hands leadership over to another node.")
+        .since(Group::Server, "0.1.0")
+        .runs(transfer)
+        .not_in_multi();
+
+pub(super) const UPGRADE: ServerCommand =
+    describe("upgrade", 1, ADMIN, "", "Raises the cluster's version as far as all members can do.")
+        .since(Group::Server, "0.1.1")
+        .runs(|_, _, _| request(Request::Raise(Version::new(u16::MAX, Version::MAX_MACHINE))))
+        .not_in_multi();
+
+const fn row(
+    name: &'static str,
+    arity: i32,
+    handler: Handler,
+    syntax: &'static str,
+    summary: &'static str,
+) -> ServerCommand {
+    describe(name, arity, ADMIN, syntax, summary).runs(handler).not_in_multi()
+}
+
 /// The memory that such a request is counted with, in bytes: two addresses and a little more.
 const BYTES: usize = 1024;
 
-/// Parses MEMBER into a request for the node. `Err` is a reply that is given immediately.
-pub(super) fn member(arguments: &[Bytes], node: &Status) -> Result<Data, Reply> {
-    match arguments {
-        [_, subcommand, rest @ ..] if subcommand.eq_ignore_ascii_case(b"list") => Err(match rest {
-            [] => Reply::of(|out| list(node, out)),
-            _ => of_error(&CommandError::Arity("member|list")),
-        }),
-        [_, subcommand, rest @ ..] => Ok(data(Request::Reconfigure(change(subcommand, rest, node)?))),
-        _ => Err(of_error(&CommandError::Arity("member"))),
+fn request(request: Request) -> Answer {
+    Ok(Response::Request(NodeRequest::new(Kind::Write, request, BYTES)))
+}
+
+fn transfer(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    match rest(arguments, 1) {
+        [] => request(Request::Transfer(None)),
+        [id] => request(Request::Transfer(Some(id_of(id)?))),
+        _ => Err(CommandError::Arity("transfer").into()),
     }
 }
 
-/// Parses TRANSFER into a request for the node.
-pub(super) fn transfer(arguments: &[Bytes]) -> Result<Data, Reply> {
-    match arguments {
-        [_] => Ok(data(Request::Transfer(None))),
-        [_, id] => Ok(data(Request::Transfer(Some(id_of(id)?)))),
-        _ => Err(of_error(&CommandError::Arity("transfer"))),
+/// The arguments of a subcommand without a final FORCE, and whether there was one.
+fn without_force(arguments: &[Bytes]) -> (&[Bytes], bool) {
+    match rest(arguments, 2) {
+        [others @ .., last] if last.eq_ignore_ascii_case(b"force") => (others, true),
+        all => (all, false),
     }
 }
 
-/// The request for UPGRADE.
-pub(super) fn upgrade() -> Data {
-    data(Request::Raise(Version::new(u16::MAX, Version::MAX_MACHINE)))
+fn reconfigure(change: MemberChange, force: bool) -> Answer {
+    request(Request::Reconfigure(Change { force, ..Change::one(change) }))
 }
 
-fn data(request: Request) -> Data {
-    Data { kind: Kind::Write, request, slot: 0, bytes: BYTES, then: Then::Pass }
+/// A subcommand whose only argument is an id.
+fn change(arguments: &[Bytes], name: &'static str, change: fn(NodeId) -> MemberChange) -> Answer {
+    let ([id], force) = without_force(arguments) else { return Err(CommandError::Arity(name).into()) };
+    reconfigure(change(id_of(id)?), force)
 }
 
-fn change(subcommand: &Bytes, arguments: &[Bytes], node: &Status) -> Result<Change, Reply> {
-    let force = arguments.last().is_some_and(|last| last.eq_ignore_ascii_case(b"force"));
-    let arguments =
-        if force { arguments.split_last().map_or(arguments, |(_, rest)| rest) } else { arguments };
-    let step = match (&subcommand.to_ascii_lowercase()[..], arguments) {
-        (b"add", [id, peer, client, disk @ ..]) => {
-            let id = id_of(id)?;
-            let disk = match disk {
-                [] => said_hello(id, node)?,
-                [word, disk] if word.eq_ignore_ascii_case(b"disk") => disk_of(disk)?,
-                _ => return Err(of_error(&CommandError::Syntax)),
-            };
-            let (peer_address, client_address) = (text_of(peer)?, text_of(client)?);
-            MemberChange::AddLearner { id, member: Member { disk, peer_address, client_address } }
-        }
-        (b"promote", [id]) => MemberChange::Promote(id_of(id)?),
-        (b"demote", [id]) => MemberChange::Demote(id_of(id)?),
-        (b"remove", [id]) => MemberChange::Remove(id_of(id)?),
-        (b"move", [id, peer, client]) => MemberChange::Readdress {
-            id: id_of(id)?,
-            peer_address: text_of(peer)?,
-            client_address: text_of(client)?,
-        },
-        (b"leave", []) => return Ok(Change::leave()),
-        (b"add", _) => return Err(of_error(&CommandError::Arity("member|add"))),
-        (b"promote", _) => return Err(of_error(&CommandError::Arity("member|promote"))),
-        (b"demote", _) => return Err(of_error(&CommandError::Arity("member|demote"))),
-        (b"remove", _) => return Err(of_error(&CommandError::Arity("member|remove"))),
-        (b"move", _) => return Err(of_error(&CommandError::Arity("member|move"))),
-        (b"leave", _) => return Err(of_error(&CommandError::Arity("member|leave"))),
-        _ => return Err(other_subcommand("MEMBER", subcommand)),
+fn add(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let ([id, peer, client, disk @ ..], force) = without_force(arguments) else {
+        return Err(CommandError::Arity("member|add").into());
     };
-    Ok(Change { force, ..Change::one(step) })
+    let id = id_of(id)?;
+    let disk = match disk {
+        [] => announced_disk(id, step.context.node)?,
+        [word, disk] if word.eq_ignore_ascii_case(b"disk") => disk_of(disk)?,
+        _ => return Err(CommandError::Syntax.into()),
+    };
+    let member = Member { disk, peer_address: address_of(peer)?, client_address: address_of(client)? };
+    reconfigure(MemberChange::AddLearner { id, member }, force)
+}
+
+fn readdress(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let ([id, peer, client], force) = without_force(arguments) else {
+        return Err(CommandError::Arity("member|move").into());
+    };
+    let (id, peer_address, client_address) = (id_of(id)?, address_of(peer)?, address_of(client)?);
+    reconfigure(MemberChange::Readdress { id, peer_address, client_address }, force)
+}
+
+fn leave(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    match without_force(arguments) {
+        ([], _) => request(Request::Reconfigure(Change::leave())),
+        _ => Err(CommandError::Arity("member|leave").into()),
+    }
 }
 
 /// The disk that a node announced when it connected. A node that has just started may announce it a
 /// moment later.
-fn said_hello(id: NodeId, node: &Status) -> Result<DiskId, Reply> {
+fn announced_disk(id: NodeId, node: &Status) -> Result<DiskId, Reply> {
     node.roster.applicants.get(&id).copied().ok_or_else(|| {
         let text = format!(
             "TRYAGAIN node {id} has not said hello to this node: start it with --join and the members' addresses, then add it \
              here; nothing was done"
         );
-        Reply::of(|out| write::error(out, &text))
+        Reply::error(&text)
     })
 }
 
@@ -134,8 +166,7 @@ fn entry(out: &mut Vec<u8>, id: NodeId, role: &str, [peer, client]: [&str; 2], d
 }
 
 fn id_of(argument: &[u8]) -> Result<NodeId, Reply> {
-    let digits = core::str::from_utf8(argument).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
-    let id = digits.and_then(|text| text.parse().ok()).filter(|id| *id != 0);
+    let id = unsigned(argument).ok().filter(|id| *id != 0);
     id.map(NodeId).ok_or_else(|| Reply::error("ERR a node's id is a number from 1"))
 }
 
@@ -146,10 +177,10 @@ fn disk_of(argument: &[u8]) -> Result<DiskId, Reply> {
 }
 
 /// An address must stay one field in the lines of CLUSTER NODES and INFO.
-fn text_of(argument: &[u8]) -> Result<String, Reply> {
+fn address_of(argument: &[u8]) -> Result<String, Reply> {
     let text = core::str::from_utf8(argument)
         .ok()
-        .filter(|text| text.contains(':') && !text.contains(super::cluster::is_separator));
+        .filter(|text| text.contains(':') && !text.contains(topology::is_separator));
     text.map(String::from).ok_or_else(|| {
         Reply::error("ERR an address is HOST:PORT, without spaces, control characters, ',' or '@'")
     })

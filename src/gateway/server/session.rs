@@ -10,95 +10,73 @@
 //! `seq` numbers the commands of a session from 1. `ack` means that the client has received the
 //! replies to all lower numbers.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
-use super::Kind;
-use super::command::{Data, Terms, pack};
-use super::control::Control;
-use super::reply::{Reply, of_error};
-use super::then::Then;
-use super::transaction::OnceNumbers;
-use crate::command::CommandError;
-use crate::kv::{self};
+use super::{Answer, InMulti, ServerCommand, argument, help, only_subcommands, rest, unsigned};
+use crate::command::{self, Call, Categories, CommandError, CommandInfo, Group, describe};
+use crate::gateway::connection::{Connection, Kind, NodeRequest, OnceNumbers, Response, Step};
+use crate::gateway::reply::Reply;
 use crate::replica::{MAX_NONCE, Request};
 
-/// Parses SESSION into a request for the node. `unique` returns a number that no other command has.
-pub(super) fn session(
-    arguments: &[Bytes],
-    terms: &Terms<'_>,
-    unique: impl FnOnce() -> u128,
-) -> Result<Data, Reply> {
-    let owner = terms.login.owner(terms.process);
-    let is = |name: &[u8]| arguments.get(1).is_some_and(|verb| verb.eq_ignore_ascii_case(name));
-    let request = match (is(b"open"), is(b"close"), arguments.get(2), arguments.len()) {
-        (true, _, nonce, 2 | 3) => {
-            let nonce = nonce.cloned().unwrap_or_default();
-            if nonce.len() > MAX_NONCE {
-                return Err(Reply::error("ERR a session's nonce has at most 64 bytes"));
-            }
-            Request::OpenSession { nonce: owner.nonce(&nonce, unique) }
-        }
-        (_, true, Some(session), 3) => {
-            owner.sign(Request::CloseSession { session: owner.claim(number(session)?) })
-        }
-        (true, ..) => return Err(of_error(&CommandError::Arity("session|open"))),
-        (_, true, ..) => return Err(of_error(&CommandError::Arity("session|close"))),
-        _ => {
-            return Err(match arguments.get(1) {
-                Some(other) => super::help::other_subcommand("SESSION", other),
-                None => of_error(&CommandError::Arity("session")),
-            });
-        }
-    };
-    Ok(Data { kind: Kind::Write, request, slot: 0, bytes: MAX_NONCE, then: Then::Pass })
+#[rustfmt::skip]
+pub(super) const SESSION: ServerCommand = row("session", -2, "", "Opens or closes a session for ONCE.")
+    .since(Group::Server, "0.1.0").runs(only_subcommands).containing(&[
+        row("session|open", -2, "[nonce]", "Open a session and return its id; the same nonce returns the same one.")
+            .runs(open).not_in_multi(),
+        row("session|close", 3, "id:int", "Close a session and forget its replies.").runs(close).not_in_multi(),
+        command::help("session|help").with_flags(&["fast"]).also_in(Categories::CONNECTION).runs(help),
+    ]);
+
+/// Its keys are those of the command within it, so clients have to ask COMMAND GETKEYS.
+pub(super) const ONCE: ServerCommand = ServerCommand {
+    carries_at: Some(4),
+    ..describe("once", -5, &["write", "denyoom", "noscript", "fast", "movablekeys"], "", "")
+        .with_arguments("session:int seq:int ack:int command [arg...]")
+        .docs(Group::Server, "0.1.0", "Runs a command of a session exactly once, however often it is sent.")
+        .also_in(Categories::CONNECTION)
+        .runs(once)
+        .not_in_multi()
+};
+
+const fn row(name: &'static str, arity: i32, syntax: &'static str, summary: &'static str) -> CommandInfo {
+    describe(name, arity, &["write", "noscript", "fast"], syntax, summary).also_in(Categories::CONNECTION)
 }
 
-/// Whether a ONCE contains EXEC.
-pub(super) fn is_exec(arguments: &[Bytes]) -> bool {
-    matches!(arguments, [_, _, _, _, inner] if inner.eq_ignore_ascii_case(b"exec"))
+fn open(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let nonce = argument(arguments, 2);
+    if arguments.len() > 3 {
+        return Err(CommandError::Arity("session|open").into());
+    }
+    if nonce.len() > MAX_NONCE {
+        return Err(Reply::error("ERR a session's nonce has at most 64 bytes"));
+    }
+    let unique = || u128::from(step.context.node.id.0) << 64 | u128::from(connection.draw(step.now));
+    let nonce = connection.login.owner(step.context.process).nonce(&Bytes::copy_from_slice(nonce), unique);
+    Ok(Response::Request(NodeRequest::new(Kind::Write, Request::OpenSession { nonce }, MAX_NONCE)))
 }
 
-/// Parses the numbers of a ONCE that contains EXEC.
-pub(super) fn exec(arguments: &[Bytes]) -> Result<OnceNumbers, Reply> {
-    let Some([session, seq, ack]) = arguments.get(1..4) else {
-        return Err(of_error(&CommandError::Arity("once")));
-    };
-    Ok(OnceNumbers { session: number(session)?, seq: number(seq)?, ack: number(ack)? })
+fn close(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let owner = connection.login.owner(step.context.process);
+    let request =
+        owner.sign(Request::CloseSession { session: owner.claim(unsigned(argument(arguments, 2))?) });
+    Ok(Response::Request(NodeRequest::new(Kind::Write, request, MAX_NONCE)))
 }
 
-/// Parses ONCE into a request for the node.
-pub(super) fn once(arguments: &[Bytes], terms: &Terms<'_>, space: &mut BytesMut) -> Result<Data, Reply> {
-    let (Some([session, seq, ack]), Some(inner @ [_, ..])) = (arguments.get(1..4), arguments.get(4..)) else {
-        return Err(of_error(&CommandError::Arity("once")));
-    };
-    let owner = terms.login.owner(terms.process);
-    let (session, seq, ack) = (owner.claim(number(session)?), number(seq)?, number(ack)?);
-    let info = inner.first().and_then(|name| terms.commands.find(name));
-    let control = inner.first().filter(|_| info.is_none()).and_then(|name| Control::find(name));
-    // The error for an unknown command repeats its arguments.
-    let is_secret = control.is_some_and(Control::takes_passwords);
-    let inner = if is_secret { inner.get(..1).unwrap_or_default() } else { inner };
-    let script = control.and_then(|control| super::scripts::pack(control, inner, terms, space));
-    let (call, slot) = script.unwrap_or_else(|| pack(inner, info, terms, space))?;
-    match call {
-        kv::Call::Write(command) => {
-            let bytes = command.len();
-            Ok(Data {
-                kind: Kind::Write,
-                request: owner.sign(Request::Once { session, seq, ack, command }),
-                slot,
-                bytes,
-                then: Then::Pass,
-            })
-        }
-        kv::Call::Read(_) => Err(Reply::error(
+fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let number = |at| unsigned(argument(arguments, at));
+    let numbers =
+        || Ok::<_, CommandError>(OnceNumbers { session: number(1)?, seq: number(2)?, ack: number(3)? });
+    // After MULTI, only a ONCE with EXEC arrives here. Its error fails the transaction, as any other does.
+    let numbers = numbers().inspect_err(|_| connection.fail_transaction())?;
+    let inner = rest(arguments, 4);
+    let row = connection.commands.resolve(inner).ok_or_else(|| CommandError::unknown(inner))?;
+    if row.server().is_some_and(|command| command.in_multi == InMulti::Executes) && inner.len() == 1 {
+        return connection.exec(Some(numbers), step);
+    }
+    match connection.encode(&row, inner, step).inspect_err(|_| connection.fail_transaction())? {
+        (Call::Write(command), slot) => Ok(Response::Request(connection.once(numbers, command, slot, step))),
+        (Call::Read(_), _) => Err(Reply::error(
             "ERR a command that changes nothing may be sent again as it is: send it without ONCE",
         )),
     }
-}
-
-/// Parses an unsigned 64-bit integer.
-pub(super) fn number(argument: &[u8]) -> Result<u64, Reply> {
-    let digits = core::str::from_utf8(argument).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
-    digits.and_then(|text| text.parse().ok()).ok_or_else(|| of_error(&CommandError::NotInteger))
 }

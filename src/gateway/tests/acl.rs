@@ -37,14 +37,11 @@ impl Harness {
 #[test]
 fn without_a_login_no_command_reaches_the_node_or_the_driver() {
     let mut h = Harness::raised("user default on >p ~* +@all");
-    let controls = Commands::KEY_VALUE.controls().map(|control| control.name);
-    for name in Commands::KEY_VALUE.iter().map(|info| info.name).chain(controls) {
-        let subcommands = crate::gateway::help::table(name).map(|row| row.name()).chain([""]);
-        for first in subcommands.filter(|_| !["quit", "reset"].contains(&name)) {
-            for count in 0..6 {
-                h.feed(format!("{name} {first}{}\r\n", " 2".repeat(count)).as_bytes());
-                assert!(h.text().starts_with('-') && h.requests.is_empty(), "{name} {first}");
-            }
+    let names = Commands::KEY_VALUE.offered_with_subcommands().map(|row| row.name.replace('|', " "));
+    for name in names.filter(|name| name != "quit" && name != "reset") {
+        for count in 0..6 {
+            h.feed(format!("{name}{}\r\n", " 2".repeat(count)).as_bytes());
+            assert!(h.text().starts_with('-') && h.requests.is_empty(), "{name}");
         }
     }
     assert_eq!((h.lists, h.snapshots), (0, 0));

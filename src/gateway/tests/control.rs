@@ -136,9 +136,9 @@ fn each_container_has_its_help() {
     let mut h = Harness::new();
     for (container, lines) in [
         ("ACL", 27),
-        ("CLIENT", 21),
-        ("CLUSTER", 21),
-        ("COMMAND", 15),
+        ("CLIENT", 23),
+        ("CLUSTER", 23),
+        ("COMMAND", 17),
         ("CONFIG", 11),
         ("SESSION", 7),
         ("SLOWLOG", 9),
@@ -242,7 +242,7 @@ fn followers_that_are_far_behind_are_not_offered_to_clients() {
 
 /// Counterexample: what an append-only file of several databases wrote behind its SELECT 3 replaced keys of database 0.
 #[test]
-fn who_selects_a_database_that_is_not_there_writes_nothing() {
+fn writes_are_refused_after_a_missing_database_was_selected() {
     let mut h = Harness::new();
     assert_eq!(h.say("SET a 1\r\nSELECT 3\r\n"), "+OK\r\n-ERR DB index is out of range\r\n");
     let refused = h.say("SET a 2\r\n");
@@ -355,7 +355,7 @@ fn info_has_what_clients_and_people_look_for() {
 }
 
 #[test]
-fn what_was_slow_is_told_until_it_is_reset() {
+fn slow_commands_are_listed_until_the_log_is_reset() {
     let mut h = Harness::new();
     let (kv::Call::Write(packed) | kv::Call::Read(packed)) =
         kv::parse(&[Bytes::from_static(b"get"), Bytes::from_static(b"key")]).expect("a command");
@@ -420,13 +420,17 @@ fn commands_are_described() {
     let count = h.say("COMMAND COUNT\r\n");
     let count = count.trim_start_matches(':').trim_end();
     assert!(h.say("COMMAND\r\n").starts_with(&alloc::format!("*{count}\r\n")));
-    assert!(h.say("COMMAND LIST\r\n").starts_with(&alloc::format!("*{count}\r\n")));
+    let names = h.say("COMMAND LIST\r\n");
+    assert_eq!(
+        names.lines().skip(2).step_by(2).filter(|name| !name.contains('|')).count(),
+        count.parse().unwrap()
+    );
     assert!(h.say("COMMAND DOCS\r\n").starts_with(&alloc::format!("%{count}\r\n")));
     let docs = h.say("COMMAND DOCS ping\r\n");
-    assert!(docs.starts_with("%1\r\n$4\r\nping\r\n%4\r\n$7\r\nsummary\r\n"), "{docs}");
+    assert!(docs.starts_with("%1\r\n$4\r\nping\r\n%5\r\n$7\r\nsummary\r\n"), "{docs}");
     let docs = h.say("COMMAND DOCS slowlog\r\n");
     assert!(docs.starts_with("%1\r\n$7\r\nslowlog\r\n%5\r\n"), "{docs}");
-    assert!(docs.contains("$11\r\nsubcommands\r\n%3\r\n$11\r\nslowlog|get\r\n%4\r\n"), "{docs}");
+    assert!(docs.contains("$11\r\nsubcommands\r\n%4\r\n$11\r\nslowlog|get\r\n%5\r\n"), "{docs}");
 }
 
 #[test]
@@ -440,7 +444,10 @@ fn a_client_is_described() {
         line.starts_with("id=5 addr=10.9.9.9:4711 laddr= fd=-1 name=me age=3 idle=0 flags=N db=0 "),
         "{line}"
     );
-    assert!(line.ends_with(" cmd=client user=default redir=-1 resp=2 lib-name=lib lib-ver=1.2"), "{line}");
+    assert!(
+        line.ends_with(" cmd=client|info user=default redir=-1 resp=2 lib-name=lib lib-ver=1.2"),
+        "{line}"
+    );
     let list = h.say("CLIENT LIST\r\n");
     assert_eq!(list.matches("\nid=").count(), 2, "{list}");
     let own = h.say("CLIENT LIST ID 5\r\n");

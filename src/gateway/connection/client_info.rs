@@ -1,0 +1,159 @@
+//! What CLIENT LIST shows of a connection.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use smallvec::SmallVec;
+
+use super::Connection;
+use crate::codec::resp::{parse_integer, write};
+use crate::gateway::table::{CommandId, Commands};
+use crate::time::{Micros, Now};
+
+/// How many bytes of a command's name are shown.
+const SHOWN: usize = 24;
+
+/// The data for CLIENT LIST.
+#[derive(Debug)]
+pub(crate) struct ClientInfo {
+    pub(super) peer: String,
+    pub(crate) name: Vec<u8>,
+    pub(crate) library: Vec<u8>,
+    pub(crate) library_version: Vec<u8>,
+    created: Micros,
+    pub(super) last_activity: Micros,
+    last_command: LastCommand,
+    /// The name of the last subcommand, if the last command is a container.
+    pub(super) subcommand: Option<&'static str>,
+}
+
+/// The last command. It is kept for CLIENT LIST, and to look up the next command faster, which is
+/// mostly the same.
+#[derive(Debug, Default)]
+struct LastCommand {
+    /// Its name as the client sent it, shortened.
+    name: SmallVec<[u8; SHOWN]>,
+    id: Option<CommandId>,
+}
+
+impl ClientInfo {
+    pub(super) fn new(peer: &str, now: Now) -> Self {
+        Self {
+            peer: peer.into(),
+            name: Vec::new(),
+            library: Vec::new(),
+            library_version: Vec::new(),
+            created: now.mono,
+            last_activity: now.mono,
+            last_command: LastCommand::default(),
+            subcommand: None,
+        }
+    }
+
+    /// Records that bytes have arrived.
+    pub(super) fn note_activity(&mut self, now: Now) {
+        self.last_activity = self.last_activity.max(now.mono);
+    }
+
+    /// Records a command, and returns its id if it exists.
+    pub(super) fn note_command(&mut self, name: &[u8], commands: &Commands) -> Option<CommandId> {
+        let last = &mut self.last_command;
+        // A name that fills the space may have been cut.
+        if last.name.len() == SHOWN || last.name.as_slice() != name {
+            last.name.clear();
+            last.name.extend_from_slice(name.get(..SHOWN).unwrap_or(name));
+            (last.id, self.subcommand) = (commands.id_of(name), None);
+        }
+        last.id
+    }
+}
+
+/// Selects the lines of CLIENT LIST.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) enum Filter {
+    #[default]
+    All,
+    /// Selects the clients of one type.
+    Type(ClientType),
+    /// Selects these ids, in ascending order. There may be many ids and many lines.
+    Ids(Vec<u64>),
+}
+
+impl Filter {
+    /// The selected lines.
+    pub(super) fn apply(&self, lines: &[u8]) -> Vec<u8> {
+        let wanted = |line: &&[u8]| match self {
+            Self::All => true,
+            Self::Type(wanted) => {
+                *wanted == ClientType::of(line.windows(8).any(|field| field == b" flags=P"))
+            }
+            Self::Ids(ids) => line_id(line).is_some_and(|id| ids.binary_search(&id).is_ok()),
+        };
+        lines.split_inclusive(|&b| b == b'\n').filter(wanted).collect::<Vec<_>>().concat()
+    }
+}
+
+fn line_id(line: &[u8]) -> Option<u64> {
+    let digits = line.strip_prefix(b"id=")?.split(|&b| b == b' ').next()?;
+    u64::try_from(parse_integer(digits)?).ok()
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientType {
+    Normal,
+    Subscriber,
+    /// One of Redis's replication, which no client has here.
+    Other,
+}
+
+impl ClientType {
+    pub(super) fn of(is_subscriber: bool) -> Self {
+        if is_subscriber { Self::Subscriber } else { Self::Normal }
+    }
+}
+
+impl Connection {
+    /// Writes the fields of Redis in Redis's order. A field without a meaning here has the value of
+    /// an idle Redis.
+    pub(super) fn describe_line(&self, now: Now, out: &mut Vec<u8>) {
+        let client = &self.client;
+        let seconds = |since: Micros| now.mono.saturating_sub(since) / 1_000_000;
+        write::text(out, format_args!("id={} addr={} laddr= fd=-1 name=", self.id, client.peer));
+        out.extend_from_slice(&client.name);
+        let [sub, psub, ssub] = self.subscriptions();
+        let flags = if self.subscriber.is_some() {
+            "P"
+        } else if self.reads_local {
+            "r"
+        } else {
+            "N"
+        };
+        write::text(
+            out,
+            format_args!(
+                " age={} idle={} flags={flags} db=0 sub={sub} psub={psub} ssub={ssub} multi={} qbuf={} \
+                 qbuf-free={} obl={} oll={} omem={} events=rw cmd=",
+                seconds(client.created),
+                seconds(client.last_activity),
+                self.transaction.as_ref().map_or(-1, |transaction| transaction.len() as i64),
+                self.input.filled().len(),
+                self.input.capacity().saturating_sub(self.input.filled().len()),
+                self.output.len(),
+                self.queue.len(),
+                self.queue.reply_bytes(),
+            ),
+        );
+        let shown = |b: &u8| if b.is_ascii_graphic() { b.to_ascii_lowercase() } else { b'?' };
+        match client.subcommand.map_or(&client.last_command.name[..], str::as_bytes) {
+            b"" => out.extend_from_slice(b"NULL"),
+            name => out.extend(name.iter().map(shown)),
+        }
+        out.extend_from_slice(b" user=");
+        out.extend_from_slice(self.login.name());
+        write::text(out, format_args!(" redir=-1 resp={} lib-name=", self.protocol.number()));
+        out.extend_from_slice(&client.library);
+        out.extend_from_slice(b" lib-ver=");
+        out.extend_from_slice(&client.library_version);
+        out.push(b'\n');
+    }
+}

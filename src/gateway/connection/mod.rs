@@ -1,0 +1,357 @@
+//! One client connection.
+//!
+//! ```text
+//!  step          parses input, submits requests, writes replies in order, closes
+//!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
+//!  pipeline      joins short commands                           transaction    between MULTI and EXEC
+//!  continuation  commands of several requests: edit, listing, subscriber
+//!  queue, output, client_info    its state                      action, order  what it asks of the driver
+//! ```
+
+mod action;
+mod audit;
+mod client_info;
+mod continuation;
+mod dispatch;
+mod edit;
+mod listing;
+mod login;
+mod order;
+mod output;
+mod pipeline;
+mod queue;
+mod step;
+mod subscriber;
+mod transaction;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+pub use action::{Action, Actions};
+pub(super) use client_info::{ClientType, Filter};
+
+pub(super) use edit::{Edit, too_many_rules};
+pub use order::{Order, Victims};
+pub use subscriber::Push;
+pub(super) use transaction::OnceNumbers;
+
+use super::process::Process;
+use super::reply::{Protocol, Reply};
+use super::settings::{Deadlines, Settings};
+use super::table::Commands;
+use super::topology::Look;
+use crate::codec::input::Input;
+use crate::codec::resp::RequestParser;
+use crate::command::Call;
+use crate::replica::{Outcome, Request};
+use crate::time::{Micros, Now};
+use output::Output;
+use queue::{Queue, Stamp};
+
+/// An input of a connection.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Event {
+    /// Bytes were read into [`Connection::space`].
+    Input,
+    /// The client has closed its sending side.
+    InputEnded,
+    /// The node has answered a request of this connection.
+    Reply {
+        /// `RequestId::number` of the request.
+        number: u64,
+        /// The outcome.
+        outcome: Outcome,
+    },
+    /// The answer to `Action::ListClients`: [`Connection::describe`] of every connection.
+    Clients(Vec<u8>),
+    /// The time of [`Connection::wake_at`] has come.
+    Wake,
+    /// Run no more commands, and close after the pending replies.
+    Kill,
+}
+
+/// What a connection can read while it answers: the status of the node and of the process.
+pub struct Context<'a> {
+    /// The node.
+    pub node: &'a Look<'a>,
+    /// The process.
+    pub process: &'a Process,
+}
+
+impl core::fmt::Debug for Context<'_> {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Context").field("process", self.process).finish_non_exhaustive()
+    }
+}
+
+/// The input and output of one step.
+pub(super) struct Step<'a> {
+    pub(super) now: Now,
+    pub(super) context: &'a Context<'a>,
+    pub(super) out: &'a mut Actions,
+}
+
+/// The kinds of requests. Only requests of the same kind may be pending together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Write,
+    Read,
+    /// CLIENT LIST, which the driver answers.
+    List,
+}
+
+/// What a command comes to.
+#[derive(Debug)]
+pub(super) enum Response {
+    /// The reply is known.
+    Reply(Reply),
+    /// The node answers.
+    Request(NodeRequest),
+    /// The driver answers, and no later command runs meanwhile.
+    Order(Order),
+    /// CLIENT LIST, for which the driver describes all connections.
+    ListClients(Filter),
+    /// WAIT, which is answered after all earlier commands.
+    Wait,
+}
+
+/// A request for the node.
+#[derive(Debug)]
+pub(super) struct NodeRequest {
+    pub(super) kind: Kind,
+    pub(super) request: Request,
+    /// The hash slot of its first key, if redirects need it.
+    pub(super) slot: u16,
+    /// The memory that it uses while it is pending, in bytes.
+    pub(super) bytes: usize,
+    /// What to do with its reply.
+    pub(super) continuation: Continuation,
+}
+
+impl NodeRequest {
+    /// A request without keys, whose reply goes to the client.
+    #[inline]
+    pub(super) fn new(kind: Kind, request: Request, bytes: usize) -> Self {
+        Self { kind, request, slot: 0, bytes, continuation: Continuation::Pass }
+    }
+
+    /// An encoded command. If it `is_local`, a read is answered from this node's own state.
+    #[inline]
+    pub(super) fn of(call: Call, slot: u16, is_local: bool) -> Self {
+        let (Call::Write(packed) | Call::Read(packed)) = &call;
+        let bytes = packed.len();
+        let (kind, request) = match call {
+            Call::Write(command) => (Kind::Write, Request::Write(command)),
+            Call::Read(query) if is_local => (Kind::Read, Request::ReadLocal(query)),
+            Call::Read(query) => (Kind::Read, Request::Read(query)),
+        };
+        Self { slot, ..Self::new(kind, request, bytes) }
+    }
+
+    pub(super) fn then(self, continuation: Continuation) -> Self {
+        Self { continuation, ..self }
+    }
+}
+
+/// What to do with the reply to a request.
+#[derive(Debug, Default)]
+pub(super) enum Continuation {
+    /// Pass it on unchanged.
+    #[default]
+    Pass,
+    /// The same, and later commands wait for it.
+    Resume,
+    /// It contains the versions of these watched keys.
+    Watch(Vec<Bytes>),
+    /// It belongs to EXEC.
+    Exec(transaction::Assembly),
+    /// It belongs to KEYS, and may be only a part of the list.
+    List(Box<listing::Listing>),
+    /// It belongs to a change of the catalog.
+    Edit(Box<edit::Editing>),
+    /// It belongs to the barrier before a backup.
+    OpenBackup,
+    /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
+    Subscribe(Box<subscriber::Change>),
+    /// It belongs to the barrier before a command that seems too new for the cluster.
+    CatchUp(Box<continuation::CatchUp>),
+}
+
+impl Continuation {
+    /// Whether no later command is parsed before the reply.
+    fn blocks(&self) -> bool {
+        match self {
+            Self::Resume
+            | Self::Watch(_)
+            | Self::Edit(_)
+            | Self::OpenBackup
+            | Self::Subscribe(_)
+            | Self::CatchUp(_) => true,
+            Self::Pass | Self::Exec(_) | Self::List(_) => false,
+        }
+    }
+}
+
+/// A client connection. See [the module](super).
+#[derive(Debug)]
+pub struct Connection {
+    pub(super) id: u64,
+    pub(super) client: client_info::ClientInfo,
+    pub(super) login: login::Login,
+    /// While so many bytes of output wait, no input is read. Small before the login.
+    output_limit: usize,
+    pub(super) settings: Settings,
+    pub(super) commands: &'static Commands,
+    deadlines: Deadlines,
+    pub(super) protocol: Protocol,
+    /// Set by READONLY: reads are answered from this node's own state.
+    pub(super) reads_local: bool,
+    /// SELECT of a missing database was refused. Later writes are meant for that database, so they
+    /// are refused too.
+    pub(super) has_missing_database: bool,
+    input: Input,
+    parser: RequestParser,
+    arguments: Vec<Bytes>,
+    /// A command that waits for earlier ones. No more commands are parsed meanwhile.
+    held: Option<step::Held>,
+    queue: Queue,
+    /// The command that was parsed last, which is also the one that may be held back.
+    current: Stamp,
+    output: Output,
+    subscriber: Option<Box<subscriber::Subscriber>>,
+    /// The transaction since MULTI.
+    transaction: Option<transaction::Transaction>,
+    /// The watched keys, with their versions at the time of WATCH.
+    watched: BTreeMap<Bytes, u64>,
+    /// What to do with replies that are not passed on unchanged, by request number.
+    continuations: BTreeMap<u64, Continuation>,
+    /// Whether later commands wait for the reply to a pending one, such as WATCH.
+    is_blocked: bool,
+    epoch: u32,
+    /// How many bytes of input were parsed.
+    consumed: u64,
+    /// The position in the input at which the current command starts.
+    command_start: u64,
+    /// During a refusal: how many bytes had arrived when it started.
+    refused_up_to: Option<u64>,
+    phase: step::Phase,
+    input_ended: bool,
+    /// Whether a complete command has arrived.
+    has_sent_command: bool,
+    /// Whether parsing stopped only because too much output was waiting.
+    stopped_by_output: bool,
+    /// Whether output was written since the last step, which also shows that the client is alive.
+    has_written: bool,
+    /// The filters of pending CLIENT LIST commands.
+    lists: VecDeque<Filter>,
+    answered: u64,
+    /// Pending requests that consist of several commands.
+    pipelines: pipeline::Pipelines,
+}
+
+impl Connection {
+    /// Creates a connection with the id `id`, for a client at `peer` (`host:port`).
+    pub fn new(id: u64, peer: &str, now: Now, settings: &Settings) -> Self {
+        Self::serving(id, peer, now, settings, &Commands::KEY_VALUE)
+    }
+
+    /// Like [`new`](Self::new), for another state machine than the key-value store.
+    /// [`Process::command_stats`] must be for the same commands.
+    pub fn serving(id: u64, peer: &str, now: Now, settings: &Settings, commands: &'static Commands) -> Self {
+        Self::open(id, peer, now, settings, commands)
+    }
+
+    /// Replaces the default deadlines.
+    pub fn with_deadlines(self, deadlines: Deadlines) -> Self {
+        Self { deadlines, ..self }
+    }
+
+    /// Changes [`Deadlines::idle`].
+    pub fn set_idle_timeout(&mut self, idle: Option<Micros>) {
+        self.deadlines.idle = idle;
+    }
+
+    /// Marks a new connection as above the limit of clients. It is closed unless it logs in within two seconds,
+    /// as a user who may run a command of `@admin`.
+    pub fn reserve_for_admins(&mut self) {
+        self.login.is_in_reserve = true;
+    }
+
+    /// Whether it has a user. The default one counts from the first step on, if it needs no password.
+    pub fn is_logged_in(&self) -> bool {
+        self.login.user().is_some()
+    }
+
+    /// Takes one of the driver's spare read buffers if the connection has none. Idle connections
+    /// need no buffer, so that there can be many of them.
+    pub fn lend(&mut self, spares: &mut Vec<BytesMut>) {
+        self.input.lend(spares);
+    }
+
+    /// Returns the read buffer to `spares` if it is empty. `spares` grows to at most `most`
+    /// buffers.
+    pub fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
+        self.input.give_back(spares, most);
+    }
+
+    /// Space for at least `min` bytes of input. Read into it, then call [`advance`](Self::advance)
+    /// and step `Event::Input`.
+    pub fn space(&mut self, min: usize) -> &mut [u8] {
+        self.input.space(min, self.parser.needed_of(&self.input))
+    }
+
+    /// Marks the first `n` bytes of the last [`space`](Self::space) as read.
+    pub fn advance(&mut self, n: usize) {
+        self.input.advance(n);
+    }
+
+    /// Handles one event. Actions are appended to `out`, and replies to [`output`](Self::output).
+    pub fn step(&mut self, now: Now, event: Event, context: &Context<'_>, out: &mut Actions) {
+        self.on_event(event, &mut Step { now, context, out });
+    }
+
+    /// Bytes that have to be written to the client. For a subscriber, more may follow once they are.
+    pub fn output(&self) -> &[u8] {
+        self.output.waiting()
+    }
+
+    /// Removes the first `n` bytes of [`output`](Self::output) after they were written. If commands
+    /// were waiting for that, [`wake_at`](Self::wake_at) returns 0 afterwards, which means
+    /// immediately.
+    pub fn written(&mut self, n: usize) {
+        self.output.written(n);
+        self.has_written = true;
+    }
+
+    /// Removes and returns all of [`output`](Self::output), which counts as written. For callers
+    /// without a socket.
+    pub fn take_output(&mut self) -> Vec<u8> {
+        self.has_written = true;
+        self.output.take()
+    }
+
+    /// Whether to read more input. `false` while too much output or too many requests are pending.
+    pub fn wants_input(&self) -> bool {
+        self.takes_input()
+    }
+
+    /// When to step `Event::Wake`, if at all. Ask again after each step and each call of
+    /// [`written`](Self::written).
+    pub fn wake_at(&self) -> Option<Micros> {
+        self.deadline()
+    }
+
+    /// Appends the line of this connection in CLIENT LIST.
+    pub fn describe(&self, now: Now, out: &mut Vec<u8>) {
+        self.describe_line(now, out);
+    }
+
+    /// The number of commands answered on this connection.
+    pub fn commands_answered(&self) -> u64 {
+        self.answered
+    }
+}

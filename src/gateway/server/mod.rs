@@ -1,0 +1,258 @@
+//! The commands that the gateway adds to those of a state machine. Each has a row in the file of its family,
+//! and the row names its handler. A handler is called after the command was admitted, so the number of its
+//! arguments is right.
+
+mod acl;
+mod client;
+mod cluster;
+mod command;
+mod config;
+mod connection;
+mod info;
+mod member;
+mod pubsub;
+mod scripts;
+mod session;
+mod slowlog;
+mod snapshot;
+mod transaction;
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+pub(super) use command::help;
+
+use super::connection::{Connection, Response, Step};
+use super::reply::Reply;
+use crate::command::{Categories, CommandError, CommandInfo, Group, describe};
+use crate::time::Millis;
+
+/// All server commands, sorted by name.
+pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
+    acl::ACL,
+    cluster::ASKING,
+    connection::AUTH,
+    snapshot::BGSAVE,
+    client::CLIENT,
+    cluster::CLUSTER,
+    command::COMMAND,
+    config::CONFIG,
+    transaction::DISCARD,
+    connection::ECHO,
+    transaction::EXEC,
+    connection::HELLO,
+    info::INFO,
+    member::MEMBER,
+    transaction::MULTI,
+    session::ONCE,
+    connection::PING,
+    pubsub::PSUBSCRIBE,
+    pubsub::PUNSUBSCRIBE,
+    connection::QUIT,
+    cluster::READONLY,
+    cluster::READWRITE,
+    connection::RESET,
+    connection::SELECT,
+    session::SESSION,
+    slowlog::SLOWLOG,
+    snapshot::SNAPSHOT,
+    pubsub::SSUBSCRIBE,
+    pubsub::SUBSCRIBE,
+    pubsub::SUNSUBSCRIBE,
+    connection::TIME,
+    member::TRANSFER,
+    pubsub::UNSUBSCRIBE,
+    transaction::UNWATCH,
+    member::UPGRADE,
+    cluster::WAIT,
+    transaction::WATCH,
+];
+
+/// The commands that are encoded for the runner of scripts, sorted by name.
+pub(super) const RUNNER_COMMANDS: &[CommandInfo] = &[
+    scripts::EVAL,
+    scripts::EVAL_RO,
+    scripts::EVALSHA,
+    scripts::EVALSHA_RO,
+    pubsub::PUBLISH,
+    pubsub::PUBSUB,
+    scripts::SCRIPT,
+    pubsub::SPUBLISH,
+];
+
+/// The row of a server command, or of a subcommand.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ServerCommand {
+    pub(super) info: CommandInfo,
+    pub(super) handler: Handler,
+    pub(super) subcommands: &'static [ServerCommand],
+    pub(super) in_multi: InMulti,
+    /// The reply to a script at the given Unix time. Without one, scripts cannot call the command.
+    pub(super) in_script: Option<fn(&[Bytes], Millis) -> Reply>,
+    /// Whether a subscriber may send it in RESP2.
+    pub(super) is_for_subscribers: bool,
+    pub(super) requires: Requires,
+    /// Whether no service may have a command of this name. Only names of release 0.1.0 are reserved: a later
+    /// one would stop programs from compiling. Otherwise the service's own command counts.
+    pub(super) is_reserved: bool,
+    /// The position of another command among its arguments.
+    pub(super) carries_at: Option<usize>,
+    /// Whether a call with these arguments changes nothing, so that its audit line is routine.
+    pub(super) is_routine: fn(&[Bytes]) -> bool,
+    /// Its arguments for the audit line, if any of them may be a password.
+    pub(super) redact: Option<Redact>,
+}
+
+type Handler = fn(&mut Connection, &[Bytes], &mut Step<'_>) -> Answer;
+type Redact = fn(&Connection, &[Bytes], &Step<'_>) -> Vec<String>;
+
+/// The result of a handler. An error is a reply too.
+type Answer = Result<Response, Reply>;
+
+/// What becomes of a command after MULTI.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InMulti {
+    Queued,
+    /// It fails the transaction: it would wait for the driver or the node, or change how later bytes are read.
+    Refused,
+    /// It runs at once.
+    Runs,
+    /// It runs at once, and ends the transaction even if it is refused.
+    Executes,
+}
+
+/// What a command needs of the state machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Requires {
+    Nothing,
+    Transactions,
+    Scripts,
+}
+
+/// Redis's usual combinations of flags.
+const ANY_TIME: &[&str] = &["loading", "stale"];
+const ANY_TIME_FAST: &[&str] = &["loading", "stale", "fast"];
+const NO_SCRIPT: &[&str] = &["noscript", "loading", "stale"];
+const ADMIN: &[&str] = &["admin", "noscript", "loading", "stale"];
+
+impl CommandInfo {
+    /// Makes a server command of a description.
+    const fn runs(self, handler: Handler) -> ServerCommand {
+        ServerCommand {
+            info: self,
+            handler,
+            subcommands: &[],
+            in_multi: InMulti::Queued,
+            in_script: None,
+            is_for_subscribers: false,
+            requires: Requires::Nothing,
+            is_reserved: true,
+            carries_at: None,
+            is_routine: |_| false,
+            redact: None,
+        }
+    }
+
+    /// Puts a command into the group and the category of connections.
+    const fn of_connection(self, since: &'static str) -> Self {
+        self.since(Group::Connection, since).also_in(Categories::CONNECTION)
+    }
+}
+
+/// The row of a command that has only subcommands.
+const fn container(
+    name: &'static str,
+    group: Group,
+    since: &'static str,
+    summary: &'static str,
+    subcommands: &'static [ServerCommand],
+) -> ServerCommand {
+    describe(name, -2, &[], "", summary).since(group, since).runs(only_subcommands).containing(subcommands)
+}
+
+/// The handler of a container whose arity demands a subcommand. No call reaches it.
+fn only_subcommands(_: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer {
+    Err(CommandError::Syntax.into())
+}
+
+impl ServerCommand {
+    const fn containing(self, subcommands: &'static [Self]) -> Self {
+        Self { subcommands, ..self }
+    }
+
+    const fn in_multi(self, in_multi: InMulti) -> Self {
+        Self { in_multi, ..self }
+    }
+
+    const fn not_in_multi(self) -> Self {
+        self.in_multi(InMulti::Refused)
+    }
+
+    const fn in_script(self, reply: fn(&[Bytes], Millis) -> Reply) -> Self {
+        Self { in_script: Some(reply), ..self }
+    }
+
+    const fn for_subscribers(self) -> Self {
+        Self { is_for_subscribers: true, ..self }
+    }
+
+    const fn requiring(self, requires: Requires) -> Self {
+        Self { requires, ..self }
+    }
+
+    const fn unreserved(self) -> Self {
+        Self { is_reserved: false, ..self }
+    }
+
+    const fn routine(self) -> Self {
+        self.routine_if(|_| true)
+    }
+
+    const fn routine_if(self, is_routine: fn(&[Bytes]) -> bool) -> Self {
+        Self { is_routine, ..self }
+    }
+
+    const fn redacted_by(self, redact: Redact) -> Self {
+        Self { redact: Some(redact), ..self }
+    }
+}
+
+fn answer(reply: Reply) -> Answer {
+    Ok(Response::Reply(reply))
+}
+
+fn ok() -> Answer {
+    answer(Reply::ok())
+}
+
+/// The argument at a position that the arity guarantees.
+fn argument(arguments: &[Bytes], at: usize) -> &[u8] {
+    arguments.get(at).map_or(&[], |argument| argument)
+}
+
+/// The arguments from a position on.
+fn rest(arguments: &[Bytes], from: usize) -> &[Bytes] {
+    arguments.get(from..).unwrap_or_default()
+}
+
+/// Parses an unsigned 64-bit integer.
+fn unsigned(argument: &[u8]) -> Result<u64, CommandError> {
+    let digits = core::str::from_utf8(argument).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
+    digits.and_then(|text| text.parse().ok()).ok_or(CommandError::NotInteger)
+}
+
+/// Whether a name in lower case matches a pattern in any case. A pattern of more than 1,024 bytes matches
+/// nothing: no name needs one, and matching megabytes against all names would take long.
+fn matches_name(pattern: &[u8], name: &str) -> bool {
+    let mut steps = u64::MAX;
+    pattern.len() <= 1024
+        && crate::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes(), &mut steps) == Some(true)
+}
+
+/// Redis's error for more arguments than a subcommand of variable arity takes.
+fn too_many_arguments(arguments: &[Bytes]) -> Reply {
+    let end = alloc::format!("'. Try {} HELP.", argument(arguments, 0).to_ascii_uppercase().escape_ascii());
+    Reply::quoting("ERR unknown subcommand or wrong number of arguments for '", argument(arguments, 1), &end)
+}
