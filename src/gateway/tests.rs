@@ -9,6 +9,7 @@ mod fuzz;
 mod membership;
 mod pipelines;
 mod subscribers;
+mod table;
 mod transactions;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -12,6 +12,7 @@ mod cuts;
 mod exceptions;
 mod generate;
 mod redis;
+mod rows;
 mod run;
 mod scripts;
 #[path = "../support/mod.rs"]

@@ -1,0 +1,65 @@
+//! What COMMAND INFO and COMMAND DOCS say of every command and subcommand that both servers have.
+
+use std::collections::BTreeSet;
+
+use quorate::bytes::Bytes;
+use quorate::codec::resp::Value;
+
+use super::redis::Redis;
+use super::support::Cluster;
+use super::wire::Wire;
+
+fn items(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(items) | Value::Set(items) => items,
+        other => panic!("{other:?} is no list"),
+    }
+}
+
+fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    let Value::Map(pairs) = map else { panic!("{map:?} is no map") };
+    pairs.iter().find(|(key, _)| key.text().is_some_and(|key| key == name)).map(|(_, value)| value)
+}
+
+/// The tokens and the types of values among the arguments of a command.
+fn words(described: &Value) -> BTreeSet<Bytes> {
+    let mut all = BTreeSet::new();
+    for argument in field(described, "arguments").map_or(&[][..], items) {
+        let own = ["token", "type"].into_iter().filter_map(|name| field(argument, name)?.text().cloned());
+        all.extend(own.filter(|word| word != "block" && word != "oneof").chain(words(argument)));
+    }
+    all
+}
+
+#[test]
+fn rows_are_those_of_redis() {
+    let Some(redis) = Redis::start(&[]) else { return };
+    let cluster = Cluster::start(1, &[]);
+    let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
+    let mut ask =
+        |words: &[&str]| wires.each_mut().map(|wire| Value::parse(&wire.ask(words).unwrap().into()).unwrap());
+    ask(&["HELLO", "3"]);
+    let [theirs, ours] = ask(&["COMMAND", "LIST"]);
+    let shared: Vec<_> = items(&ours).iter().filter(|name| items(&theirs).contains(name)).collect();
+    assert!(shared.len() > 140, "{}", shared.len());
+
+    for name in shared.iter().map(|name| str::from_utf8(name.text().unwrap()).unwrap()) {
+        let [theirs, ours] = ask(&["COMMAND", "INFO", name]).map(|reply| items(&items(&reply)[0]).to_vec());
+        assert_eq!(theirs[..7], ours[..7], "name, arity, flags, positions of keys, categories");
+        // Redis adds notes to some key specifications.
+        let specs = |info: &[Value]| {
+            let parts = |spec| ["flags", "begin_search", "find_keys"].map(|part| field(spec, part).cloned());
+            items(&info[8]).iter().map(parts).collect::<Vec<_>>()
+        };
+        assert_eq!(specs(&theirs), specs(&ours), "{name}");
+
+        let [theirs, ours] = ask(&["COMMAND", "DOCS", name]).map(|reply| words(field(&reply, name).unwrap()));
+        let missing: Vec<_> = theirs.difference(&ours).collect();
+        assert!(missing.is_empty() || name == "client|reply", "{name} lacks {missing:?}");
+    }
+    for call in ["set k v", "set k v get", "rename a b", "eval s 1 k a", "spublish c m", "client list a"] {
+        let words: Vec<_> = ["COMMAND", "GETKEYSANDFLAGS"].into_iter().chain(call.split(' ')).collect();
+        let [theirs, ours] = ask(&words);
+        assert_eq!(theirs, ours, "{call}");
+    }
+}
