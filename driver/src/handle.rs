@@ -345,6 +345,8 @@ pub(crate) struct Calls {
 
 struct Call {
     request: Request,
+    /// The level that the cluster must have.
+    level: u64,
     /// Until when it may be tried again.
     until: Micros,
     slot: Sender,
@@ -390,25 +392,31 @@ impl Calls {
         for order in orders {
             match order {
                 Order::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
-                Order::Request { level: needed, slot, .. } if needed > level => {
-                    let text = "the command is new: start this build on all nodes, then send UPGRADE";
-                    slot.fill(Answer::Impossible(text.into()));
-                }
-                Order::Request { request, slot, .. } => {
+                Order::Request { request, level: needs, slot } => {
                     let until = now.saturating_add(patience);
-                    self.next += 1;
-                    self.send(self.next, Call { request, until, slot }, events);
+                    self.send(now, level, Call { request, level: needs, until, slot }, events);
                 }
             }
         }
     }
 
-    fn send<S: StateMachine>(&mut self, connection: u64, mut call: Call, events: &mut Vec<Event<S>>) {
-        call.slot.otherwise = Answer::Lost;
-        let id = RequestId { connection, number: 0 };
-        let (request, deadline) = (call.request.clone(), Some(call.until));
-        events.push(Event::Request { id, epoch: 0, deadline, request });
-        self.under_way.insert(connection, call);
+    /// Sends a call to the node. One that needs a higher `level` waits instead: a node that has just started
+    /// may not have applied the raise yet.
+    fn send<S: StateMachine>(&mut self, now: Micros, level: u64, mut call: Call, events: &mut Vec<Event<S>>) {
+        self.next += 1;
+        if call.level <= level {
+            call.slot.otherwise = Answer::Lost;
+            let id = RequestId { connection: self.next, number: 0 };
+            let (request, deadline) = (call.request.clone(), Some(call.until));
+            events.push(Event::Request { id, epoch: 0, deadline, request });
+        } else if now < call.until {
+            self.again.push(self.next);
+            self.again_at.get_or_insert(now.saturating_add(PAUSE));
+        } else {
+            let text = "the command is new: start this build on all nodes, then send UPGRADE";
+            return call.slot.fill(Answer::Impossible(text.into()));
+        }
+        self.under_way.insert(self.next, call);
     }
 
     /// Handles the outcome of a request.
@@ -434,15 +442,14 @@ impl Calls {
     }
 
     /// Sends those again that found no leader.
-    pub(crate) fn retry<S: StateMachine>(&mut self, now: Micros, events: &mut Vec<Event<S>>) {
+    pub(crate) fn retry<S: StateMachine>(&mut self, now: Micros, level: u64, events: &mut Vec<Event<S>>) {
         if self.again_at.is_none_or(|at| at > now) {
             return;
         }
         self.again_at = None;
         for connection in std::mem::take(&mut self.again) {
             if let Some(call) = self.under_way.remove(&connection) {
-                self.next += 1;
-                self.send(self.next, call, events);
+                self.send(now, level, call, events);
             }
         }
     }
@@ -463,4 +470,26 @@ fn may_help(request: &Request, outcome: &Outcome) -> bool {
     let is_command = matches!(request, Request::Write(_) | Request::Read(_) | Request::Once { .. });
     is_command
         && matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::Busy | Refused::Transferring))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_call_above_the_level_of_the_cluster_waits_for_the_raise_until_its_timeout() {
+        for level_later in [0, 1] {
+            let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
+            let mut calls = Calls { inbox, next: FIRST, under_way, again: Vec::new(), again_at: None };
+            let (slot, call) = pending(outcome);
+            let order = Order::Request { request: Request::Write("new".into()), level: 1, slot };
+            calls.inbox.orders().waiting.push(order);
+            let mut events = Vec::<Event<kv::KvStore>>::new();
+            calls.take(0, 0, PAUSE, || unreachable!(), &mut events);
+            assert!(events.is_empty() && calls.wake_at() == Some(PAUSE));
+            calls.retry(PAUSE, level_later, &mut events);
+            let is_refused = matches!(call.slot.state().answer, Some(Answer::Impossible(_)));
+            assert_eq!((events.len() as u64, is_refused), (level_later, level_later == 0));
+        }
+    }
 }

@@ -347,7 +347,8 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     assert_eq!(code, Some(4), "{log}");
     assert!(
         log.contains(&format!(
-            "this cluster is at version {CLUSTER_VERSION}, but node 4 supports only {old}; start it with a newer build"
+            "this cluster is at version {CLUSTER_VERSION}, state machine 1, but node 4 supports only {old}; \
+             start it with a newer build"
         )),
         "{log}"
     );

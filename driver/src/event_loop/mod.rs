@@ -340,7 +340,7 @@ where
             self.clients.wake(now, &context, &mut self.events);
         }
         self.peers.expire(now.mono, &mut self.events);
-        self.calls.retry(now.mono, &mut self.events);
+        self.calls.retry(now.mono, self.node.version().machine, &mut self.events);
         if self.alarm.fires(now.mono) {
             self.events.push(Event::Wake);
             self.check_lanes();
