@@ -5,7 +5,7 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::order::Order;
+use super::action::Order;
 use super::queue::Stamp;
 use super::step::{Held, Phase};
 use super::{Connection, Continuation, Step};

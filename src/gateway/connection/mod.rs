@@ -5,7 +5,7 @@
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  continuation  commands of several requests: edit, listing, subscriber
-//!  queue, output, client_info    its state                      action, order  what it asks of the driver
+//!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
 
 mod action;
@@ -16,7 +16,6 @@ mod dispatch;
 mod edit;
 mod listing;
 mod login;
-mod order;
 mod output;
 mod pipeline;
 mod queue;
@@ -30,11 +29,9 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-pub use action::{Action, Actions};
+pub use action::{Action, Actions, Order, Victims};
 pub(super) use client_info::{ClientType, Filter};
-
 pub(super) use edit::{Edit, too_many_rules};
-pub use order::{Order, Victims};
 pub use subscriber::Push;
 pub(super) use transaction::OnceNumbers;
 
