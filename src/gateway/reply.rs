@@ -59,8 +59,12 @@ impl Reply {
 
     /// Creates an error that repeats the beginning of a client's argument.
     pub(super) fn quoting(before: &str, argument: &[u8], after: &str) -> Self {
-        let shown = c_string(argument.get(..256).unwrap_or(argument));
-        Self::of(|out| write::error_bytes(out, &[before.as_bytes(), shown, after.as_bytes()]))
+        Self::quoting_all(before, argument.get(..256).unwrap_or(argument), after)
+    }
+
+    /// The same with the whole argument, where Redis repeats it.
+    pub(super) fn quoting_all(before: &str, argument: &[u8], after: &str) -> Self {
+        Self::of(|out| write::error_bytes(out, &[before.as_bytes(), c_string(argument), after.as_bytes()]))
     }
 
     pub(super) fn into_outcome(self) -> Outcome {
@@ -263,7 +267,7 @@ pub(super) fn of_protocol_error(error: ProtocolError, is_logged_in: bool) -> Rep
 }
 
 /// `text` up to the first NUL, because Redis formats errors as C strings.
-pub(super) fn c_string(text: &[u8]) -> &[u8] {
+fn c_string(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 

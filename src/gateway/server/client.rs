@@ -70,7 +70,7 @@ fn setinfo(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -
     match &attribute.to_ascii_lowercase()[..] {
         b"lib-name" => connection.client.library = checked_name(value, "lib-name")?,
         b"lib-ver" => connection.client.library_version = checked_name(value, "lib-ver")?,
-        _ => return Err(Reply::quoting("ERR Unrecognized option '", attribute, "'")),
+        _ => return Err(Reply::quoting_all("ERR Unrecognized option '", attribute, "'")),
     }
     ok()
 }
@@ -146,6 +146,6 @@ fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {
         b"normal" => Ok(ClientType::Normal),
         b"pubsub" => Ok(ClientType::Subscriber),
         b"master" | b"replica" | b"slave" => Ok(ClientType::Other),
-        _ => Err(Reply::quoting("ERR Unknown client type '", kind, "'")),
+        _ => Err(Reply::quoting_all("ERR Unknown client type '", kind, "'")),
     }
 }

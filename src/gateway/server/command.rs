@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{ANY_TIME, Answer, ServerCommand, answer, argument, matches_name, rest};
+use super::{ANY_TIME, Answer, ServerCommand, answer, argument, rest, retain_matching};
 use crate::codec::resp::write;
 use crate::command::{
     self, Argument, ArgumentKind, Categories, CommandError, CommandInfo, Flag, Group, KeyAccess,
@@ -35,8 +35,8 @@ const fn row(name: &'static str, arity: i32, syntax: &'static str, summary: &'st
     describe(name, arity, ANY_TIME, syntax, summary).also_in(Categories::CONNECTION)
 }
 
-/// The most names that COMMAND INFO and COMMAND DOCS accept. There are fewer commands, and the
-/// reply stays short.
+/// The most commands and subcommands that COMMAND INFO and COMMAND DOCS describe by name. There are fewer,
+/// and the reply stays short.
 const MAX_NAMES: usize = 1024;
 
 /// The rows of these names, such as `get` or `client|list`. Without names, all commands.
@@ -47,11 +47,15 @@ fn named(commands: &Commands, names: &[Bytes]) -> Result<Vec<Option<Row>>, Reply
         let mut parts = name.splitn(2, |byte| *byte == b'|');
         find(parts.next()?)?.subcommand(parts.next()?)
     };
-    match names.len() {
-        0 => Ok(commands.offered().map(Some).collect()),
-        1..=MAX_NAMES => Ok(names.iter().map(|name| find(name).or_else(|| find_subcommand(name))).collect()),
-        _ => Err(Reply::error("ERR too many names: at most 1024 at once")),
+    if names.is_empty() {
+        return Ok(commands.offered().map(Some).collect());
     }
+    let names = names.iter().take(MAX_NAMES + 1);
+    let rows: Vec<_> = names.map(|name| find(name).or_else(|| find_subcommand(name))).collect();
+    if rows.len() + rows.iter().flatten().flat_map(|row| row.subcommands()).count() > MAX_NAMES {
+        return Err(Reply::error("ERR too many names: at most 1024 at once, with their subcommands"));
+    }
+    Ok(rows)
 }
 
 fn list(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
@@ -59,7 +63,9 @@ fn list(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> A
     match rest(arguments, 2) {
         [] => {}
         [by, kind, wanted] if by.eq_ignore_ascii_case(b"filterby") => match &kind.to_ascii_lowercase()[..] {
-            b"pattern" => rows.retain(|row| matches_name(wanted, &row.name.to_ascii_lowercase())),
+            b"pattern" => {
+                retain_matching(&mut rows, rest(arguments, 4), |row| row.name.to_ascii_lowercase())?
+            }
             b"aclcat" => {
                 rows.retain(|row| Categories::find(wanted).is_some_and(|it| row.categories().contain(it)))
             }

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{ADMIN, Answer, ServerCommand, answer, container, help, matches_name, ok, rest};
+use super::{ADMIN, Answer, ServerCommand, answer, container, help, ok, rest, retain_matching};
 use crate::codec::resp::write;
 use crate::command::{self, CommandError, Group, describe};
 use crate::gateway::acl::{DEFAULT, REDACTED, Rule, before_password};
@@ -36,7 +36,7 @@ type Setting = (&'static str, String);
 
 fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let mut table = table(&connection.settings, step.context);
-    table.retain(|(name, _)| rest(arguments, 2).iter().any(|pattern| matches_name(pattern, name)));
+    retain_matching(&mut table, rest(arguments, 2), |(name, _)| name.to_string())?;
     answer(Reply::of(|out| {
         write::map(out, table.len());
         fields(out, table.iter().map(|(name, value)| (*name, value.as_str())));

@@ -110,7 +110,9 @@ fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
                 name = Some(checked_name(given, "Client names")?);
                 later
             }
-            [option, ..] => return Err(Reply::quoting("ERR Syntax error in HELLO option '", option, "'")),
+            [option, ..] => {
+                return Err(Reply::quoting_all("ERR Syntax error in HELLO option '", option, "'"));
+            }
         };
     }
     if connection.login.user().is_none() {

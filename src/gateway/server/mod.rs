@@ -27,6 +27,7 @@ pub(super) use command::help;
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;
 use crate::command::{Categories, CommandError, CommandInfo, Group, describe};
+use crate::glob;
 use crate::time::Millis;
 
 /// All server commands, sorted by name.
@@ -243,12 +244,27 @@ fn unsigned(argument: &[u8]) -> Result<u64, CommandError> {
     digits.and_then(|text| text.parse().ok()).ok_or(CommandError::NotInteger)
 }
 
-/// Whether a name in lower case matches a pattern in any case. A pattern of more than 1,024 bytes matches
-/// nothing: no name needs one, and matching megabytes against all names would take long.
-fn matches_name(pattern: &[u8], name: &str) -> bool {
-    let mut steps = u64::MAX;
-    pattern.len() <= 1024
-        && crate::glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes(), &mut steps) == Some(true)
+/// Keeps the items whose name, in lower case, matches one of the patterns in any case. A pattern of more than
+/// 1,024 bytes matches nothing: no name needs one.
+fn retain_matching<T>(
+    items: &mut Vec<T>,
+    patterns: &[Bytes],
+    name: impl Fn(&T) -> String,
+) -> Result<(), Reply> {
+    let patterns: Vec<_> =
+        patterns.iter().filter(|it| it.len() <= 1024).map(|it| it.to_ascii_lowercase()).collect();
+    // Some milliseconds.
+    let mut steps = 4_000_000;
+    for item in core::mem::take(items) {
+        let name = name(&item);
+        let mut verdicts = patterns.iter().map(|pattern| glob::matches(pattern, name.as_bytes(), &mut steps));
+        match verdicts.find(|verdict| *verdict != Some(false)) {
+            Some(Some(_)) => items.push(item),
+            Some(None) => return Err(Reply::error("ERR the patterns take too many steps: use simpler ones")),
+            None => {}
+        }
+    }
+    Ok(())
 }
 
 /// Redis's error for more arguments than a subcommand of variable arity takes.

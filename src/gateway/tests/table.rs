@@ -81,6 +81,17 @@ fn subcommands_have_rows_of_their_own() {
     assert!(aborted.contains("'config|get' command\r\n-EXECABORT"), "{aborted}");
 }
 
+#[test]
+fn describing_commands_and_settings_has_a_budget() {
+    let mut h = Harness::new();
+    assert!(h.say(format!("COMMAND DOCS{}\r\n", " client".repeat(100))).starts_with("-ERR too many names"));
+    let slow = format!(" *[{}]", "#".repeat(1000));
+    assert_eq!(h.say(format!("CONFIG GET{slow}\r\n")), "*0\r\n");
+    assert!(
+        h.say(format!("CONFIG GET{}\r\n", slow.repeat(50))).starts_with("-ERR the patterns take too many")
+    );
+}
+
 /// A connection to a server whose one command needs level 1, on a node that knows of `version`.
 fn with_a_new_command(version: Version) -> Harness {
     static NEWER: Commands = Commands::new(&[CommandInfo::write("newset", 1, |_, _| {
