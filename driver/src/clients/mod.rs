@@ -209,7 +209,8 @@ impl Clients {
     }
 
     /// Reads a bounded number of bytes from each client that wants input. Once the turn `is_late`, the
-    /// remaining clients wait for the next one.
+    /// remaining clients wait for the next one. A lower limit of clients per turn would gain 10 % for pipelines,
+    /// and lose 14 % for 256 connections.
     pub(crate) fn read<S: StateMachine>(
         &mut self,
         events: &mut Vec<node::Event<S>>,

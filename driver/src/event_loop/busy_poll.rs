@@ -9,6 +9,7 @@
 //! to 2 %; polling for the disks gains nothing measurable.
 //!
 //! It does not yield the processor meanwhile: on a busy machine it would not get it back in time.
+//! Followers do not poll: where nodes share processors, that slows a single reader by a third.
 
 use quorate::time::Micros;
 
