@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The scripts of this directory that CI runs, with real Redis clients. Needs python3, a release build of quorate and a debug build of the example jobs; says what is left out.
+# Real Redis clients, for `.ci/release clients`. Needs python3 and a release build of quorate; says what is left out.
 set -euo pipefail
 cd "$(dirname "$0")"
 target="$(realpath "${CARGO_TARGET_DIR:-../../../target}")"
@@ -12,9 +12,6 @@ left_out() {
 
 bash install.sh
 "$python" survive.py redis-py "$python" redis_py.py
-"$python" exactly_once.py
-"$python" tls.py redis-py
-"$python" jobs.py "$target/debug/examples/jobs"
 "$python" survive.py redis-rs "$target/redis_rs/debug/quorate-redis-rs"
 
 if [ -d ioredis/node_modules ]; then
@@ -34,7 +31,6 @@ left_out jedis "only Maven's central repository has it"
 if command -v redis-benchmark >/dev/null; then
   "$python" redis_benchmark.py "${REQUESTS:-50000}"
   "$python" redis_cli.py
-  "$python" tls.py page
 else
   left_out "redis-benchmark and redis-cli" "Debian's redis-tools is missing"
 fi

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # What operators and scripts do, with real processes and clients. Needs a release build and Debian's redis-server.
 #
-# run.sh [PYTEST FLAGS]         the quick tests, for .ci/run
+# run.sh [PYTEST FLAGS]         the quick tests
 # run.sh all [PYTEST FLAGS]     also the long ones, for .ci/release. Needs root; installs what they use
 set -euo pipefail
 cd "$(dirname "$0")"
