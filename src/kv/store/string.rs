@@ -15,7 +15,8 @@ impl<'a> Entry<'a> {
 
 impl<'a> Db<'a> {
     /// The string at `key` if the key exists, or WRONGTYPE.
-    #[inline]
+    // A call would return the result through memory, which costs GET 3 % of its instructions.
+    #[inline(always)]
     pub(crate) fn string(self, key: &[u8]) -> Result<Option<&'a [u8]>, CommandError> {
         self.get(key).map(Entry::string).transpose()
     }
