@@ -131,8 +131,8 @@ def test_an_aof_gives_the_state_at_its_end(preamble, nodes, tmp_path):
             (bytes(99), "damaged"),
         ):
             assert why in nodes.run("import", "-", "--strings-only", stdin=whole + end, code=2)
-        send(source, "BITOP NOT n b")
-        assert "BITOP, cannot be replayed" in nodes.run("import", directory, "--strings-only", code=2)
+        send(source, "PFADD n a")
+        assert "PFADD, cannot be replayed" in nodes.run("import", directory, "--strings-only", code=2)
 
 
 def test_a_dump_that_is_cut_short_or_damaged_is_refused_with_the_cause():

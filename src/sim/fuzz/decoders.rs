@@ -131,6 +131,7 @@ fn packed_entries(data: &[u8]) {
 /// Commands as clients write them and as a log may hold them.
 fn commands(mut source: Source<'_>) {
     let mut store = KvStore::empty(1);
+    store.raised(KvStore::LEVEL);
     let mut out = Vec::new();
     let mut index = 1;
     while let Some(choice) = source.byte() {

@@ -224,6 +224,7 @@ impl Replay {
     fn apply(&mut self, words: &[Bytes]) -> Result<Vec<u8>, String> {
         let store = self.databases.entry(self.selected).or_insert_with(|| {
             let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
+            store.raised(KvStore::LEVEL);
             store.correct_unix_time(0);
             store
         });
