@@ -235,7 +235,14 @@ impl Arg {
             Self::Value => pick(rng, ODD).to_vec(),
             Self::Word(_) | Self::OneOf(_) | Self::Type | Self::CommandName => pick(rng, WORDS).to_vec(),
             Self::Name => pick(rng, &[&b"a b"[..], b"\n", b"\x80", b"~!", b" "]).to_vec(),
-            Self::Pattern => (0..rng.below(8)).map(|_| pick(rng, b"ab[]^-\\*?\xff\0")).collect(),
+            // Redis compares the ends of a range as C's `char`, so the sign of 0xff depends on its processor.
+            Self::Pattern => loop {
+                let pattern: Vec<u8> = (0..rng.below(8)).map(|_| pick(rng, b"ab[]^-\\*?\xff\0")).collect();
+                let mut pairs = pattern.windows(2).skip_while(|pair| pair[0] != b'[');
+                if !pairs.any(|pair| pair == b"\xff-" || pair == b"-\xff") {
+                    return pattern;
+                }
+            },
             Self::Cursor => {
                 pick(rng, &[&b"-"[..], b"x", b"1x", b" 0", b"0 ", b"18446744073709551616", b"00", b"7"])
                     .to_vec()
