@@ -18,6 +18,8 @@ const FAMILIES: &[Family] = &[
     keys::rename::FAMILY,
     keys::scan::FAMILY,
     strings::assign::FAMILY,
+    strings::bitfield::FAMILY,
+    strings::bitop::FAMILY,
     strings::bits::FAMILY,
     strings::counters::FAMILY,
     strings::get::FAMILY,

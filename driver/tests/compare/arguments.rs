@@ -23,6 +23,10 @@ pub(crate) enum Arg {
     Offset,
     BitOffset,
     Bit,
+    /// The type of a bit field, its offset, and a number to write or add.
+    FieldType,
+    FieldOffset,
+    FieldValue,
     Pattern,
     Cursor,
     Count,
@@ -211,6 +215,14 @@ impl Arg {
             Self::BitOffset if rng.chance(1, 20) => number(rng.below(200_000)),
             Self::BitOffset => number(rng.below(200)),
             Self::Bit => number(rng.below(2)),
+            Self::FieldType if rng.chance(1, 2) => {
+                pick(rng, &["i1", "u1", "i8", "u8", "i63", "u63", "i64"]).into()
+            }
+            Self::FieldType => format!("{}{}", pick(rng, &['i', 'u']), 1 + rng.below(63)).into(),
+            Self::FieldOffset if rng.chance(1, 3) => format!("#{}", rng.below(6)).into(),
+            Self::FieldOffset => Self::BitOffset.good(rng),
+            Self::FieldValue if rng.chance(1, 8) => number(pick(rng, &[i64::MIN, i64::MAX, -1, 0])),
+            Self::FieldValue => number(rng.next_u64().cast_signed() >> rng.below(64)),
             Self::Pattern => pick(rng, PATTERNS).to_vec(),
             Self::Cursor | Self::Database => b"0".to_vec(),
             Self::Count => number(1 + rng.below(20)),
@@ -243,6 +255,12 @@ impl Arg {
                     return pattern;
                 }
             },
+            Self::FieldType => {
+                pick(rng, &["u64", "i65", "i0", "u-1", "u08", "I8", "8", "i", "", "u264"]).into()
+            }
+            Self::FieldOffset if rng.chance(1, 2) => {
+                pick(rng, &["#", "#-1", "##1", "#01", "#67108864"]).into()
+            }
             Self::Cursor => {
                 pick(rng, &[&b"-"[..], b"x", b"1x", b" 0", b"0 ", b"18446744073709551616", b"00", b"7"])
                     .to_vec()

@@ -123,6 +123,16 @@ const LCS_OPTIONS: &[Opt] =
 const SCAN_OPTIONS: &[Opt] =
     &[opt("MATCH", &[Pattern], 0), opt("COUNT", &[Count], 0), opt("TYPE", &[Type], 0)];
 
+const FIELD_GET: Opt = opt("GET", &[FieldType, FieldOffset], 0);
+const OVERFLOW: Arg = OneOf(&["WRAP", "SAT", "FAIL"]);
+
+const BITFIELD_OPTIONS: &[Opt] = &[
+    FIELD_GET,
+    opt("SET", &[FieldType, FieldOffset, FieldValue], 0),
+    opt("INCRBY", &[FieldType, FieldOffset, FieldValue], 0),
+    opt("OVERFLOW", &[OVERFLOW], 0),
+];
+
 const UNITS: &[&str] = &["BYTE", "BIT"];
 
 /// Times on the two servers differ by this much at most, in seconds: far less than drawn times differ, far more than a busy
@@ -135,6 +145,14 @@ pub(crate) const DATA: &[Form] = &[
     form("bitcount", &[Key]),
     form("bitcount", &[Key, Index, Index]).label("bitcount start end"),
     form("bitcount", &[Key, Index, Index, OneOf(UNITS)]).label("bitcount start end unit").weight(20),
+    form("bitfield", &[Key]).options(BITFIELD_OPTIONS).weight(30),
+    form("bitfield", &[Key, Word("OVERFLOW"), OVERFLOW])
+        .more(&[OneOf(&["SET", "INCRBY"]), FieldType, FieldOffset, FieldValue])
+        .label("bitfield, several writes")
+        .weight(20),
+    form("bitfield_ro", &[Key]).options(&[FIELD_GET, opt("OVERFLOW", &[OVERFLOW], 0)]).weight(20),
+    form("bitop", &[OneOf(&["AND", "OR", "XOR", "not"]), Key, Key]),
+    form("bitop", &[OneOf(&["and", "or", "xor", "NOT"]), Key, Key]).more(&[Key]).label("bitop, several"),
     form("bitpos", &[Key, Bit]),
     form("bitpos", &[Key, Bit, Index]).label("bitpos start"),
     form("bitpos", &[Key, Bit, Index, Index]).label("bitpos start end"),
@@ -148,8 +166,8 @@ pub(crate) const DATA: &[Form] = &[
     form("expire", &[Key, Seconds]).options(EXPIRE_OPTIONS).weight(30),
     form("expireat", &[Key, AtSeconds]).options(EXPIRE_OPTIONS).weight(30),
     form("expiretime", &[Key]).compare(Compare::Near(SKEW)),
-    form("flushall", &[]).options(&[opt("ASYNC", &[], 1), opt("SYNC", &[], 1)]).weight(8),
-    form("flushdb", &[]).options(&[opt("ASYNC", &[], 1), opt("SYNC", &[], 1)]).weight(8),
+    form("flushall", &[]).options(&[opt("ASYNC", &[], 1), opt("SYNC", &[], 1)]),
+    form("flushdb", &[]).options(&[opt("ASYNC", &[], 1), opt("SYNC", &[], 1)]),
     form("get", &[Key]).weight(20),
     form("getbit", &[Key, BitOffset]),
     form("getdel", &[Key]),

@@ -1,6 +1,8 @@
 //! Commands for strings, one file a family.
 
 pub(super) mod assign;
+pub(super) mod bitfield;
+pub(super) mod bitop;
 pub(super) mod bits;
 pub(super) mod counters;
 pub(super) mod get;

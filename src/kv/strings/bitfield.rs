@@ -1,0 +1,487 @@
+//! BITFIELD and BITFIELD_RO: integers of any width at any bit of a string, highest bit first.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::{Bytes, BytesMut};
+
+use super::bits::BitOffset;
+use crate::command::{
+    CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, READ_FAST, command,
+};
+use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
+use crate::kv::encoding::*;
+use crate::kv::limits::MAX_VALUE;
+use crate::kv::number::parse_i64;
+use crate::kv::reply;
+use crate::kv::store::{Classes, Db, DbMut};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("bitfield", -2, GROW, KeyPositions::ONE, |args, space| BitField::encode(parse(args)?, space))
+        .with_arguments("key [GET encoding offset:int|SET encoding offset:int value:int|\
+            INCRBY encoding offset:int increment:int|OVERFLOW (WRAP|SAT|FAIL)]...")
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_UPDATE).varying(access)])
+        .docs(Group::Bitmap, "3.2.0", "Read, write and increment integers within a string")
+        .complexity("O(1) for each subcommand.")
+        .from_level(1),
+    command("bitfield_ro", -2, READ_FAST, KeyPositions::ONE, bitfield_ro)
+        .with_arguments("key [GET encoding offset:int]...")
+        .docs(Group::Bitmap, "6.0.0", "Read integers within a string")
+        .complexity("O(1) for each subcommand.")
+        .from_level(1),
+];
+
+#[rustfmt::skip]
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::growing::<BitField>(), Row::read::<BitFieldRo>()],
+    #[cfg(test)]
+    examples: &[
+        "bitfield k", "bitfield k get u8 #2 overflow sat set i64 3 -1 overflow fail incrby u63 0 5",
+        "bitfield_ro k", "bitfield_ro k overflow wrap get i5 7",
+    ],
+};
+
+const BAD_TYPE: &str =
+    "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.";
+const BAD_OVERFLOW: &str = "ERR Invalid OVERFLOW type specified";
+const ONLY_GET: &str = "ERR BITFIELD_RO only supports the GET subcommand";
+const TOO_MUCH_WORK: &str = "ERR too many subcommands for one BITFIELD, and nothing was done: divide it";
+
+/// What a write does with a result that does not fit its field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Overflow {
+    Wrap = 0,
+    Saturate = 1,
+    Fail = 2,
+}
+
+impl Overflow {
+    const NAMES: [(&str, Self); 3] = [("WRAP", Self::Wrap), ("SAT", Self::Saturate), ("FAIL", Self::Fail)];
+}
+
+/// An integer within a string. It begins within the longest string, and every value fits an `i64`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Field {
+    is_signed: bool,
+    bits: u8,
+    offset: u64,
+}
+
+impl Field {
+    /// The field of this type at offset 0.
+    fn of_type(is_signed: bool, bits: u8) -> Option<Self> {
+        (1..=63 + u8::from(is_signed)).contains(&bits).then_some(Self { is_signed, bits, offset: 0 })
+    }
+
+    /// The bytes that contain it: at most nine.
+    fn bytes(self) -> Range<usize> {
+        (self.offset / 8) as usize..(self.offset + u64::from(self.bits)).div_ceil(8) as usize
+    }
+
+    /// The number of bits between its end and the end of its last byte.
+    fn shift(self) -> u64 {
+        8 * self.bytes().end as u64 - self.offset - u64::from(self.bits)
+    }
+
+    /// Its bytes in `string`, as one number. Bytes beyond the end are zeros.
+    fn window(self, string: &[u8]) -> i128 {
+        self.bytes().fold(0, |window, at| window << 8 | i128::from(string.get(at).copied().unwrap_or(0)))
+    }
+
+    fn min(self) -> i128 {
+        if self.is_signed { -(1 << (self.bits - 1)) } else { 0 }
+    }
+
+    fn max(self) -> i128 {
+        self.min() + (1 << self.bits) - 1
+    }
+
+    /// The value that has the same lowest bits as `number`.
+    fn wrap(self, number: i128) -> i64 {
+        (((number - self.min()) & ((1 << self.bits) - 1)) + self.min()) as i64
+    }
+
+    fn get(self, string: &[u8]) -> i64 {
+        self.wrap(self.window(string) >> self.shift())
+    }
+
+    /// Its bytes in `string` with `value` in place, as the last bytes of the result.
+    fn with(self, string: &[u8], value: i64) -> [u8; 16] {
+        let mask = ((1 << self.bits) - 1) << self.shift();
+        (self.window(string) & !mask | i128::from(value) << self.shift() & mask).to_be_bytes()
+    }
+
+    /// The value to store for `number`, or `None` if the write fails.
+    fn fit(self, number: i128, overflow: Overflow) -> Option<i64> {
+        match overflow {
+            Overflow::Wrap => Some(self.wrap(number)),
+            Overflow::Saturate => Some(number.clamp(self.min(), self.max()) as i64),
+            Overflow::Fail => (self.min()..=self.max()).contains(&number).then_some(number as i64),
+        }
+    }
+
+    /// The number that Redis sees in the argument of SET. It takes a negative one for 2⁶⁴ more if the field is
+    /// unsigned, or if its distance to the maximum overflows 64 bits. Both then saturate upwards.
+    fn operand(self, value: i64) -> i128 {
+        let is_far = self.bits < 64 && self.max() - i128::from(value) > i64::MAX.into();
+        if !self.is_signed || is_far { (value as u64).into() } else { value.into() }
+    }
+}
+
+impl Parse<'_> for Field {
+    /// Reads a type such as `i16`, and an offset in bits, or with `#` in multiples of the width.
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        let field = match args.word()? {
+            [sign @ (b'i' | b'u'), bits @ ..] => {
+                parse_i64(bits).and_then(|bits| Self::of_type(*sign == b'i', bits.try_into().ok()?))
+            }
+            _ => None,
+        };
+        let field = field.ok_or(CommandError::Text(BAD_TYPE))?;
+        let offset = match args.word()? {
+            [b'#', index @ ..] => parse_i64(index).and_then(|index| index.checked_mul(field.bits.into())),
+            offset => parse_i64(offset),
+        };
+        let BitOffset(offset) = offset.and_then(BitOffset::new).ok_or(CommandError::BitOffset)?;
+        Ok(Self { offset, ..field })
+    }
+}
+
+impl Argument<'_> for Field {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        to.byte(u8::from(self.is_signed) << 7 | self.bits).varint(self.offset)
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        let (kind, BitOffset(offset)) = (from.byte()?, BitOffset::unpack(from)?);
+        Some(Self { offset, ..Self::of_type(kind >> 7 == 1, kind & 0x7f)? })
+    }
+
+    fn words(self, words: Words) -> Words {
+        let kind = alloc::format!("{}{}", if self.is_signed { 'i' } else { 'u' }, self.bits);
+        words.and(kind.as_bytes()).unsigned(self.offset)
+    }
+}
+
+/// A subcommand.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    Get(Field),
+    Set(Field, i64),
+    IncrBy(Field, i64),
+    /// Applies to the steps after it, and has no reply.
+    Overflow(Overflow),
+}
+
+type Steps<'a> = List<'a, Step, 0>;
+
+impl Step {
+    /// The length that the string must have, if it writes.
+    fn written_len(self) -> Option<usize> {
+        match self {
+            Self::Set(field, _) | Self::IncrBy(field, _) => Some(field.bytes().end),
+            Self::Get(_) | Self::Overflow(_) => None,
+        }
+    }
+}
+
+impl Parse<'_> for Step {
+    /// A subcommand that lacks words is a syntax error, even if those that it has are invalid.
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        if args.len() > 2 && args.flag("GET") {
+            args.take().map(Self::Get)
+        } else if args.len() > 3 && args.flag("SET") {
+            Ok(Self::Set(args.take()?, args.take()?))
+        } else if args.len() > 3 && args.flag("INCRBY") {
+            Ok(Self::IncrBy(args.take()?, args.take()?))
+        } else if args.len() > 1 && args.flag("OVERFLOW") {
+            args.one_of(&Overflow::NAMES).map(Self::Overflow).ok_or(CommandError::Text(BAD_OVERFLOW))
+        } else {
+            Err(CommandError::Syntax)
+        }
+    }
+}
+
+impl Argument<'_> for Step {
+    fn check(self) -> Result<(), CommandError> {
+        if self.written_len() > Some(MAX_VALUE) { Err(CommandError::ValueTooLong) } else { Ok(()) }
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        match self {
+            Self::Get(field) => field.pack(to.byte(0)),
+            Self::Set(field, value) => (field, value).pack(to.byte(1)),
+            Self::IncrBy(field, by) => (field, by).pack(to.byte(2)),
+            Self::Overflow(overflow) => to.byte(3).byte(overflow as u8),
+        }
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        let step = match from.byte()? {
+            0 => Self::Get(Field::unpack(from)?),
+            1 => Self::Set(Field::unpack(from)?, from.signed()?),
+            2 => Self::IncrBy(Field::unpack(from)?, from.signed()?),
+            3 => Self::Overflow(Overflow::NAMES.get(usize::from(from.byte()?))?.1),
+            _ => return None,
+        };
+        step.check().is_ok().then_some(step)
+    }
+
+    fn words(self, words: Words) -> Words {
+        match self {
+            Self::Get(field) => field.words(words.and(b"GET")),
+            Self::Set(field, value) => (field, value).words(words.and(b"SET")),
+            Self::IncrBy(field, by) => (field, by).words(words.and(b"INCRBY")),
+            Self::Overflow(overflow) => {
+                words.and(b"OVERFLOW").and(Overflow::NAMES[overflow as usize].0.as_bytes())
+            }
+        }
+    }
+}
+
+/// The cost of the steps. Each finds the key again, and a write does so three times.
+fn cost_of((Key(key), steps): (Key<'_>, Steps<'_>)) -> u64 {
+    let lookup = FIND + copying(key.len());
+    steps.map(|step| if step.written_len().is_some() { 3 * lookup + STORE } else { lookup }).sum()
+}
+
+fn reply_head(steps: Steps<'_>, out: &mut Vec<u8>) {
+    reply::array(out, steps.filter(|step| !matches!(step, Step::Overflow(_))).count());
+}
+
+/// It is a write even if it has only GET: as in Redis, `maxmemory` then refuses it too.
+struct BitField;
+
+impl Operation for BitField {
+    const OPCODE: u8 = 0x18;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "BITFIELD";
+    type Arguments<'a> = (Key<'a>, Steps<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (key, steps): Self::Arguments<'a>) -> u64 {
+        let len = steps.filter_map(Step::written_len).max();
+        len.map_or(FIND, |len| meter.patching(key.0, 0, len)) + cost_of((key, steps))
+    }
+
+    /// The rest of the budget is for a copy of the longest string.
+    fn is_valid(arguments: Self::Arguments<'_>) -> bool {
+        cost_of(arguments) <= MOST - STORE - copying(MAX_VALUE)
+    }
+}
+
+impl Write for BitField {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (Key(key), steps): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let len = db.string(key)?.unwrap_or_default().len();
+        // As in Redis, the string grows first, and stays so if the write that needs it fails.
+        let grown = steps.filter_map(Step::written_len).max().filter(|&needed| needed > len);
+        if let Some(needed) = grown {
+            db.overwrite(key, needed - 1, &[0]);
+        }
+        let (mut overflow, mut is_changed) = (Overflow::Wrap, false);
+        reply_head(steps, out);
+        for step in steps {
+            let string = db.string(key)?.unwrap_or_default();
+            let (field, number) = match step {
+                Step::Set(field, value) => (field, field.operand(value)),
+                Step::IncrBy(field, by) => (field, i128::from(field.get(string)) + i128::from(by)),
+                Step::Get(field) => {
+                    reply::integer(out, field.get(string));
+                    continue;
+                }
+                Step::Overflow(mode) => {
+                    overflow = mode;
+                    continue;
+                }
+            };
+            let Some(new) = field.fit(number, overflow) else {
+                reply::null(out);
+                continue;
+            };
+            let old = field.get(string);
+            reply::integer(out, if matches!(step, Step::Set(..)) { old } else { new });
+            if new != old {
+                let window = field.with(string, new);
+                db.overwrite(key, field.bytes().start, &window[window.len() - field.bytes().len()..]);
+            }
+            is_changed |= new != old || grown.is_some();
+        }
+        if is_changed {
+            db.notify(Classes::STRING, "setbit", key);
+        }
+        Ok(())
+    }
+}
+
+struct BitFieldRo;
+
+impl Operation for BitFieldRo {
+    const OPCODE: u8 = 0x97;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "BITFIELD_RO";
+    type Arguments<'a> = (Key<'a>, Steps<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, arguments: Self::Arguments<'a>) -> u64 {
+        BitField::cost(meter, arguments)
+    }
+
+    fn is_valid((key, steps): Self::Arguments<'_>) -> bool {
+        !writes(steps) && BitField::is_valid((key, steps))
+    }
+}
+
+impl Read for BitFieldRo {
+    fn run(db: Db<'_>, (Key(key), steps): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let string = db.string(key)?.unwrap_or_default();
+        reply_head(steps, out);
+        for step in steps {
+            if let Step::Get(field) = step {
+                reply::integer(out, field.get(string));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn writes(mut steps: Steps<'_>) -> bool {
+    steps.any(|step| step.written_len().is_some())
+}
+
+/// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset by | OVERFLOW mode] …`
+fn parse(args: &[Bytes]) -> Result<(Key<'_>, Steps<'_>), CommandError> {
+    let arguments = Parser::new(args).take()?;
+    if BitField::is_valid(arguments) { Ok(arguments) } else { Err(CommandError::Text(TOO_MUCH_WORK)) }
+}
+
+fn bitfield_ro(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (key, steps) = parse(args)?;
+    if writes(steps) { Err(CommandError::Text(ONLY_GET)) } else { BitFieldRo::encode((key, steps), space) }
+}
+
+/// BITFIELD needs the right to write unless it has only GET and OVERFLOW. Their values are not checked here.
+fn access(args: &[Bytes]) -> KeyAccess {
+    let mut args = Parser::over(args.get(2..).unwrap_or_default());
+    while !args.is_empty() {
+        if args.one_of(&[("GET", 2), ("OVERFLOW", 1)]).and_then(|values| args.split_off(values)).is_none() {
+            return KeyAccess::RW_ACCESS_UPDATE;
+        }
+    }
+    KeyAccess::RO_ACCESS
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+    use crate::kv::tests::{Client, packed};
+    use crate::replica::StateMachine;
+    use crate::rng::Rng;
+
+    #[test]
+    fn a_field_is_its_bits_and_a_write_changes_no_other() {
+        let mut rng = Rng::new(11);
+        let bit = |string: &[u8], at: u64| i128::from(string[at as usize / 8] >> (7 - at % 8) & 1);
+        for _ in 0..2_000 {
+            let Some(field) = Field::of_type(rng.chance(1, 2), rng.below(65) as u8) else { continue };
+            let field = Field { offset: rng.below(32), ..field };
+            let own = field.offset..field.offset + u64::from(field.bits);
+            let before: Vec<u8> = (0..12).map(|_| rng.next_u64() as u8).collect();
+            let sign = if field.is_signed { -bit(&before, field.offset) } else { 0 };
+            assert_eq!(
+                i128::from(field.get(&before)),
+                own.clone().fold(sign, |sum, at| 2 * sum + bit(&before, at))
+            );
+
+            let (value, mut after) = (field.wrap(rng.next_u64().into()), before.clone());
+            after[field.bytes()].copy_from_slice(&field.with(&before, value)[16 - field.bytes().len()..]);
+            assert_eq!(field.get(&after), value);
+            assert!((0..96).all(|at| own.contains(&at) || bit(&before, at) == bit(&after, at)));
+        }
+    }
+
+    #[test]
+    fn overflows_wrap_saturate_or_fail() {
+        Client::at_level(1).check(&[
+            ("bitfield k set u8 #1 255 incrby u8 8 2 get i8 8", "*3|:0|:1|:1|"),
+            (
+                "bitfield k overflow sat incrby u8 8 -5 incrby i8 8 999 set u8 8 -1 get u8 8",
+                "*4|:0|:127|:127|:255|",
+            ),
+            (
+                "bitfield k overflow fail incrby u8 8 1 set i8 8 128 overflow wrap incrby i8 8 -128",
+                "*3|_|_|:127|",
+            ),
+            (
+                "bitfield k overflow sat set i8 0 -9223372036854775808 set i8 0 -999 get i8 0",
+                "*3|:0|:127|:-128|",
+            ),
+            ("bitfield w set i64 3 9223372036854775807 incrby i64 3 1", "*2|:0|:-9223372036854775808|"),
+            ("bitfield_ro k overflow sat get u4 0 get i64 67108863", "*2|:8|:0|"),
+        ]);
+    }
+
+    #[test]
+    fn only_a_change_is_an_event_and_the_deadline_stays() {
+        let mut client = Client::at_level(1);
+        client.check(&[("bitfield k get u8 0", "*1|:0|"), ("bitfield k", "*0|"), ("exists k", ":0|")]);
+        assert_eq!(client.events_of("bitfield k overflow fail set u8 8 256"), ["new k"]);
+        client.check(&[("strlen k", ":2|"), ("expire k 100", ":1|")]);
+        let digest = client.store.digest();
+        assert!(client.events_of("bitfield k set u8 8 0 incrby u8 0 0").is_empty());
+        assert_eq!(client.store.digest(), digest, "the version stays, for WATCH");
+        assert_eq!(client.events_of("bitfield k set u8 16 0"), ["setbit k"]);
+        assert_eq!(client.events_of("bitfield k set u8 0 1 set u8 8 1"), ["setbit k"]);
+        assert_eq!(client.say("ttl k"), ":100|");
+        assert_eq!(client.store.digest(), client.store.digest_from_scratch());
+    }
+
+    #[test]
+    fn errors_come_in_the_order_of_redis_and_change_nothing() {
+        let mut client = Client::at_level(1);
+        let offset = "ERR bit offset is not an integer or out of range";
+        for (steps, error) in [
+            ("set u64 x x", BAD_TYPE),
+            ("set u64 x", "ERR syntax error"),
+            ("set i64 x x", offset),
+            ("set i64 0 x", "ERR value is not an integer or out of range"),
+            ("get u8 #-1", offset),
+            ("get u8 #8388608", offset),
+            ("get u8 #2305843009213693952", offset),
+            ("overflow x", BAD_OVERFLOW),
+            ("set u2 67108863 1", "ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
+            (&"set u1 0 1 ".repeat(20_000), TOO_MUCH_WORK),
+        ] {
+            assert_eq!(client.say(&format!("bitfield k set u8 0 1 {steps}")), format!("-{error}|"));
+        }
+        client.check(&[("bitfield_ro k incrby u8 0 1", &format!("-{ONLY_GET}|")), ("exists k", ":0|")]);
+        client.check(&[("bitfield k set u1 67108863 1", "*1|:0|"), ("strlen k", ":8388608|")]);
+    }
+
+    #[test]
+    fn only_reads_need_no_right_to_write() {
+        let writes = |line: &'static str| {
+            let args: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            access(&args) == KeyAccess::RW_ACCESS_UPDATE
+        };
+        assert!(!writes("bitfield k") && !writes("bitfield k overflow set get set set"));
+        assert!(writes("bitfield k get u8 0 set u8 0 1") && writes("bitfield k get u8"));
+    }
+
+    #[test]
+    fn the_encoding_is_fixed_and_unknown_at_level_0() {
+        let all = packed("bitfield k get u8 #2 overflow fail set i5 3 -1 incrby u1 0 1");
+        assert_eq!(&all[..], b"\x18\x01k\x00\x08\x10\x03\x02\x01\x85\x03\x01\x02\x01\x00\x02");
+        assert_eq!(&packed("bitfield_ro k get i64 1")[..], b"\x97\x01k\x00\xc0\x01");
+        assert!(whole::<BitFieldRo>(&all[1..]).is_err(), "a write");
+        for step in [&b"\x00\x40\x00"[..], b"\x00\x80\x00", b"\x03\x03", b"\x01\x02\xff\xff\xff\x1f\x00"] {
+            assert!(whole::<BitField>(&[b"\x01k", step].concat()).is_err(), "{step:?}");
+        }
+        for line in ["bitfield k", "bitfield_ro k"] {
+            assert!(Client::at_level(0).say(line).starts_with("-ERR no command of this version"));
+        }
+    }
+}
