@@ -113,6 +113,7 @@ def test_an_aof_gives_the_state_at_its_end(preamble, nodes, tmp_path):
         until(lambda: b"aof_rewrite_in_progress:0" in source("INFO"))
         send(source, "MULTI; SET p v PX 200; PERSIST p; INCRBYFLOAT f 1.5; EXEC; SET dead v PX 1; SETBIT b 9 1")
         send(source, "LPOP l1; INCR l1; SET h1 v XX; SET t v; SUNIONSTORE t s1; RENAME z1 9; DEL x; GETEX f EX 999")
+        send(source, "BITOP NOT inverse b; BITFIELD fields SET u8 #1 200 INCRBY i4 2 9")
         send(source, "SELECT 3; FLUSHDB; SELECT 0")
         until(lambda: source("GET dead") is None)
         directory = source.directory / "appendonlydir"
