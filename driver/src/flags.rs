@@ -26,7 +26,7 @@ impl Usage {
     }
 }
 
-/// Where the nodes of a local cluster are reached by clients, if nobody says otherwise.
+/// The default client addresses of a local cluster's nodes.
 pub(crate) const LOCAL_NODES: [&str; 3] = ["127.0.0.1:7101", "127.0.0.1:7102", "127.0.0.1:7103"];
 
 /// A setting that is one of a few words.

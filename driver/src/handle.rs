@@ -164,7 +164,7 @@ impl<T> Pending<T> {
     ///
     /// # Errors
     ///
-    /// The command was not done, was refused, or nobody knows.
+    /// The command was not done, was refused, or has an unknown outcome.
     pub fn wait(self) -> Result<T, CallError> {
         let mut state = self.slot.state();
         loop {
@@ -319,7 +319,7 @@ impl Inbox {
 
     fn push(&self, order: Order) {
         let mut orders = self.orders();
-        // An order that nobody takes is dropped, and says so.
+        // After the loop has ended, the order is dropped, which fails its call.
         let Some(wakeup) = orders.wakeup.clone() else { return };
         // Probes give up while the loop waits for a disk, and their questions must not pile up.
         if matches!(order, Order::Status(_)) {

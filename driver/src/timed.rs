@@ -22,7 +22,7 @@ pub struct Timed<S> {
     expected: Cell<u64>,
     /// From how many microseconds on a command is slow.
     threshold: Cell<u64>,
-    /// What was slow since somebody asked: at most as many as the slow log keeps.
+    /// The slow commands since they were last taken: at most as many as the slow log keeps.
     /// Forks add their scripts.
     slow: Arc<Mutex<Vec<SlowCommand>>>,
     /// The state itself times the commands that a fork applies.

@@ -305,7 +305,7 @@ fn lost(error: &io::Error) -> String {
 /// How a search for the leader ended.
 enum Found {
     Leader(BlockingConnection),
-    /// Somebody answered, and nobody leads.
+    /// A node answered, but no node leads.
     NoLeader,
     /// A node refused the connection or the question, for this reason.
     Refusal(String),

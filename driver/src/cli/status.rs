@@ -110,7 +110,7 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     }
 }
 
-/// Why nobody leads, and what to do about it; `None` if somebody does.
+/// Why there is no leader, and what to do about it. `None` if there is one.
 fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
     if infos.is_empty() {
         return Some("no node answers; is --connect right, and does the cluster run?".into());

@@ -45,7 +45,7 @@ const ALARM: Token = Token(usize::MAX - 1);
 #[derive(Debug)]
 pub(super) struct Outcome {
     pub(super) measurement: Measurement,
-    /// Commands whose reply had not come when nobody waited any more.
+    /// Commands whose reply had not come when the run ended.
     pub(super) unanswered: u64,
     /// Commands of an open loop that were due and never sent.
     pub(super) behind: u64,
@@ -259,7 +259,7 @@ impl<'a> Generator<'a> {
         });
         self.in_flight -= before - connection.in_flight();
         let answered = match received {
-            // Whoever has answered everything may go once nothing more is sent.
+            // A connection without pending commands closes once nothing more is sent.
             Err(Lost::Closed) if self.ended.is_some() && connection.in_flight() == 0 => return Ok(()),
             received => received.map_err(|lost| self.lost(number, &lost))?,
         };

@@ -51,7 +51,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     Err(Failure::Failed { code: FOUND, text: format!("these survived: {}", survivors.join(", ")) })
 }
 
-/// Runs the grounds with no bug in the code: nobody must find anything.
+/// Runs the same checks with no bug in the code. They must find nothing.
 fn without(options: &Options) -> Result<(), Failure> {
     let seeds = options.seeds.unwrap_or(SEEDS);
     let bar = bar(seeds, "seeds");
