@@ -107,15 +107,9 @@ impl StateMachine for KvStore {
     }
 
     fn work(&self, command: &[u8]) -> u64 {
-        if let Some((operation, arguments)) = table::split(command) {
-            return (operation.work)(self.db(DbIndex::DEFAULT), arguments);
-        }
-        match command.split_first() {
-            Some((&(transaction::WRITES | transaction::READS), all)) => transaction::work(self, all),
-            Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
-            Some((&pipeline::READS, all)) => fields(all).map(|read| self.work(read)).sum(),
-            Some((&effects::OPCODE, all)) => effects::work(self, all),
-            _ => 0,
+        match table::split(command) {
+            Some((operation, arguments)) => (operation.work)(self.db(DbIndex::DEFAULT), arguments),
+            None => work_of_several(self, command),
         }
     }
 
@@ -185,6 +179,19 @@ impl StateMachine for KvStore {
 
     fn size(&self) -> StateSize {
         StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
+    }
+}
+
+/// The work of a transaction, a pipeline or a script's effects. Inlined, its loops would make every single
+/// command save their registers.
+#[inline(never)]
+fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
+    match command.split_first() {
+        Some((&(transaction::WRITES | transaction::READS), all)) => transaction::work(store, all),
+        Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
+        Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
+        Some((&effects::OPCODE, all)) => effects::work(store, all),
+        _ => 0,
     }
 }
 

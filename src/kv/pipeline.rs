@@ -88,6 +88,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 }
 
 /// Answers a pipeline of reads, or its first ones.
+#[inline(never)]
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let commands = unpack(packed).ok_or(Malformed::Arguments(READS))?;
     let (mut ahead, start) = (commands, out.len());

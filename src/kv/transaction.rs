@@ -137,6 +137,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 }
 
 /// Answers a transaction that only reads.
+#[inline(never)]
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let transaction = unpack(packed, store.level).ok_or(Malformed::Arguments(READS))?;
     if transaction.may_run(store, out) {

@@ -15,8 +15,7 @@ impl<'a> Entry<'a> {
 
 impl<'a> Db<'a> {
     /// The string at `key` if the key exists, or WRONGTYPE.
-    // A call would return the result through memory, which costs GET 3 % of its instructions.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn string(self, key: &[u8]) -> Result<Option<&'a [u8]>, CommandError> {
         self.get(key).map(Entry::string).transpose()
     }
