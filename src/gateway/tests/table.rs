@@ -120,6 +120,15 @@ fn a_command_above_the_level_of_the_cluster_is_refused_with_and_without_a_sessio
 }
 
 #[test]
+fn a_command_above_the_level_of_the_cluster_fails_its_transaction() {
+    let mut h = Harness::new();
+    h.process.version = Version::new(5, 0);
+    let replies = h.say("MULTI\r\nSET k v\r\nBITOP NOT d k\r\nEXEC\r\n");
+    assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-ERR BITOP is new"), "{replies}");
+    assert!(replies.contains("\r\n-EXECABORT") && h.store.is_empty(), "{replies}");
+}
+
+#[test]
 fn a_node_that_has_not_applied_the_raise_yet_catches_up_before_it_refuses() {
     let mut h = with_a_new_command(Version::FIRST);
     h.feed(b"NEWSET\r\nPING\r\n");

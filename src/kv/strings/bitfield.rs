@@ -459,6 +459,7 @@ mod tests {
         }
         client.check(&[("bitfield_ro k incrby u8 0 1", &format!("-{ONLY_GET}|")), ("exists k", ":0|")]);
         client.check(&[("bitfield k set u1 67108863 1", "*1|:0|"), ("strlen k", ":8388608|")]);
+        assert!(client.say(&format!("bitfield many{}", " set u1 0 1".repeat(18_000))).starts_with("*18000|"));
     }
 
     #[test]

@@ -69,6 +69,23 @@ fn a_snapshot_and_a_fork_keep_the_level_with_and_without_scripts() {
     }
 }
 
+/// An older build neither runs a part of such a transaction, nor evicts keys for such a command.
+#[test]
+fn an_operation_above_the_level_of_the_store_changes_nothing() {
+    let keys_after = |level, limit, command: &Call| {
+        let mut store = KvStore::empty(7);
+        store.raised(level);
+        apply(&mut store, &call("SET expiring v EX 100"));
+        store.limit_memory(MemoryLimit::new(limit, true));
+        apply(&mut store, command);
+        store.len()
+    };
+    let new = call("BITOP NOT d missing");
+    let exec = transaction(&[], &[call("SET k v"), new.clone()]);
+    assert_eq!([0, 1].map(|level| keys_after(level, 0, &exec)), [1, 2]);
+    assert_eq!([0, 1].map(|level| keys_after(level, 1, &new)), [1, 0]);
+}
+
 #[test]
 fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
     let (new, mut old) = (keys(&restored(&filled(5, 1))), filled(4, 0));
