@@ -182,7 +182,7 @@ impl Connection {
 }
 
 /// Where `-MOVED SLOT HOST:PORT` points. An empty host is that of the server which says it.
-fn moved_to(reply: &[u8], here: &str) -> Option<String> {
+pub(super) fn moved_to(reply: &[u8], here: &str) -> Option<String> {
     let text = std::str::from_utf8(reply.strip_prefix(b"-MOVED ")?).ok()?;
     let target = text.trim_end().split(' ').nth(1)?;
     let host = if target.rfind(':') == Some(0) { here.rsplit_once(':')?.0 } else { "" };

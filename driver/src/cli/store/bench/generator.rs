@@ -21,7 +21,7 @@ use super::clock::{Alarm, Clock};
 use super::connection::{Connection, Lost};
 use super::load::{Load, SECOND, Schedule};
 use super::measurement::Measurement;
-use super::{Nanos, Options, Until};
+use super::{Nanos, Options, Until, fill};
 use crate::cli::{Failure, NOT_DONE, NOT_KNOWN};
 use crate::flags::Usage;
 use crate::os::interrupt::Interrupt;
@@ -53,9 +53,11 @@ pub(super) struct Outcome {
     pub(super) interrupted: bool,
 }
 
-/// Makes the connections, runs the load and waits for the last replies.
+/// Fills the keys, makes the connections, runs the load and waits for the last replies.
 pub(super) fn run(options: &Options) -> Result<Outcome, Failure> {
     let broken = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
+    options.addresses.iter().try_for_each(|address| check_name(address))?;
+    fill::run(options)?;
     let interrupt = Interrupt::watch().map_err(broken)?;
     let mut generator = Generator::connect(options)?;
     let mut events = Events::with_capacity(EVENTS);
@@ -113,7 +115,6 @@ struct OpenLoop {
 impl<'a> Generator<'a> {
     fn connect(options: &'a Options) -> Result<Self, Failure> {
         let broken = |error: io::Error| Failure::Failed { code: NOT_DONE, text: error.to_string() };
-        options.addresses.iter().try_for_each(|address| check_name(address))?;
         let connector = options.credentials.connector()?;
         let poll = Poll::new().map_err(broken)?;
         let alarm = Alarm::new(poll.registry(), ALARM).map_err(broken)?;
@@ -254,7 +255,11 @@ impl<'a> Generator<'a> {
     fn receive(&mut self, number: usize, ends: bool) -> Result<(), Failure> {
         let (connection, measurement) = (&mut self.connections[number], &mut self.measurement);
         let before = connection.in_flight();
+        let pops = self.options.pops();
         let received = connection.receive(&mut self.chunk, &self.clock, ends, |flight, now, reply| {
+            if pops && matches!(reply, b"$-1\r\n" | b"_\r\n") {
+                return measurement.found_empty(now);
+            }
             measurement.answered(flight, now, reply);
         });
         self.in_flight -= before - connection.in_flight();

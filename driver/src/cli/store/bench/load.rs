@@ -1,19 +1,22 @@
 //! The commands and their times: how keys are chosen, the requests for them, and when the commands
 //! of an open loop are due.
 
+use std::ops::Range;
+
 use quorate::codec::resp::write;
 use quorate::rng::Rng;
 
 use super::Nanos;
+use super::collections::Rounds;
 
 /// Nanoseconds of a second.
 pub(super) const SECOND: Nanos = 1_000_000_000;
 
 /// Digits of a key's number. A key is `key:` and the digits: 16 bytes, and the same names as redis-benchmark's.
-const KEY_DIGITS: usize = 12;
+pub(super) const DIGITS: usize = 12;
 
 /// The most keys that can be named.
-pub(super) const MAX_KEYS: u64 = 10_u64.pow(KEY_DIGITS as u32);
+pub(super) const MAX_KEYS: u64 = 10_u64.pow(DIGITS as u32);
 
 /// How keys are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,9 +47,9 @@ impl Distribution {
 /// What a command does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// `GET`.
+    /// `GET`, or a read of a collection.
     Read,
-    /// `SET`.
+    /// `SET`, or a write of a collection.
     Write,
 }
 
@@ -61,6 +64,8 @@ pub(super) struct Load {
     set: Request,
     /// How many replies come to a write.
     write_replies: usize,
+    /// Commands that are sent in place of GET and SET.
+    rounds: Option<Rounds>,
 }
 
 impl Load {
@@ -74,15 +79,22 @@ impl Load {
         value_bytes: usize,
         wait: Option<u64>,
     ) -> Self {
-        let value: Vec<u8> = (b'a'..=b'z').cycle().take(value_bytes).collect();
+        let mut set = Request::new("SET", "key:", 1);
+        set.push(&value_of(value_bytes));
         Self {
             rng: Rng::new(seed),
             keys: Keys::new(keys, distribution),
             reads,
-            get: Request::new("GET", None),
-            set: wait.into_iter().fold(Request::new("SET", Some(&value)), Request::then_wait),
+            get: Request::new("GET", "key:", 0),
+            set: wait.into_iter().fold(set, Request::then_wait),
             write_replies: 1 + usize::from(wait.is_some()),
+            rounds: None,
         }
+    }
+
+    /// Sends `rounds` in place of GET and SET.
+    pub(super) fn of_collections(self, rounds: Rounds) -> Self {
+        Self { rounds: Some(rounds), ..self }
     }
 
     /// How many replies come to a command.
@@ -95,41 +107,64 @@ impl Load {
 
     /// Appends the next command to `out`.
     pub(super) fn append(&mut self, out: &mut Vec<u8>) -> Kind {
+        if let Some(rounds) = &mut self.rounds {
+            return rounds.append(&mut self.rng, |rng| self.keys.draw(rng), out);
+        }
         let is_read = self.rng.chance(self.reads, 100);
         let key = self.keys.draw(&mut self.rng);
         if is_read {
-            self.get.append(key, out);
+            self.get.append([key], out);
             Kind::Read
         } else {
-            self.set.append(key, out);
+            self.set.append([key], out);
             Kind::Write
         }
     }
 }
 
-/// The bytes of a request, made once: the digits of its key are overwritten in their place.
+/// A value of so many bytes.
+pub(super) fn value_of(bytes: usize) -> Vec<u8> {
+    (b'a'..=b'z').cycle().take(bytes).collect()
+}
+
+/// The bytes of a request, made once: its numbers are overwritten in their place.
 #[derive(Debug)]
-struct Request {
+pub(super) struct Request {
     bytes: Vec<u8>,
-    digits_at: usize,
+    /// Where the digits of each number are. The first is the key's.
+    numbers: Vec<Range<usize>>,
 }
 
 impl Request {
-    fn new(command: &str, value: Option<&[u8]>) -> Self {
-        let key = [&b"key:"[..], &[b'0'; KEY_DIGITS]].concat();
-        let mut bytes = Vec::new();
-        write::array(&mut bytes, 2 + usize::from(value.is_some()));
-        write::bulk(&mut bytes, command.as_bytes());
-        write::bulk(&mut bytes, &key);
-        let digits_at = bytes.len() - 2 - KEY_DIGITS;
-        if let Some(value) = value {
-            write::bulk(&mut bytes, value);
-        }
-        Self { bytes, digits_at }
+    /// A command and its key. The caller pushes `more` words.
+    pub(super) fn new(command: &str, key_prefix: &str, more: usize) -> Self {
+        let mut request = Self { bytes: Vec::new(), numbers: Vec::new() };
+        write::array(&mut request.bytes, 2 + more);
+        request.push(command.as_bytes());
+        request.push_numbered(key_prefix);
+        request
+    }
+
+    pub(super) fn push(&mut self, word: &[u8]) {
+        write::bulk(&mut self.bytes, word);
+    }
+
+    /// Pushes a word that ends in a number.
+    pub(super) fn push_numbered(&mut self, prefix: &str) {
+        self.push(&[prefix.as_bytes(), &[b'0'; DIGITS]].concat());
+        let end = self.bytes.len() - 2;
+        self.numbers.push(end - DIGITS..end);
+    }
+
+    /// Pushes a word whose beginning is overwritten by a number.
+    pub(super) fn push_stamped(&mut self, word: &[u8]) {
+        self.push(word);
+        let start = self.bytes.len() - 2 - word.len();
+        self.numbers.push(start..start + word.len().min(DIGITS));
     }
 
     /// The same, and behind it a request to answer only when so many replicas have acknowledged what came before.
-    fn then_wait(mut self, replicas: u64) -> Self {
+    pub(super) fn then_wait(mut self, replicas: u64) -> Self {
         write::array(&mut self.bytes, 3);
         write::bulk(&mut self.bytes, b"WAIT");
         write::bulk(&mut self.bytes, replicas.to_string().as_bytes());
@@ -138,11 +173,12 @@ impl Request {
         self
     }
 
-    fn append(&mut self, key: u64, out: &mut Vec<u8>) {
-        let mut left = key;
-        for digit in self.bytes[self.digits_at..][..KEY_DIGITS].iter_mut().rev() {
-            *digit = b'0' + (left % 10) as u8;
-            left /= 10;
+    pub(super) fn append(&mut self, numbers: impl IntoIterator<Item = u64>, out: &mut Vec<u8>) {
+        for (digits, mut left) in self.numbers.iter().zip(numbers) {
+            for digit in self.bytes[digits.clone()].iter_mut().rev() {
+                *digit = b'0' + (left % 10) as u8;
+                left /= 10;
+            }
         }
         out.extend_from_slice(&self.bytes);
     }

@@ -32,6 +32,8 @@ pub(super) struct Measurement {
     /// Replies of all kinds, at any time, and when the last came.
     pub(super) replies: u64,
     pub(super) last_reply: Nanos,
+    /// Whether an empty list has ended the window.
+    pub(super) ran_empty: bool,
 }
 
 /// The commands of one kind that were done.
@@ -107,6 +109,7 @@ impl Measurement {
             errors: Errors::default(),
             replies: 0,
             last_reply: 0,
+            ran_empty: false,
         }
     }
 
@@ -118,6 +121,13 @@ impl Measurement {
     /// The window ends at `now`, if not before.
     pub(super) fn end(&mut self, now: Nanos) {
         self.until = self.until.min(now.max(self.from));
+    }
+
+    /// A pop has found its list empty at `now`. That ends the window, because such a pop writes nothing.
+    pub(super) fn found_empty(&mut self, now: Nanos) {
+        self.last_reply = now;
+        self.ran_empty |= now < self.until;
+        self.end(now);
     }
 
     /// Where the window ends.

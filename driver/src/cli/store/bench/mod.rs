@@ -1,7 +1,9 @@
 //! `quorate bench`: a load generator for any server that speaks RESP.
 
 mod clock;
+mod collections;
 mod connection;
+mod fill;
 mod generator;
 mod load;
 mod measurement;
@@ -18,8 +20,9 @@ use crate::cli::connect_flags::{Credentials, print_help};
 use crate::cli::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::os::process;
+use collections::{Command, Rounds};
 use generator::Outcome;
-use load::{Distribution, Load, MAX_KEYS};
+use load::{Distribution, Kind, Load, MAX_KEYS, value_of};
 use report::Report;
 
 const COMMAND: &str = "bench";
@@ -27,8 +30,9 @@ const COMMAND: &str = "bench";
 const HELP: &str = "\
 usage: quorate bench [--address HOST:PORT,…] [FLAGS]
 
-Sends SET and GET commands to any server that speaks RESP (Quorate, Redis, Valkey) and measures
-throughput and latency. If a server replies MOVED, the connection continues at that address.
+Sends SET and GET, or commands of collections, to any server that speaks RESP (Quorate, Redis,
+Valkey) and measures throughput and latency. If a server replies MOVED, the connection continues at
+that address.
 
 commands
   --reads PERCENT        share of GET commands; the others are SET (50)
@@ -39,6 +43,17 @@ commands
   --wait REPLICAS        send WAIT REPLICAS 0 after each SET, and count it as done after both replies,
                          for Redis and Valkey: with appendfsync always on every node, the write is
                          then on the disks of the master and of this many replicas
+
+collections
+  --command NAME,…       send this command in place of SET and GET; several are sent in turns, with
+                         the same key and element. --keys is then 100 by default
+                           hset, hget      a field of the hash hsh:…; hset changes its value
+                           lpush, lpop     the list lst:…; an empty list ends the measurement
+                           lrange          the first 100 elements of that list
+                           sadd, srem      a member that the set set:… was not filled with
+                           zadd, zscore    a member of the sorted set zst:…; zadd changes its score
+  --elements N           elements of each key (1000; for lpop alone 20000). Before the run, a key with
+                         another number is deleted and filled. Fields and members have 16 bytes
 
 connections
   --address LIST         servers, as HOST:PORT, each with an equal share of the connections
@@ -67,7 +82,7 @@ first word.
 
 Fields of the JSON object:
   addresses, connections, pipeline, reads_percent, keys, distribution, value_bytes, wait, rate,
-  requests, seed, warm_up_seconds
+  requests, seed, warm_up_seconds; with --command also command and elements
                          the settings
   seconds, interrupted   duration of the measurement, and whether Ctrl-C ended it
   commands, per_second   all commands
@@ -105,6 +120,9 @@ struct Options {
     connections: usize,
     pipeline: usize,
     reads: u64,
+    /// What is sent in place of GET and SET, and the elements that each of their keys is filled with.
+    commands: Vec<Command>,
+    elements: u64,
     keys: u64,
     distribution: Distribution,
     value_bytes: usize,
@@ -120,7 +138,43 @@ struct Options {
 
 impl Options {
     fn load(&self) -> Load {
-        Load::new(self.seed, self.reads, self.keys, self.distribution, self.value_bytes, self.wait)
+        let load =
+            Load::new(self.seed, self.reads, self.keys, self.distribution, self.value_bytes, self.wait);
+        if self.commands.is_empty() {
+            return load;
+        }
+        load.of_collections(Rounds::new(
+            &self.commands,
+            self.elements,
+            &value_of(self.value_bytes),
+            self.wait,
+        ))
+    }
+
+    /// The value of `--command`, if it was given.
+    fn command_names(&self) -> Option<String> {
+        let names: Vec<_> = self.commands.iter().map(|command| command.name.to_lowercase()).collect();
+        (!names.is_empty()).then(|| names.join(","))
+    }
+
+    fn pops(&self) -> bool {
+        self.commands.contains(&Command::LPOP)
+    }
+
+    /// Sets what has other defaults with `--command`. The arguments are the flags that were given.
+    fn settle(&mut self, reads: Option<u64>, keys: Option<u64>, elements: Option<u64>) -> Result<(), Usage> {
+        if self.commands.is_empty() {
+            (self.reads, self.keys) = (reads.unwrap_or(self.reads), keys.unwrap_or(self.keys));
+            return elements.map_or(Ok(()), |_| Err(Usage::flag("elements", "needs --command")));
+        }
+        if reads.is_some() {
+            return Err(Usage::flag("reads", "cannot be combined with --command"));
+        }
+        let reads = self.commands.iter().filter(|command| command.kind == Kind::Read).count();
+        self.reads = (100 * reads / self.commands.len()) as u64;
+        self.keys = keys.unwrap_or(100);
+        self.elements = elements.unwrap_or(if self.commands == [Command::LPOP] { 20_000 } else { 1000 });
+        Ok(())
     }
 }
 
@@ -176,6 +230,8 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         connections: 64,
         pipeline: 1,
         reads: 50,
+        commands: Vec::new(),
+        elements: 0,
         keys: 100_000,
         distribution: Distribution::Uniform,
         value_bytes: 100,
@@ -188,6 +244,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         plot: None,
     };
     let (mut seconds, mut requests) = (None, None);
+    let (mut reads, mut keys, mut elements) = (None, None, None);
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
     while let Some(argument) = parser.next().map_err(refused)? {
         let name = match argument {
@@ -202,8 +259,10 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             "address" => options.addresses = address::connect(name, &flags::text(name, value()?)?)?,
             "connections" => options.connections = flags::number(name, &value()?, 1..=1_000_000)? as usize,
             "pipeline" => options.pipeline = flags::number(name, &value()?, 1..=100_000)? as usize,
-            "reads" => options.reads = flags::number(name, &value()?, 0..=100)?,
-            "keys" => options.keys = flags::number(name, &value()?, 1..=MAX_KEYS)?,
+            "reads" => reads = Some(flags::number(name, &value()?, 0..=100)?),
+            "command" => options.commands = commands(value()?)?,
+            "elements" => elements = Some(flags::number(name, &value()?, 1..=MAX_KEYS / 2)?),
+            "keys" => keys = Some(flags::number(name, &value()?, 1..=MAX_KEYS)?),
             "distribution" => options.distribution = distribution(value()?)?,
             "value-bytes" => options.value_bytes = flags::bytes(name, &value()?, 1..=512 << 20)? as usize,
             "wait" => options.wait = Some(flags::number(name, &value()?, 1..=1000)?),
@@ -218,6 +277,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             _ => return Err(refused(Arg::Long(name).unexpected())),
         }
     }
+    options.settle(reads, keys, elements)?;
     options.until = match (seconds, requests) {
         (Some(_), Some(_)) => {
             return Err(Usage::flag("requests", "cannot be combined with --seconds"));
@@ -226,6 +286,17 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         (seconds, None) => Until::Seconds(seconds.unwrap_or(10)),
     };
     Ok(Some(options))
+}
+
+fn commands(value: OsString) -> Result<Vec<Command>, Usage> {
+    let text = flags::text("command", value)?;
+    let find = |name: &str| {
+        Command::ALL.into_iter().find(|command| command.name.eq_ignore_ascii_case(name)).ok_or_else(|| {
+            let names = Command::ALL.map(|command| command.name.to_lowercase()).join(", ");
+            Usage::flag("command", format_args!("'{name}' must be one of {names}"))
+        })
+    };
+    text.split(',').map(find).collect()
 }
 
 fn distribution(value: OsString) -> Result<Distribution, Usage> {

@@ -69,7 +69,11 @@ impl Report<'_> {
         writeln!(out, "{}", self.options.addresses.join(", "))?;
         writeln!(out, "{connections} connections, at most {pipeline} in flight on each; {pace}")?;
         let distribution = self.options.distribution.name();
-        writeln!(out, "{reads} % reads, {keys} keys ({distribution}), values of {value_bytes} bytes")?;
+        match self.options.command_names() {
+            Some(names) => write!(out, "{names}, {} elements in each of", self.options.elements)?,
+            None => write!(out, "{reads} % reads,")?,
+        }
+        writeln!(out, " {keys} keys ({distribution}), values of {value_bytes} bytes")?;
         let cut = if self.outcome.interrupted { ", interrupted" } else { "" };
         writeln!(out, "{:.3} s measured after {warm_up} s of warm-up{cut}\n", self.seconds())?;
         write!(out, "{:<8}{:>13}{:>13}    ms:", "", "commands", "per second")?;
@@ -106,6 +110,9 @@ impl Report<'_> {
                 out,
                 "\n{not_found} of the reads found nothing: write the keys first (--help shows how)"
             )?;
+        }
+        if measurement.ran_empty {
+            writeln!(out, "\na list ran empty, which ended the measurement early: raise --elements")?;
         }
         if measurement.errors.iter().next().is_some() {
             writeln!(out, "\nerror replies, which are not counted above:")?;
@@ -145,6 +152,9 @@ impl Report<'_> {
         write!(out, ",\"connections\":{connections},\"pipeline\":{pipeline},\"reads_percent\":{reads}")?;
         let distribution = quoted(self.options.distribution.name());
         write!(out, ",\"keys\":{keys},\"distribution\":{distribution},\"value_bytes\":{value_bytes}")?;
+        if let Some(names) = self.options.command_names() {
+            write!(out, ",\"command\":{},\"elements\":{}", quoted(&names), self.options.elements)?;
+        }
         let or_null =
             |number: Option<u64>| number.map_or_else(|| "null".to_owned(), |number| number.to_string());
         write!(out, ",\"wait\":{},\"rate\":{}", or_null(self.options.wait), or_null(self.options.rate))?;
