@@ -70,7 +70,7 @@ impl Meter {
 }
 
 /// One core's steps, three cores together, a client's connection, and the store.
-const SCENARIOS: [(&str, Scenario); 23] = [
+const SCENARIOS: [(&str, Scenario); 31] = [
     ("leader-propose", |meter| {
         let mut leader = Leader::new();
         meter.repeat(|meter| {
@@ -215,7 +215,35 @@ const SCENARIOS: [(&str, Scenario); 23] = [
             assert!(store.reply().starts_with(b"$100\r\n"));
         });
     }),
+    ("kv-hset", |meter| write_to(meter, "HSET key element value", "HSET key element value", b":0\r\n")),
+    ("kv-hget", |meter| read_from(meter, "HSET key element value", "HGET key element", b"$16\r\n")),
+    ("kv-lpush", |meter| write_to(meter, "RPUSH key value", "LPUSH key value", b":10")),
+    ("kv-lpop", |meter| write_to(meter, "RPUSH key value", "LPOP key", b"$16\r\n")),
+    ("kv-lrange", |meter| read_from(meter, "RPUSH key value", "LRANGE key 0 99", b"*100\r\n")),
+    ("kv-sadd", |meter| write_to(meter, "SADD key element", "SADD key value", b":1\r\n")),
+    ("kv-zadd", |meter| write_to(meter, "ZADD key score element", "ZADD key score element", b":0\r\n")),
+    ("kv-zscore", |meter| read_from(meter, "ZADD key score element", "ZSCORE key element", b",")),
 ];
+
+/// A write to collections that were filled by `fill`. [`Store::drawn`] explains the lines.
+fn write_to(meter: &mut Meter, fill: &str, line: &str, reply: &[u8]) {
+    let mut store = Store::of_collections(fill);
+    meter.repeat(|meter| {
+        let command = store.drawn(line);
+        meter.run(1, || store.apply(&command));
+        assert!(store.reply().starts_with(reply));
+    });
+}
+
+/// Like [`write_to`], for a read.
+fn read_from(meter: &mut Meter, fill: &str, line: &str, reply: &[u8]) {
+    let mut store = Store::of_collections(fill);
+    meter.repeat(|meter| {
+        let query = store.drawn(line);
+        meter.run(1, || store.query(&query));
+        assert!(store.reply().starts_with(reply));
+    });
+}
 
 /// An entry's whole way, on all three cores, by those who carry the messages too.
 fn cluster(meter: &mut Meter, batch: u64) {

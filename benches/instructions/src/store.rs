@@ -10,6 +10,10 @@ use quorate::rng::Rng;
 
 const KEYS: u64 = 100_000;
 
+/// The keys of a store of collections, and the elements of each.
+const COLLECTIONS: u64 = 100;
+const ELEMENTS: u64 = 1000;
+
 /// Dead keys that a replica buries before each command, at most.
 const EXPIRED_BY_ENTRY: usize = 8;
 
@@ -22,15 +26,49 @@ pub struct Store {
 }
 
 impl Store {
+    fn empty() -> Self {
+        let mut state = KvStore::empty(7);
+        state.cluster_raised(quorate::raft::CLUSTER_VERSION, 0);
+        state.raised(KvStore::LEVEL);
+        Self { state, rng: Rng::new(1), index: 0, out: Vec::new() }
+    }
+
     /// Each key has this value.
     pub fn new(value: &'static [u8]) -> Self {
-        let mut store = Self { state: KvStore::empty(7), rng: Rng::new(1), index: 0, out: Vec::new() };
-        store.state.cluster_raised(quorate::raft::CLUSTER_VERSION, 0);
+        let mut store = Self::empty();
         for number in 0..KEYS {
             let command = packed(b"SET", number, &[value]);
             store.apply(&command);
         }
         store
+    }
+
+    /// Runs the line `fill` for each element of each collection.
+    pub fn of_collections(fill: &str) -> Self {
+        let mut store = Self::empty();
+        for number in 0..COLLECTIONS * ELEMENTS {
+            let command = store.expanded(fill, number / ELEMENTS, number % ELEMENTS);
+            store.apply(&command);
+        }
+        store
+    }
+
+    /// The command of a line, in which `key` is any collection, `element` any of its elements, `value` 16 new
+    /// bytes, and `score` a random number.
+    pub fn drawn(&mut self, line: &str) -> Bytes {
+        let (key, element) = (self.rng.below(COLLECTIONS), self.rng.below(ELEMENTS));
+        self.expanded(line, key, element)
+    }
+
+    fn expanded(&mut self, line: &str, key: u64, element: u64) -> Bytes {
+        let word = |word: &str| match word {
+            "key" => format!("key:{key:012}"),
+            "element" => format!("ele:{element:012}"),
+            "value" => format!("{:016x}", self.rng.next_u64()),
+            "score" => self.rng.below(1_000_000_000_000).to_string(),
+            _ => word.to_owned(),
+        };
+        parsed(&line.split(' ').map(word).map(Bytes::from).collect::<Vec<_>>())
     }
 
     /// A command on any of the keys.
@@ -78,7 +116,11 @@ impl Store {
 fn packed(name: &'static [u8], key: u64, more: &[&'static [u8]]) -> Bytes {
     let mut words = vec![Bytes::from_static(name), Bytes::from(format!("key:{key:012}"))];
     words.extend(more.iter().copied().map(Bytes::from_static));
-    match kv::parse(&words) {
+    parsed(&words)
+}
+
+fn parsed(words: &[Bytes]) -> Bytes {
+    match kv::parse(words) {
         Ok(Call::Write(packed) | Call::Read(packed)) => packed,
         other => panic!("{words:?}: {other:?}"),
     }
