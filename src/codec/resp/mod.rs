@@ -22,4 +22,5 @@ pub mod write;
 pub use inline::split_inline;
 pub use reply::{ReplyError, ReplyParser, Value};
 pub use request::{ProtocolError, RequestLimits, RequestParser, parse_integer};
+pub(crate) use resp2::downgrade_piece;
 pub use resp2::{downgrade, is_whole_reply, reply_length};

@@ -23,21 +23,35 @@ pub fn downgrade(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
         None => return Err(ReplyError::Malformed),
     }
     let start = out.len();
-    let result = convert(reply, out);
+    let result = convert(reply, 1, out).and_then(|missing| match missing {
+        0 => Ok(()),
+        _ => Err(ReplyError::Malformed),
+    });
     if result.is_err() {
         out.truncate(start);
     }
     result
 }
 
-fn convert(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
-    let mut rest = reply;
-    let mut wanted: usize = 1;
-    while wanted > 0 {
+/// Like [`downgrade`], for a part of a reply that begins and ends between two elements. After an
+/// error, `out` has the elements before it.
+pub(crate) fn downgrade_piece(piece: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
+    convert(piece, usize::MAX / 2, out).map(drop)
+}
+
+/// Converts at most `wanted` elements with all that is inside them. Returns how many are missing.
+fn convert(mut rest: &[u8], mut wanted: usize, out: &mut Vec<u8>) -> Result<usize, ReplyError> {
+    loop {
+        let same;
+        (same, rest) = strings(rest, &mut wanted);
+        out.extend_from_slice(same);
+        if rest.is_empty() {
+            return Ok(wanted);
+        }
         let Read::Whole(element, length) = read(rest, usize::MAX)? else { return Err(ReplyError::Malformed) };
         let raw;
         (raw, rest) = rest.split_at_checked(length).ok_or(ReplyError::Malformed)?;
-        wanted -= 1;
+        wanted = wanted.checked_sub(1).ok_or(ReplyError::Malformed)?;
         match element {
             Element::Line(b'+' | b'-' | b':', _) | Element::Blob(b'$', _) => out.extend_from_slice(raw),
             Element::Line(b'#', value) => write::integer(out, i64::from(value == b"t")),
@@ -57,13 +71,43 @@ fn convert(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
             wanted += 1;
         }
     }
-    if rest.is_empty() { Ok(()) } else { Err(ReplyError::Malformed) }
+}
+
+/// Splits off the bulk strings at the start of `bytes`, at most `wanted`, and counts them off. Long
+/// replies consist of these, and both versions write them alike.
+#[inline]
+fn strings<'a>(bytes: &'a [u8], wanted: &mut usize) -> (&'a [u8], &'a [u8]) {
+    let mut rest = bytes;
+    while *wanted > 0
+        && let Some(after) = behind_string(rest)
+    {
+        (rest, *wanted) = (after, *wanted - 1);
+    }
+    bytes.split_at(bytes.len() - rest.len())
+}
+
+/// What follows the bulk string at the start of `bytes`. `None` leaves the element to [`read`].
+#[inline(always)]
+fn behind_string(bytes: &[u8]) -> Option<&[u8]> {
+    let end = match *bytes {
+        [b'$', one @ b'0'..=b'9', b'\r', b'\n', ..] => 4 + usize::from(one - b'0'),
+        [b'$', ten @ b'1'..=b'9', one @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            5 + 10 * usize::from(ten - b'0') + usize::from(one - b'0')
+        }
+        [b'$', ..] => short_length(bytes).map(|(length, line)| line + length)?,
+        _ => return None,
+    };
+    bytes.get(end..)?.strip_prefix(b"\r\n")
 }
 
 /// What follows the next `count` elements, with all that is inside them; `None` if not all of that is there.
 fn skip(bytes: &[u8], count: usize) -> Result<Option<&[u8]>, ReplyError> {
     let (mut rest, mut wanted) = (bytes, count);
-    while wanted > 0 {
+    loop {
+        (_, rest) = strings(rest, &mut wanted);
+        if wanted == 0 {
+            return Ok(Some(rest));
+        }
         let Read::Whole(element, length) = read(rest, usize::MAX)? else { return Ok(None) };
         rest = rest.get(length..).ok_or(ReplyError::Malformed)?;
         wanted -= 1;
@@ -72,7 +116,6 @@ fn skip(bytes: &[u8], count: usize) -> Result<Option<&[u8]>, ReplyError> {
             wanted = wanted.checked_add(inner).ok_or(ReplyError::TooLong)?;
         }
     }
-    Ok(Some(rest))
 }
 
 /// The length of the first reply in `replies`, of either version. `None` if it is incomplete.
@@ -88,9 +131,7 @@ fn common_length(replies: &[u8]) -> Option<usize> {
     if replies.starts_with(b"+OK\r\n") {
         return Some(5);
     }
-    let (length, line) = short_length(replies).filter(|_| replies.first() == Some(&b'$'))?;
-    let end = line + length + 2;
-    (replies.get(line + length..end)? == b"\r\n").then_some(end)
+    behind_string(replies).map(|rest| replies.len() - rest.len())
 }
 
 /// Whether `reply` is exactly one complete reply of either version.
@@ -152,12 +193,30 @@ mod tests {
             "*x\r\n",
             "=2\r\nab\r\n",
             "*2\r\n:1\r\n",
+            "*2\r\n$1\r\na\r\n",
+            "*1\r\n$1\r\na\r\n$1\r\nb\r\n",
+            "*1\r\n$1\r\nab\r\n",
         ] {
             let mut out = b"before".to_vec();
             assert!(downgrade(bad.as_bytes(), &mut out).is_err(), "{bad:?}");
             assert_eq!(out, b"before");
             assert!(!is_whole_reply(bad.as_bytes()));
         }
+    }
+
+    #[test]
+    fn pieces_that_end_between_elements_give_what_the_whole_reply_does() {
+        let elements = ["%3\r\n", "$1\r\na\r\n", "$0\r\n\r\n", "$1\r\nb\r\n", ",1.5\r\n", "_\r\n", "~0\r\n"];
+        let mut whole = Vec::new();
+        assert_eq!(downgrade(elements.concat().as_bytes(), &mut whole), Ok(()));
+        for cut in 0..=elements.len() {
+            let (mut out, (first, second)) = (Vec::new(), elements.split_at(cut));
+            for piece in [first, second] {
+                assert_eq!(downgrade_piece(piece.concat().as_bytes(), &mut out), Ok(()));
+            }
+            assert_eq!(out, whole);
+        }
+        assert_eq!(downgrade_piece(b"$2\r\na", &mut whole), Err(ReplyError::Malformed));
     }
 
     #[test]
@@ -193,8 +252,8 @@ mod tests {
             }
             bytes.truncate(rng.below(2 * bytes.len() as u64) as usize);
             if let Some(length) = common_length(&bytes) {
-                let rest = skip(&bytes, 1).expect("a reply").expect("a whole one");
-                assert_eq!(length, bytes.len() - rest.len(), "{:?}", String::from_utf8_lossy(&bytes));
+                let is_same = matches!(read(&bytes, usize::MAX), Ok(Read::Whole(_, long)) if long == length);
+                assert!(is_same, "{:?}", String::from_utf8_lossy(&bytes));
                 short += 1;
             }
         }
