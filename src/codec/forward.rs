@@ -15,7 +15,8 @@ use crate::time::Micros;
 /// A client request, forwarded by the node that the client is connected to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Forwarded {
-    /// The sender's id for the request, which its process never reuses.
+    /// The sender's id for the request, which its process never reuses. Requests for the pieces of a
+    /// reply have the id of its read.
     pub id: u64,
     /// The client's connection to the sender. Requests of one connection are ordered.
     pub connection: u64,
@@ -68,6 +69,9 @@ impl Forwarded {
             Request::Read(_) => (4, 0, 0, 0),
             // Sent from cluster version 4 on, which every member knows then.
             Request::Amend(_) => (6, 0, 0, 0),
+            // Sent only to a leader that has sent a piece.
+            Request::NextPiece => (7, 0, 0, 0),
+            Request::DropPieces => (8, 0, 0, 0),
             // These are not sent on; a reader refuses them.
             Request::ReadLocal(_)
             | Request::Reconfigure(_)
@@ -123,6 +127,8 @@ impl Forwarded {
                 3 if data.is_empty() => Request::CloseSession { session },
                 4 => Request::Read(data),
                 6 => Request::Amend(data),
+                7 if data.is_empty() => Request::NextPiece,
+                8 if data.is_empty() => Request::DropPieces,
                 _ => return Err(MALFORMED),
             };
             if let Some(owner) = owner {
@@ -146,6 +152,8 @@ pub fn payload(request: &Request) -> &[u8] {
         | Request::Raise(_)
         | Request::Barrier
         | Request::ReadIndex
+        | Request::NextPiece
+        | Request::DropPieces
         | Request::Owned(_) => &[],
     }
 }
@@ -160,6 +168,7 @@ impl Answered {
     pub fn pack(&self, out: &mut BytesMut) {
         let (kind, value) = match &self.outcome {
             Outcome::Reply(_) => (0, 0),
+            Outcome::Piece(_) => (8, 0),
             Outcome::SessionOpened(session) => (1, *session),
             Outcome::SessionClosed => (2, 0),
             Outcome::Session(error) => (3, session_code(*error)),
@@ -195,7 +204,7 @@ impl Answered {
             }
             let (id, kind, value) = (rest.get_u64_le(), rest.get_u64_le(), rest.get_u64_le());
             let len = rest.get_u32_le() as usize;
-            if rest.len() < len || (kind != 0 && len != 0) {
+            if rest.len() < len || (!matches!(kind, 0 | 8) && len != 0) {
                 return Err(MALFORMED_REPLY);
             }
             let data = rest.split_to(len);
@@ -207,6 +216,7 @@ impl Answered {
                 4 => Outcome::Refused(refused(value).ok_or(MALFORMED_REPLY)?),
                 5 => Outcome::Refused(Refused::NotLeader(NodeId(value))),
                 6 => Outcome::Undetermined,
+                8 => Outcome::Piece(data),
                 _ => return Err(MALFORMED_REPLY),
             };
             all.push(Self { id, outcome });
@@ -217,7 +227,7 @@ impl Answered {
 
 fn reply(outcome: &Outcome) -> &[u8] {
     match outcome {
-        Outcome::Reply(data) => data,
+        Outcome::Reply(data) | Outcome::Piece(data) => data,
         _ => &[],
     }
 }

@@ -42,6 +42,8 @@ pub(super) enum Reply {
     Own(Vec<u8>),
     /// Pushes for a subscriber, already in its version of the protocol.
     Encoded(Bytes),
+    /// A long reply, whose pieces the node has.
+    InPieces,
 }
 
 impl Reply {
@@ -96,6 +98,7 @@ impl Reply {
         match self {
             Self::Canonical(bytes) | Self::Encoded(bytes) => bytes,
             Self::Own(bytes) => bytes,
+            Self::InPieces => &[],
         }
     }
 
@@ -142,6 +145,7 @@ pub(super) fn fields<'a>(out: &mut Vec<u8>, pairs: impl IntoIterator<Item = (&'a
 pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Look<'_>) -> Reply {
     match outcome {
         Outcome::Reply(bytes) => Reply::Canonical(bytes),
+        Outcome::Piece(_) => Reply::InPieces,
         Outcome::SessionOpened(session) => Reply::number(session),
         Outcome::SessionClosed | Outcome::Transferred => Reply::ok(),
         Outcome::Reconfigured(index) | Outcome::Applied(index) | Outcome::ReadIndex(index) => {

@@ -155,6 +155,7 @@ impl Harness {
                 return Outcome::Applied(self.applied);
             }
             Request::ReadIndex => return Outcome::ReadIndex(self.applied),
+            Request::NextPiece | Request::DropPieces => panic!("this store answers at once"),
             Request::Owned(owned) => return self.outcome(&owned.request),
             Request::OpenSession { .. } => return Outcome::SessionOpened(100),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
@@ -231,6 +232,7 @@ impl Harness {
             | Request::Amend(_)
             | Request::Barrier
             | Request::ReadIndex => 'A',
+            Request::NextPiece | Request::DropPieces => 'P',
         };
         self.requests.iter().map(letter).collect()
     }

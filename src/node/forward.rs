@@ -23,9 +23,14 @@ const MAX_BUDGET: Micros = 3_600_000_000;
 
 impl<S: StateMachine> Node<S> {
     /// Records a request as forwarded, and returns its wire form.
-    pub(super) fn forward(&mut self, mut sent: Sent, request: Request) -> Forwarded {
+    pub(super) fn forward(&mut self, sent: Sent, request: Request) -> Forwarded {
         self.counters.forwarded += 1;
         let id = self.requests.tag();
+        self.forward_as(id, sent, request)
+    }
+
+    #[inline]
+    pub(super) fn forward_as(&mut self, id: u64, mut sent: Sent, request: Request) -> Forwarded {
         let budget = sent.deadline.saturating_sub(self.now.mono);
         // The leader answers at the deadline, and its answer needs time to arrive.
         self.requests.wake_by(self.grace(sent.deadline));
@@ -55,7 +60,13 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Handles the requests that a peer has forwarded.
-    pub(super) fn forwarded(&mut self, link: LinkId, term: Term, requests: Vec<Forwarded>) {
+    pub(super) fn forwarded(
+        &mut self,
+        link: LinkId,
+        term: Term,
+        requests: Vec<Forwarded>,
+        out: &mut Actions<S>,
+    ) {
         let refused = if self.phase == Phase::Stopping {
             Some(Refused::Stopping)
         } else if self.role == Role::Leader
@@ -68,6 +79,10 @@ impl<S: StateMachine> Node<S> {
         };
         for Forwarded { id, connection, epoch, budget, request } in requests {
             match refused {
+                // A view stays readable when this node loses its leadership.
+                _ if matches!(request, Request::NextPiece | Request::DropPieces) => {
+                    self.continue_for_peer(link, id, &request, out);
+                }
                 Some(refused) => {
                     let answer = Answered { id, outcome: Outcome::Refused(refused) };
                     self.requests.answers.entry(link).or_default().push(answer);
@@ -102,7 +117,10 @@ impl<S: StateMachine> Node<S> {
     /// Handles the leader's replies. A reply is dropped if its request was given up, or was sent on
     /// another connection.
     pub(super) fn answered(&mut self, link: LinkId, answers: Vec<Answered>, out: &mut Actions<S>) {
-        for Answered { id, outcome } in answers {
+        for Answered { id, mut outcome } in answers {
+            if matches!(outcome, Outcome::Piece(_)) || self.requests.long.is_any_at_peers() {
+                self.follow_pieces(link, id, &mut outcome, out);
+            }
             if self.requests.sent.get(&id).is_none_or(|sent| sent.link != link) {
                 continue;
             }
@@ -122,6 +140,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.forget_link(link);
+        self.drop_pieces_of_link(link, out);
         self.subscriptions.forget_link(link);
         self.give_up(|sent| sent.link == link, out);
     }

@@ -414,6 +414,16 @@ impl<S: StateMachine> Node<S> {
         self.startup.runner = Some(runner);
     }
 
+    /// Lets a read end with [`Outcome::Piece`](replica::Outcome::Piece), so that a reply of any length stalls
+    /// no step: see [`StateMachine::query_in_pieces`]. Call this before the first step, on all members alike.
+    ///
+    /// A [`Connection`](crate::gateway::Connection) asks for the other pieces by itself. The node keeps a view
+    /// until its last piece or [`Event::ConnectionClosed`]. So step that event again if a piece arrives for a
+    /// connection that is gone.
+    pub fn reply_in_pieces(&mut self) {
+        self.startup.replies_in_pieces = true;
+    }
+
     /// Steps a batch of events and adds the actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
         self.now = Now::new(now.mono.max(self.now.mono), now.wall);

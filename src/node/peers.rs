@@ -288,7 +288,7 @@ impl<S: StateMachine> Node<S> {
     ) {
         match message {
             PeerMessage::Raft(message) => self.receive(peer, message, packed, out),
-            PeerMessage::Forward { term, requests } => self.forwarded(link, term, requests),
+            PeerMessage::Forward { term, requests } => self.forwarded(link, term, requests, out),
             PeerMessage::ForwardReply(answers) => self.answered(link, answers, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),
             PeerMessage::Formed { cluster } => {

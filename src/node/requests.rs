@@ -2,8 +2,9 @@
 //!
 //! A client's request is in one of three places: in the queue (`queue.rs`), in this node's replica,
 //! or at the leader (`forward.rs`). This file admits requests, records where each one is, and ends
-//! them.
+//! them. `pieces.rs` continues the replies that are too long for one step.
 
+mod pieces;
 mod queue;
 mod reads;
 mod refusals;
@@ -12,6 +13,9 @@ mod tags;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
+use self::pieces::LongReplies;
 use self::queue::Queue;
 use self::reads::LocalRead;
 use self::refusals::Refusals;
@@ -38,6 +42,7 @@ pub(super) struct Requests {
     pub(super) sent: BTreeMap<Tag, Sent>,
     /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
     pub(super) answers: BTreeMap<LinkId, Vec<Answered>>,
+    pub(super) long: LongReplies,
     refusals: Refusals,
     peer_refusals: BTreeMap<LinkId, Refusals>,
     /// For each connection, the number of its writes that were in the replica when this node lost
@@ -100,6 +105,8 @@ pub(super) fn is_write(request: &Request) -> bool {
         Request::Read(_)
         | Request::Barrier
         | Request::ReadIndex
+        | Request::NextPiece
+        | Request::DropPieces
         | Request::ReadLocal(_)
         | Request::Reconfigure(_)
         | Request::Transfer(_)
@@ -113,7 +120,7 @@ fn write_len(request: &Request) -> usize {
 
 impl Requests {
     pub(super) fn in_progress(&self) -> usize {
-        self.local.len() + self.queue.len() + self.sent.len()
+        self.local.len() + self.queue.len() + self.sent.len() + self.long.asked()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -245,12 +252,18 @@ impl<S: StateMachine> Node<S> {
         if let Some(refused) = refused {
             return self.answer(id, epoch, write, Outcome::Refused(refused), out);
         }
-        if matches!(request, Request::ReadLocal(_)) {
-            let origin = Origin { from: From::Client(id), epoch, write: 0 };
-            self.step_request(origin, deadline, request);
-            return;
+        match request {
+            Request::ReadLocal(_) => {
+                let origin = Origin { from: From::Client(id), epoch, write: 0 };
+                self.step_request(origin, deadline, request);
+            }
+            Request::NextPiece => self.ask_for_piece(id, epoch, deadline, out),
+            Request::DropPieces => {
+                self.drop_pieces(id..=id, out);
+                self.answer(id, epoch, false, Outcome::Reply(Bytes::new()), out);
+            }
+            request => self.enqueue(id, epoch, deadline, request),
         }
-        self.enqueue(id, epoch, deadline, request);
     }
 
     fn check_request(&self, request: &Request) -> Option<Refused> {
@@ -400,6 +413,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn end_requests(&mut self, replica_too: bool, out: &mut Actions<S>) {
         self.refuse_queued(Refused::Stopping, out);
         self.end_forwards(out);
+        self.refuse_pieces(out);
         while let Some((tag, origin)) = self.requests.local.first().filter(|_| replica_too) {
             let read = origin.write == 0;
             let outcome = if read { Outcome::Refused(Refused::Stopping) } else { Outcome::Undetermined };

@@ -29,6 +29,8 @@ pub(super) struct Startup<S: StateMachine> {
     pub(super) entry_cost: Option<u64>,
     /// The argument of [`Node::set_thrifty`], for the replica.
     pub(super) is_thrifty: bool,
+    /// Whether the driver has called [`Node::reply_in_pieces`].
+    pub(super) replies_in_pieces: bool,
     /// The argument of [`Node::run_scripts`], until the replica takes it.
     pub(super) runner: Option<Box<dyn Runner<S>>>,
     /// The applied index with which the replica started.
@@ -47,6 +49,7 @@ impl<S: StateMachine> Startup<S> {
             forming: None,
             entry_cost: None,
             is_thrifty: false,
+            replies_in_pieces: false,
             runner: None,
             applied_at_start: 0,
             raised_in_term: None,
@@ -68,6 +71,9 @@ impl<S: StateMachine> Startup<S> {
     /// Passes on the settings that the driver made before the replica existed.
     fn configure(&mut self, replica: &mut Replica<S>) {
         replica.set_thrifty(self.is_thrifty);
+        if self.replies_in_pieces {
+            replica.reply_in_pieces();
+        }
         if let Some(runner) = self.runner.take() {
             replica.run_scripts(runner);
         }

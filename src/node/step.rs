@@ -8,7 +8,7 @@ use alloc::format;
 use core::mem;
 
 use super::job::Work;
-use super::{Action, Actions, Event, Fault, Job, Member, Node, Note, Phase};
+use super::{Action, Actions, Event, Fault, Job, Member, Node, Note, Phase, RequestId};
 use crate::codec::peer::PeerMessage;
 use crate::raft::{Message, NodeId, Role, RoleChange, Version};
 use crate::replica::{self, LogSpace, Outcome, Refused, StateMachine};
@@ -50,6 +50,8 @@ impl<S: StateMachine> Node<S> {
             Event::DiskFree(bytes) => self.disk_free(bytes),
             Event::ConnectionClosed { connection } => {
                 self.requests.forget(connection);
+                let id = |number| RequestId { connection, number };
+                self.drop_pieces(id(0)..=id(u64::MAX), out);
                 self.subscriptions.forget(connection);
             }
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
@@ -84,6 +86,9 @@ impl<S: StateMachine> Node<S> {
         }
         if self.phase == Phase::Halted {
             return;
+        }
+        if self.requests.long.asked() > 0 {
+            self.read_pieces(out);
         }
         self.flush_answers(out);
         self.sample_digest(out);
@@ -147,7 +152,9 @@ impl<S: StateMachine> Node<S> {
         self.deliver(out);
         for action in outbox.drain() {
             // After a fault, only replies are performed.
-            if self.fault.is_none() || matches!(action, replica::Action::Reply { .. }) {
+            if self.fault.is_none()
+                || matches!(action, replica::Action::Reply { .. } | replica::Action::LongReply { .. })
+            {
                 self.perform(action, out);
             }
         }
@@ -160,6 +167,7 @@ impl<S: StateMachine> Node<S> {
             replica::Action::Persist(persist) => self.persist(&persist, out),
             replica::Action::Send { to, message } => self.send(to, &PeerMessage::Raft(message), out),
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
+            replica::Action::LongReply { tag, view } => self.begin_pieces(tag, view, out),
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
                 // Mark the directory first. An older build must refuse it by its version, and not

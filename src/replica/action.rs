@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::event::Tag;
 use super::snapshot::{ReplicaRestorer, ReplicaView, Restored};
-use super::{Outcome, StateMachine};
+use super::{Outcome, StateMachine, View};
 use crate::raft::{
     ClockCorrection, Discarded, DiskTrouble, Fault, Message, NodeId, Persist, RoleChange, SnapshotId,
     SnapshotMeta, SnapshotPoint, Term,
@@ -35,6 +35,14 @@ pub enum Action<S: StateMachine> {
         tag: Tag,
         /// Its outcome.
         outcome: Outcome,
+    },
+    /// The end of a read whose reply is long. Only after
+    /// [`Replica::reply_in_pieces`](super::Replica::reply_in_pieces).
+    LongReply {
+        /// The request.
+        tag: Tag,
+        /// The reply. Read it a piece at a time, and drop it when that delays nothing.
+        view: Box<dyn View>,
     },
     /// Save this view of the state. Then step `Event::SnapshotSaved` or `SnapshotNotSaved`.
     SaveSnapshot {

@@ -9,7 +9,7 @@ use super::envelope::{Envelope, owner_of};
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
-use super::{Catalog, Context, Outcome, SessionId, StateMachine};
+use super::{Answer, Catalog, Context, Outcome, SessionId, StateMachine};
 use crate::raft::{
     CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta,
     Stamp, Version, offset_of,
@@ -318,10 +318,14 @@ impl<S: StateMachine> Machine<S> {
         self.read_time = self.read_time.max(time);
     }
 
-    /// Answers a query from the state as it is, by [`StateMachine::query_or_share`]. `wall` is this node's clock.
-    pub(super) fn query(&mut self, query: &[u8], wall: Millis, out: &mut Vec<u8>) -> Option<Bytes> {
+    /// Answers a query from the state as it is. `wall` is this node's clock.
+    #[inline]
+    pub(super) fn query(&mut self, query: &[u8], wall: Millis, in_pieces: bool, out: &mut Vec<u8>) -> Answer {
         let context = self.context_of_query(wall);
-        self.state.query_or_share(context, query, out)
+        match in_pieces {
+            true => self.state.query_in_pieces(context, query, out),
+            false => self.state.query_or_share(context, query, out).into(),
+        }
     }
 
     /// The context of a query. Also passes the query's time to the state machine.

@@ -82,6 +82,8 @@ impl<'a> Envelope<'a> {
             Request::Read(_)
             | Request::Barrier
             | Request::ReadIndex
+            | Request::NextPiece
+            | Request::DropPieces
             | Request::ReadLocal(_)
             | Request::Reconfigure(_)
             | Request::Transfer(_)

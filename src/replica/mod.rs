@@ -64,7 +64,8 @@ pub(crate) use scripts::LogSpace;
 pub use scripts::{Ran, Runner};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{
-    Context, FromView, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage, View, Whole,
+    Answer, Context, FromView, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage, View,
+    Whole,
 };
 #[cfg(feature = "sim")]
 pub(crate) use unix_time::UnixTime;
@@ -159,6 +160,8 @@ pub struct Replica<S: StateMachine> {
     phase: Phase,
     disk_room: bool,
     snapshot_asked: bool,
+    /// Whether the embedder knows [`Action::LongReply`].
+    replies_in_pieces: bool,
     tick: Tick,
     /// The monotonic clock of the current step. It never goes back.
     mono: Micros,
@@ -261,6 +264,7 @@ impl<S: StateMachine> Replica<S> {
             phase: Phase::Running,
             disk_room: true,
             snapshot_asked: false,
+            replies_in_pieces: false,
             tick: Tick::default(),
             wall: now.wall,
             mono: now.mono,
@@ -310,6 +314,11 @@ impl<S: StateMachine> Replica<S> {
     /// entries of 32 KiB or more wait for an [`Event::Wake`], which it asks for at once.
     pub fn set_thrifty(&mut self, is_thrifty: bool) {
         self.raft.set_thrifty(is_thrifty);
+    }
+
+    /// From now on a read may end with [`Action::LongReply`]: see [`StateMachine::query_in_pieces`].
+    pub fn reply_in_pieces(&mut self) {
+        self.replies_in_pieces = true;
     }
 
     /// How often a snapshot has replaced the state, so that entries were skipped.

@@ -60,6 +60,10 @@ pub enum Request {
     /// A [`Once`](Self::Once) or [`CloseSession`](Self::CloseSession) in the name of a user. Only
     /// [connections](crate::gateway::Connection) make these, from cluster version 6 on.
     Owned(Box<Owned>),
+    /// Ask a node for what follows a [piece](Outcome::Piece). This request has the id of the read.
+    NextPiece,
+    /// Give up the rest of a reply in pieces. This request has the id of the read, and its reply is empty.
+    DropPieces,
 }
 
 impl Request {
@@ -88,6 +92,10 @@ impl Request {
 pub enum Outcome {
     /// Done, with the state machine's reply.
     Reply(Bytes),
+    /// Done, with a part of a long reply. The outcome of the read itself has no bytes. Each
+    /// [`Request::NextPiece`] brings more, and the last part is a [`Reply`](Self::Reply). After any other
+    /// outcome the rest is lost. Only after [`Node::reply_in_pieces`](crate::node::Node::reply_in_pieces).
+    Piece(Bytes),
     /// Done: the session is open.
     SessionOpened(SessionId),
     /// Done: the session is closed, or did not exist.

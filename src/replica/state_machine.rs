@@ -235,6 +235,16 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
+    /// Like [`query_or_share`](Self::query_or_share), but may return a [view](Answer::Pieces) of a reply
+    /// that would take too long to write at once. It is called in place of that method if the driver
+    /// [takes replies in pieces](crate::node::Node::reply_in_pieces).
+    ///
+    /// Members pass pieces to each other. So return views only from a [level](Self::LEVEL) on whose builds
+    /// all take them.
+    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
+        self.query_or_share(context, query, out).into()
+    }
+
     /// The estimated nanoseconds for applying `command` or answering it as a query, besides the
     /// cost of its bytes and its reply. The order of magnitude is enough. After [much
     /// work](super::Config::step_work), a step leaves the rest to the next one. Called before each
@@ -320,11 +330,39 @@ pub trait StateMachine: Sized + Send + 'static {
     }
 }
 
+/// Where the reply to a query is.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Answer {
+    /// It was appended to the buffer.
+    Appended,
+    /// These bytes are the reply.
+    Shared(Bytes),
+    /// The chunks of this view are the reply, as of the query. A node reads them between other work, as fast
+    /// as the client takes them, so each must be quick. A chunk may be empty. For the
+    /// [gateway](crate::gateway), each ends with a whole element of RESP3, or with the head of an aggregate.
+    Pieces(Box<dyn View>),
+}
+
+/// The result of [`StateMachine::query_or_share`].
+impl From<Option<Bytes>> for Answer {
+    #[inline]
+    fn from(shared: Option<Bytes>) -> Self {
+        shared.map_or(Self::Appended, Self::Shared)
+    }
+}
+
 /// An immutable view of a state. Dropping it may be slow, and happens on the thread that read it.
 pub trait View: Send + 'static {
     /// Appends the next chunk, of about `target` bytes, to `out`. Returns `false` if there was
     /// nothing more. [`Restorer::push`] gets the same bytes in chunks of any length.
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool;
+}
+
+impl fmt::Debug for dyn View {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("View")
+    }
 }
 
 /// Builds a state from chunks of any length.

@@ -1,16 +1,17 @@
 //! A small state machine for tests: a tape to which every command is appended.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{Context, RestoreError, Restorer, StateMachine, View};
+use super::{Answer, Context, RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
 
 /// A tape. A command is appended, and its reply is its position. The query `all` returns all items,
-/// each followed by a comma, and any other query their number. The command `alarm N` appends `rang
+/// each followed by a comma, `long` the same in pieces, and any other query their number. The command `alarm N` appends `rang
 /// N` when log time reaches `N`, unless there was a command `jam`. `toil N`, as a command or a query, counts as this much work.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tape {
@@ -76,7 +77,7 @@ impl StateMachine for Tape {
     }
 
     fn query(&self, _context: Context, query: &[u8], out: &mut Vec<u8>) {
-        if query != b"all" {
+        if query != b"all" && query != b"long" {
             out.extend_from_slice(format!("{}", self.items.len()).as_bytes());
             return;
         }
@@ -84,6 +85,12 @@ impl StateMachine for Tape {
             out.extend_from_slice(item);
             out.push(b',');
         }
+    }
+
+    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
+        let start = out.len();
+        self.query(context, query, out);
+        if query == b"long" { Answer::Pieces(Box::new(out.split_off(start))) } else { Answer::Appended }
     }
 
     fn view(&self) -> TapeView {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::apply::Effect;
 use super::pending::Applied;
-use super::{Actions, Outcome, Replica, StateMachine, Tag};
+use super::{Action, Actions, Answer, Outcome, Replica, StateMachine, Tag};
 use crate::raft::{Entries, Entry, EntryKind, Fault, LogId, Refusal};
 
 /// The number of commands or queries that the state machine may prefetch at once.
@@ -156,12 +156,20 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn answer(&mut self, tag: Tag, query: &Bytes, out: &mut Actions<S>) {
         self.done.reading = self.done.reading.saturating_add(self.machine.state.work(query));
         let start = self.replies.mark();
-        if (!S::is_script(query) || self.answer_script(query).is_none())
-            && let Some(shared) = self.machine.query(query, self.wall, self.replies.space())
-        {
-            self.done.read_bytes = self.done.read_bytes.saturating_add(shared.len());
-            self.replies.forget(start);
-            return self.replies.ended(tag, Outcome::Reply(shared));
+        if !S::is_script(query) || self.answer_script(query).is_none() {
+            match self.machine.query(query, self.wall, self.replies_in_pieces, self.replies.space()) {
+                Answer::Appended => {}
+                Answer::Shared(shared) => {
+                    self.done.read_bytes = self.done.read_bytes.saturating_add(shared.len());
+                    self.replies.forget(start);
+                    return self.replies.ended(tag, Outcome::Reply(shared));
+                }
+                Answer::Pieces(view) => {
+                    self.replies.forget(start);
+                    self.replies.flush(out);
+                    return out.push(Action::LongReply { tag, view });
+                }
+            }
         }
         let bytes = self.replies.mark().saturating_sub(start);
         self.done.read_bytes = self.done.read_bytes.saturating_add(bytes);

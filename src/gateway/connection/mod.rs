@@ -4,6 +4,7 @@
 //!  step          parses input, submits requests, writes replies in order, closes
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
+//!  pieces        takes a long reply from the node as the client reads
 //!  continuation  commands of several requests: edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
@@ -17,6 +18,7 @@ mod edit;
 mod listing;
 mod login;
 mod output;
+mod pieces;
 mod pipeline;
 mod queue;
 mod step;
@@ -248,6 +250,8 @@ pub struct Connection {
     answered: u64,
     /// Pending requests that consist of several commands.
     pipelines: pipeline::Pipelines,
+    /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
+    long: Option<Box<pieces::LongReplies>>,
 }
 
 impl Connection {

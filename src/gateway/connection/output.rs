@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::{Buf, Bytes};
 
+use crate::codec::resp::{ReplyError, downgrade_piece};
 use crate::gateway::reply::{Protocol, Reply};
 
 /// Capacity that an empty buffer keeps.
@@ -32,6 +33,15 @@ impl Output {
             Reply::Encoded(bytes) => self.share(&bytes),
             other => other.render(protocol, self.end()),
         }
+    }
+
+    /// Appends a piece of a long reply in the version `protocol`.
+    pub(super) fn add_piece(&mut self, piece: Bytes, protocol: Protocol) -> Result<(), ReplyError> {
+        match protocol {
+            Protocol::Resp2 => return downgrade_piece(&piece, self.end()),
+            Protocol::Resp3 => self.push(piece),
+        }
+        Ok(())
     }
 
     /// The buffer to append to.

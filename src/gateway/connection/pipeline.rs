@@ -118,7 +118,7 @@ impl Batch {
 
 /// Joined commands that were sent to the node.
 #[derive(Debug)]
-struct Sent {
+pub(super) struct Sent {
     /// The number of its first command, which is also that of the request.
     first: u64,
     /// The number of commands: the next ones from `first` on that wait for a reply of this kind.
@@ -138,7 +138,7 @@ impl Pipelines {
         self.0.front().is_some_and(|sent| sent.mode != Mode::Write)
     }
 
-    fn remove(&mut self, first: u64) -> Option<Sent> {
+    pub(super) fn remove(&mut self, first: u64) -> Option<Sent> {
         let at = self.0.iter().position(|sent| sent.first == first)?;
         let sent = self.0.remove(at);
         if self.0.is_empty() {
@@ -167,7 +167,7 @@ impl Connection {
         }
     }
 
-    fn send(&mut self, sent: Sent, step: &mut Step<'_>) {
+    pub(super) fn send(&mut self, sent: Sent, step: &mut Step<'_>) {
         if sent.len > 1 {
             self.pipelines.0.push_back(Sent { command: sent.command.clone(), ..sent });
         }
@@ -176,6 +176,9 @@ impl Connection {
 
     /// Handles the outcome of a request, which may answer several commands.
     pub(super) fn on_outcome(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
+        if self.is_about_pieces(number, &outcome) {
+            return self.on_piece(number, outcome, step);
+        }
         match (self.pipelines.remove(number), outcome) {
             (None, outcome) if self.continuations.is_empty() => {
                 self.on_reply(number, outcome, step.context.node)
@@ -202,15 +205,31 @@ impl Connection {
             sent.first = number.wrapping_add(1);
             answered += 1;
         }
+        if answered < sent.len
+            && let Some(rest) = self.unanswered(sent, answered, step)
+        {
+            self.send(rest, step);
+        }
+    }
+
+    /// The reads that have to be sent again after the first `answered` commands got their replies.
+    #[cold]
+    pub(super) fn unanswered(
+        &mut self,
+        mut sent: Sent,
+        answered: usize,
+        step: &mut Step<'_>,
+    ) -> Option<Sent> {
         sent.len -= answered;
-        let Some(first) = self.next_of(&sent).filter(|_| sent.len > 0) else { return };
+        let first = self.next_of(&sent).filter(|_| sent.len > 0)?;
         let may_continue = answered > 0 && sent.mode != Mode::Write;
         let rest = self.commands.joining.and_then(|joining| (joining.unanswered)(&sent.command, answered));
-        match rest.filter(|_| may_continue) {
-            Some(command) => self.send(Sent { first, command, ..sent }, step),
+        let Some(command) = rest.filter(|_| may_continue) else {
             // The reply has too few parts, so the outcome of the other commands is unknown.
-            None => self.on_end(&sent, &Outcome::Undetermined, step),
-        }
+            self.on_end(&sent, &Outcome::Undetermined, step);
+            return None;
+        };
+        Some(Sent { first, command, ..sent })
     }
 
     /// Gives all commands the same outcome.

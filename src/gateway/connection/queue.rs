@@ -2,6 +2,8 @@
 
 use alloc::collections::VecDeque;
 
+use bytes::Bytes;
+
 use super::Kind;
 use crate::gateway::process::CommandStats;
 use crate::gateway::reply::{Protocol, Reply};
@@ -155,9 +157,24 @@ impl Queue {
         usize::try_from(number.checked_sub(self.first)?).ok()
     }
 
+    /// The number and the protocol of the first command, if its reply comes in pieces.
+    pub(super) fn first_in_pieces(&self) -> Option<(u64, Protocol)> {
+        let place = self.places.front()?;
+        matches!(place.reply, Some(Reply::InPieces)).then_some((self.first, place.protocol))
+    }
+
+    /// The output has all pieces of the first reply.
+    pub(super) fn end_pieces(&mut self) {
+        if let Some(place) = self.places.front_mut() {
+            place.reply = Some(Reply::Encoded(Bytes::new()));
+        }
+    }
+
     /// Removes and returns the first reply, if it is there.
     pub(super) fn pop(&mut self) -> Option<(Protocol, Stamp, Reply)> {
-        self.places.front()?.reply.as_ref()?;
+        if matches!(self.places.front()?.reply, None | Some(Reply::InPieces)) {
+            return None;
+        }
         let Place { protocol, stamp, reply, .. } = self.places.pop_front()?;
         let reply = reply?;
         self.first = self.first.wrapping_add(1);
@@ -184,8 +201,6 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
 
     fn reply(text: &'static str) -> Reply {

@@ -94,6 +94,7 @@ impl Connection {
             lists: VecDeque::new(),
             answered: 0,
             pipelines: Pipelines::default(),
+            long: None,
         }
     }
 
@@ -106,7 +107,10 @@ impl Connection {
             Event::InputEnded => self.end_input(),
             Event::Reply { number, outcome } => self.on_outcome(number, outcome, step),
             Event::Clients(lines) => self.on_clients(&lines),
+            Event::Wake if self.is_stalled(step.now) => self.close(step),
             Event::Wake => self.on_wake(step.now),
+            // A long reply may take any time.
+            Event::Kill if self.long.is_some() => self.close(step),
             Event::Kill => self.close_after_replies(),
         }
         if self.login.is_outdated(&step.context.process.access) {
@@ -129,11 +133,12 @@ impl Connection {
         }
     }
 
-    fn close(&mut self, step: &mut Step<'_>) {
+    pub(super) fn close(&mut self, step: &mut Step<'_>) {
         self.phase = Phase::Closed;
         self.held = None;
         self.queue = Queue::default();
         self.pipelines = Pipelines::default();
+        self.long = None;
         step.out.push(Action::Close);
     }
 
@@ -152,6 +157,9 @@ impl Connection {
             self.end_refusal();
             if self.phase == Phase::Closed {
                 return;
+            }
+            if self.long.is_some() {
+                return self.ask_for_piece(step);
             }
             if self.held.is_some() {
                 if self.release(step) {
@@ -391,13 +399,14 @@ impl Connection {
         if self.phase != Phase::Open || self.input_ended || self.has_much_output() {
             return false;
         }
-        let waits = self.held.is_some() || self.is_blocked || self.is_full();
+        let waits = self.held.is_some() || self.long.is_some() || self.is_blocked || self.is_full();
         !waits || self.input.filled().len() < CHUNK
     }
 
     pub(super) fn deadline(&self) -> Option<Micros> {
         match self.phase {
             Phase::Closed => return None,
+            _ if self.long.is_some() => return self.wake_for_piece(),
             Phase::Closing => {}
             // Input that waited for the output is parsed at once.
             Phase::Open if self.is_runnable() => return Some(0),

@@ -260,6 +260,7 @@ impl Cluster {
             | Action::ClockCorrected(_)
             | Action::HandingOver { .. }
             | Action::CheckSnapshot { .. } => {}
+            Action::LongReply { .. } => panic!("node {id} was not asked for pieces"),
             Action::Halt(fault) => panic!("node {id} halted: {fault}"),
         }
     }

@@ -191,6 +191,8 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::Amend(_)
             | Request::Barrier
             | Request::ReadIndex
+            | Request::NextPiece
+            | Request::DropPieces
             | Request::Owned(_) => {}
         }
         out.into()

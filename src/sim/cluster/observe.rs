@@ -144,6 +144,8 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::Amend(amendment) => ("amend", amendment),
         Request::Barrier => ("barrier", b""),
         Request::ReadIndex => ("read-index", b""),
+        Request::NextPiece => ("next-piece", b""),
+        Request::DropPieces => ("drop-pieces", b""),
         Request::Owned(owned) => return request_in_words(&owned.request),
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),

@@ -139,6 +139,7 @@ impl Server {
                 self.catalog.amend(LogId::new(1, self.applied), self.process.version, amendment, &mut out)
             }
             Request::Barrier => return Outcome::Applied(1),
+            Request::NextPiece | Request::DropPieces => return Outcome::Undetermined,
             Request::OpenSession { .. } => return Outcome::SessionOpened(1),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
             Request::Reconfigure(_) => return Outcome::Reconfigured(1),

@@ -168,6 +168,8 @@ impl<'a, M: Model> Sweep<'a, M> {
                 | Request::Amend(_)
                 | Request::Barrier
                 | Request::ReadIndex
+                | Request::NextPiece
+                | Request::DropPieces
                 | Request::Owned(_),
             )
             | None => {}

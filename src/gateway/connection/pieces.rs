@@ -1,0 +1,99 @@
+//! Long replies, which the node has as views and gives in pieces.
+//!
+//! A connection asks for one piece at a time: of the reply that is next in order, and only while its
+//! output has space. So a client that does not read holds views and no bytes. The connection starts no
+//! command until these replies are complete.
+//!
+//! RESP cannot end a reply halfway with an error. If a piece is lost, the connection closes.
+
+use super::pipeline::Sent;
+use super::{Connection, Step};
+use crate::replica::{Outcome, Request};
+use crate::time::{Micros, Now};
+
+/// A client that reads nothing of a long reply for this long is closed, because a view keeps old data in
+/// memory. Microseconds.
+const STALLED: Micros = 60_000_000;
+
+/// The incomplete long replies of a connection.
+#[derive(Debug, Default)]
+pub(super) struct LongReplies {
+    count: usize,
+    /// Whether a request for a piece of the first one is pending.
+    is_asked: bool,
+    /// The reads that were joined behind the last one. They are sent again after it, or their replies would
+    /// pile up.
+    rest: Option<Sent>,
+}
+
+impl Connection {
+    /// Whether this outcome begins, continues or ends a long reply.
+    #[inline]
+    pub(super) fn is_about_pieces(&self, number: u64, outcome: &Outcome) -> bool {
+        matches!(outcome, Outcome::Piece(_))
+            || (self.long.is_some() && self.queue.first_in_pieces().is_some_and(|(first, _)| first == number))
+    }
+
+    #[cold]
+    pub(super) fn on_piece(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
+        let Some((_, protocol)) = self.queue.first_in_pieces().filter(|(first, _)| *first == number) else {
+            return self.begin_pieces(number, outcome, step);
+        };
+        let is_last = matches!(outcome, Outcome::Reply(_));
+        let (Outcome::Piece(piece) | Outcome::Reply(piece)) = outcome else { return self.close(step) };
+        if self.output.add_piece(piece, protocol).is_err() {
+            return self.close(step);
+        }
+        let Some(long) = &mut self.long else { return };
+        long.is_asked = false;
+        if is_last {
+            long.count -= 1;
+            self.queue.end_pieces();
+            if let Some(rest) = self.long.take_if(|long| long.count == 0).and_then(|long| long.rest) {
+                self.send(rest, step);
+            }
+        }
+    }
+
+    /// A read was answered with a view. Of joined reads, that is the reply to the first one.
+    fn begin_pieces(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
+        if self.queue.waiting(number).is_none() {
+            return;
+        }
+        self.on_reply(number, outcome, step.context.node);
+        let rest = self.pipelines.remove(number).and_then(|sent| self.unanswered(sent, 1, step));
+        let long = self.long.get_or_insert_default();
+        long.count += 1;
+        long.rest = long.rest.take().or(rest);
+    }
+
+    /// The reply of which the output can take a piece.
+    fn wanted_piece(&self) -> Option<u64> {
+        self.long.as_ref().filter(|long| !long.is_asked && self.output.len() < self.output_limit)?;
+        self.queue.first_in_pieces().map(|(number, _)| number)
+    }
+
+    #[cold]
+    pub(super) fn ask_for_piece(&mut self, step: &mut Step<'_>) {
+        if let Some((number, long)) = self.wanted_piece().zip(self.long.as_mut()) {
+            long.is_asked = true;
+            self.send_request(number, Request::NextPiece, step);
+        }
+    }
+
+    /// The wake-up time during a long reply: at once after the client has made space.
+    #[cold]
+    pub(super) fn wake_for_piece(&self) -> Option<Micros> {
+        self.wanted_piece().map(|_| 0).or(self.stalls_at())
+    }
+
+    fn stalls_at(&self) -> Option<Micros> {
+        (self.long.is_some() && self.output.len() >= self.output_limit)
+            .then(|| self.client.last_activity.saturating_add(STALLED))
+    }
+
+    /// Whether the client has stopped reading a long reply.
+    pub(super) fn is_stalled(&self, now: Now) -> bool {
+        self.stalls_at().is_some_and(|at| at <= now.mono)
+    }
+}

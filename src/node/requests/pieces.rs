@@ -1,0 +1,201 @@
+//! Replies that are too long for one step. The node that answered the read keeps a view of the reply,
+//! and reads a piece of it whenever the client's connection asks for one. So no node holds more of a reply
+//! than its client is about to take. A follower that has forwarded the read also forwards these requests.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+use bytes::Bytes;
+
+use super::{From, Sent};
+use crate::codec::forward::{Answered, Forwarded};
+use crate::node::{Action, Actions, Garbage, LinkId, Node, RequestId};
+use crate::replica::{Outcome, Refused, Request, StateMachine, Tag, View};
+use crate::time::Micros;
+
+/// A piece has about this many bytes.
+const PIECE: usize = 128 << 10;
+
+/// The most pieces that one step reads, for all clients together.
+const PIECES_PER_STEP: usize = 2;
+
+/// The long replies that have begun.
+#[derive(Debug, Default)]
+pub(in crate::node) struct LongReplies {
+    views: BTreeMap<Reader, Box<dyn View>>,
+    /// The readers that wait for a piece, in the order in which they asked.
+    asked: VecDeque<Reader>,
+    /// Forwarded reads whose views are at the other end of a link, with their ids there.
+    at_peers: BTreeMap<RequestId, (LinkId, u64)>,
+}
+
+/// The read that a view answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Reader {
+    Client(RequestId),
+    Peer(LinkId, u64),
+}
+
+impl LongReplies {
+    /// The number of requests that wait for a piece of this node.
+    #[inline]
+    pub(in crate::node) fn asked(&self) -> usize {
+        self.asked.len()
+    }
+
+    #[inline]
+    pub(in crate::node) fn is_any_at_peers(&self) -> bool {
+        !self.at_peers.is_empty()
+    }
+
+    fn discard<S: StateMachine>(&mut self, readers: RangeInclusive<Reader>, out: &mut Actions<S>) {
+        while let Some((&reader, _)) = self.views.range(readers.clone()).next()
+            && let Some(view) = self.views.remove(&reader)
+        {
+            discard(view, out);
+        }
+    }
+}
+
+/// A view may be the last owner of much data.
+fn discard<S: StateMachine>(view: Box<dyn View>, out: &mut Actions<S>) {
+    out.push(Action::Discard(Garbage::Leftovers(Box::new(view))));
+}
+
+impl<S: StateMachine> Node<S> {
+    /// The replica has answered a read with a view.
+    #[cold]
+    pub(in crate::node) fn begin_pieces(&mut self, tag: Tag, view: Box<dyn View>, out: &mut Actions<S>) {
+        let reader = self.requests.local.get(tag).and_then(|origin| match origin.from {
+            From::Client(id) => Some(Reader::Client(id)),
+            From::Peer { link, id, .. } => self.links.peer_of(link).map(|_| Reader::Peer(link, id)),
+        });
+        let unused = match reader {
+            Some(reader) => self.requests.long.views.insert(reader, view),
+            None => Some(view),
+        };
+        if let Some(view) = unused {
+            discard(view, out);
+        }
+        self.finish(tag, Outcome::Piece(Bytes::new()), out);
+    }
+
+    /// A client asks for the next piece.
+    #[cold]
+    pub(super) fn ask_for_piece(
+        &mut self,
+        id: RequestId,
+        epoch: u32,
+        deadline: Micros,
+        out: &mut Actions<S>,
+    ) {
+        let Some(&(link, theirs)) = self.requests.long.at_peers.get(&id) else {
+            return self.requests.long.asked.push_back(Reader::Client(id));
+        };
+        // As with a write, no other node can answer it.
+        let sent = Sent { id, epoch, deadline, link, term: self.term, read: None };
+        let request = self.forward_as(theirs, sent, Request::NextPiece);
+        self.send_forwards(link, self.term, vec![request], out);
+    }
+
+    /// A peer asks for the next piece, or gives the reply up.
+    #[cold]
+    pub(in crate::node) fn continue_for_peer(
+        &mut self,
+        link: LinkId,
+        id: u64,
+        request: &Request,
+        out: &mut Actions<S>,
+    ) {
+        let reader = Reader::Peer(link, id);
+        match request {
+            Request::NextPiece => self.requests.long.asked.push_back(reader),
+            _ => self.requests.long.discard(reader..=reader, out),
+        }
+    }
+
+    /// Reads this step's share of pieces. The others follow with the next wake-up.
+    #[cold]
+    pub(in crate::node) fn read_pieces(&mut self, out: &mut Actions<S>) {
+        for _ in 0..PIECES_PER_STEP {
+            let long = &mut self.requests.long;
+            let Some(reader) = long.asked.pop_front() else { return };
+            let mut piece = Vec::new();
+            let outcome = match long.views.get_mut(&reader).map(|view| view.read(PIECE, &mut piece)) {
+                Some(true) => Outcome::Piece(piece.into()),
+                Some(false) => {
+                    long.discard(reader..=reader, out);
+                    Outcome::Reply(piece.into())
+                }
+                None => Outcome::Undetermined,
+            };
+            self.give_piece(reader, outcome, out);
+        }
+        if self.requests.long.asked() > 0 {
+            self.requests.wake_by(self.now.mono);
+        }
+    }
+
+    fn give_piece(&mut self, reader: Reader, outcome: Outcome, out: &mut Actions<S>) {
+        match reader {
+            Reader::Client(request) => out.push(Action::Reply { request, outcome }),
+            Reader::Peer(link, id) => {
+                self.requests.answers.entry(link).or_default().push(Answered { id, outcome })
+            }
+        }
+    }
+
+    /// Refuses all requests for pieces, because this node stops.
+    pub(super) fn refuse_pieces(&mut self, out: &mut Actions<S>) {
+        while let Some(reader) = self.requests.long.asked.pop_front() {
+            self.give_piece(reader, Outcome::Refused(Refused::Stopping), out);
+        }
+    }
+
+    /// Notes where a view is, from a peer's answer to the forwarded request `theirs`.
+    #[cold]
+    pub(in crate::node) fn follow_pieces(
+        &mut self,
+        link: LinkId,
+        theirs: u64,
+        outcome: &mut Outcome,
+        out: &mut Actions<S>,
+    ) {
+        let waiting = self.requests.sent.get(&theirs).filter(|sent| sent.link == link).map(|sent| sent.id);
+        let long = &mut self.requests.long;
+        match (&outcome, waiting) {
+            (Outcome::Piece(_), Some(id)) if self.startup.replies_in_pieces => {
+                _ = long.at_peers.insert(id, (link, theirs))
+            }
+            (Outcome::Piece(_), _) => {
+                *outcome = Outcome::Undetermined;
+                self.drop_at_peer(link, theirs, out);
+            }
+            (Outcome::Reply(_), Some(id)) => _ = long.at_peers.remove(&id),
+            _ => {}
+        }
+    }
+
+    /// Gives up the long replies to these reads of a client.
+    pub(in crate::node) fn drop_pieces(&mut self, ids: RangeInclusive<RequestId>, out: &mut Actions<S>) {
+        self.requests.long.discard(Reader::Client(*ids.start())..=Reader::Client(*ids.end()), out);
+        while let Some((&id, &(link, theirs))) = self.requests.long.at_peers.range(ids.clone()).next() {
+            self.requests.long.at_peers.remove(&id);
+            self.drop_at_peer(link, theirs, out);
+        }
+    }
+
+    fn drop_at_peer(&mut self, link: LinkId, id: u64, out: &mut Actions<S>) {
+        let request = Forwarded { id, connection: 0, epoch: 0, budget: 0, request: Request::DropPieces };
+        self.send_forwards(link, self.term, vec![request], out);
+    }
+
+    /// Gives up the long replies that travel on a lost link, in either direction.
+    pub(in crate::node) fn drop_pieces_of_link(&mut self, link: LinkId, out: &mut Actions<S>) {
+        self.requests.long.discard(Reader::Peer(link, 0)..=Reader::Peer(link, u64::MAX), out);
+        self.requests.long.at_peers.retain(|_, (other, _)| *other != link);
+    }
+}
