@@ -7,6 +7,7 @@ mod control;
 mod course;
 mod fuzz;
 mod membership;
+mod pieces;
 mod pipelines;
 mod subscribers;
 mod table;

@@ -3,6 +3,7 @@
 mod chaos;
 mod disks;
 mod membership;
+mod pieces;
 mod promises;
 mod reads;
 mod snapshots;

@@ -1,5 +1,6 @@
 //! A driver in memory: nodes on disks of vectors, connections that are queues, a clock that jumps to the next wake-up.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
@@ -14,7 +15,7 @@ use crate::codec::peer::PeerMessage;
 use crate::node::{Action, Actions, Addresses, Config, Event, Fault, Job, LinkId, Node, Phase, RequestId};
 use crate::raft::{self, DiskId, NodeId, Role};
 use crate::replica::testing::Tape;
-use crate::replica::{Outcome, Request};
+use crate::replica::{Garbage, Outcome, Request, View};
 use crate::rng::Rng;
 use crate::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 use crate::time::{Micros, Now};
@@ -127,6 +128,10 @@ pub(super) struct Machine {
     pub(super) stopped: bool,
     pub(super) notes: Vec<String>,
     pub(super) dismissed: Vec<u64>,
+    /// Whether its driver asks for replies in pieces when it starts.
+    pub(super) takes_pieces: bool,
+    /// The views of long replies that it was given to drop.
+    pub(super) discarded_views: usize,
     /// The log lane does not move while this is set.
     pub(super) disk_stalls: bool,
     /// A write of the log has found no space, and is repeated.
@@ -230,6 +235,9 @@ impl World {
         let mut node = Node::new(machine.config.clone(), now, &mut out).expect("the settings work");
         // As in a server.
         node.set_thrifty(true);
+        if machine.takes_pieces {
+            node.reply_in_pieces();
+        }
         machine.node = Some(node);
         self.perform(id, out);
     }
@@ -428,6 +436,9 @@ impl World {
                 Action::Note(note) | Action::Warn(note) => self.machine(id).notes.push(note.0),
                 Action::Stopped => self.machine(id).stopped = true,
                 Action::Halt(fault) => self.machine(id).halted = Some(fault),
+                Action::Discard(Garbage::Leftovers(it)) if it.is::<Box<dyn View>>() => {
+                    self.machine(id).discarded_views += 1;
+                }
                 Action::Discard(_) => {}
             }
         }
@@ -528,6 +539,8 @@ impl Machine {
             stopped: false,
             notes: Vec::new(),
             dismissed: Vec::new(),
+            takes_pieces: true,
+            discarded_views: 0,
             disk_stalls: false,
             log_waits: false,
             jobs_stall: false,
