@@ -160,7 +160,8 @@ impl<T> Pending<T> {
         (self.convert)(waited.unwrap_or_else(PoisonError::into_inner).0.answer.take()?).ok()
     }
 
-    /// Waits for the result. It comes after the request timeout at the latest.
+    /// Waits for the result. It comes after the request timeout at the latest, but a long reply takes
+    /// as long as its pieces do.
     ///
     /// # Errors
     ///
@@ -207,6 +208,8 @@ struct State {
 /// What comes of an order.
 enum Answer {
     Outcome(Outcome),
+    /// A long reply. The caller's thread joins it.
+    Pieces(Vec<Bytes>),
     Facts(Box<Facts>),
     /// The command cannot be sent, for this reason.
     Impossible(String),
@@ -258,13 +261,14 @@ fn none<T>(answer: Answer) -> Result<T, CallError> {
     Err(match answer {
         Answer::Impossible(why) => CallError::NotDone(why),
         Answer::Gone => CallError::NotDone("the node has ended".into()),
-        Answer::Lost | Answer::Outcome(_) | Answer::Facts(_) => CallError::NotKnown,
+        Answer::Lost | Answer::Outcome(_) | Answer::Pieces(_) | Answer::Facts(_) => CallError::NotKnown,
     })
 }
 
 fn outcome(answer: Answer) -> Result<Outcome, CallError> {
     match answer {
         Answer::Outcome(outcome) => Ok(outcome),
+        Answer::Pieces(pieces) => Ok(Outcome::Reply(pieces.concat().into())),
         other => none(other),
     }
 }
@@ -349,6 +353,8 @@ struct Call {
     level: u64,
     /// Until when it may be tried again.
     until: Micros,
+    /// What has arrived of a long reply.
+    pieces: Vec<Bytes>,
     slot: Sender,
 }
 
@@ -394,7 +400,12 @@ impl Calls {
                 Order::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
                 Order::Request { request, level: needs, slot } => {
                     let until = now.saturating_add(patience);
-                    self.send(now, level, Call { request, level: needs, until, slot }, events);
+                    self.send(
+                        now,
+                        level,
+                        Call { request, level: needs, until, pieces: Vec::new(), slot },
+                        events,
+                    );
                 }
             }
         }
@@ -428,16 +439,31 @@ impl Calls {
         events: &mut Vec<Event<S>>,
     ) {
         let connection = request.connection;
+        if let (Outcome::Piece(piece), Some(call)) = (&outcome, self.under_way.get_mut(&connection)) {
+            call.pieces.push(piece.clone());
+            return events.push(Event::Request {
+                id: request,
+                epoch: 0,
+                deadline: None,
+                request: Request::NextPiece,
+            });
+        }
         events.push(Event::ConnectionClosed { connection });
         let Some(call) = self.under_way.get_mut(&connection) else { return };
         let is_over = now.saturating_add(PAUSE) >= call.until;
-        if may_help(&call.request, &outcome) && !is_over {
+        if may_help(&call.request, &outcome) && !is_over && call.pieces.is_empty() {
             // It was certainly not done.
             call.slot.otherwise = Answer::Gone;
             self.again.push(connection);
             self.again_at.get_or_insert(now.saturating_add(PAUSE));
-        } else if let Some(call) = self.under_way.remove(&connection) {
-            call.slot.fill(Answer::Outcome(outcome));
+        } else if let Some(Call { mut pieces, slot, .. }) = self.under_way.remove(&connection) {
+            slot.fill(match outcome {
+                Outcome::Reply(last) if !pieces.is_empty() => {
+                    pieces.push(last);
+                    Answer::Pieces(pieces)
+                }
+                outcome => Answer::Outcome(outcome),
+            });
         }
     }
 

@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate::gateway::{SlowCommand, SlowLog};
-use quorate::replica::{Context, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage};
+use quorate::replica::{
+    Answer, Context, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage,
+};
 use quorate::time::Millis;
 
 use crate::os::clock::micros;
@@ -125,6 +127,13 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         let shared = self.state.query_or_share(context, query, out);
         self.note(query, start);
         shared
+    }
+
+    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
+        let start = self.start();
+        let answer = self.state.query_in_pieces(context, query, out);
+        self.note(query, start);
+        answer
     }
 
     fn next_deadline(&self) -> Option<Millis> {

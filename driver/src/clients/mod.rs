@@ -302,7 +302,13 @@ impl Clients {
         events: &mut Vec<node::Event<S>>,
     ) {
         let key = request.connection;
-        let Some(client) = self.clients.get_mut(key) else { return };
+        let Some(client) = self.clients.get_mut(key) else {
+            if matches!(outcome, Outcome::Piece(_)) {
+                // The node made this view after the connection was closed.
+                events.push(node::Event::ConnectionClosed { connection: key });
+            }
+            return;
+        };
         let event = gateway::Event::Reply { number: request.number, outcome };
         client.connection.step(now, event, context, &mut self.actions);
         if !self.actions.is_empty() {

@@ -121,6 +121,7 @@ where
         let log_bytes = setup.node.snapshot_log_bytes;
         let runner = super::scripts::runner(setup.node.raft.election_timeout, &setup.gateway);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
+        node.reply_in_pieces();
         if let Some(runner) = runner {
             node.run_scripts(runner);
         }
