@@ -17,6 +17,9 @@ use crate::time::Micros;
 /// Bytes that are read at a time.
 const CHUNK: usize = 16 * 1024;
 
+/// A longer reply has no timeout while its bytes keep arriving.
+const LONG_REPLY: usize = 16 << 20;
+
 /// A connection that is open or is being opened.
 #[derive(Debug)]
 struct Link {
@@ -193,6 +196,9 @@ impl Clerk {
     fn on_bytes(&mut self, now: Micros, link: LinkId, bytes: Bytes, out: &mut Vec<Action>) {
         let Some(current) = self.link.as_mut().filter(|current| current.id == link) else { return };
         current.input.give(bytes);
+        if current.input.filled().len() > LONG_REPLY {
+            current.expected.iter_mut().for_each(|(_, since)| *since = now);
+        }
         self.take_replies(now, link, out);
     }
 

@@ -75,7 +75,8 @@ pub struct Config {
     /// The longest time in which a connection has to open.
     pub connect_timeout: Micros,
     /// The clerk closes a connection if a reply takes longer than this. Must be longer than the
-    /// servers' own request timeout, so that they can still answer `UNDETERMINED`.
+    /// servers' own request timeout, so that they can still answer `UNDETERMINED`. Once more than 16 MiB of
+    /// a reply have arrived, it counts from the last bytes.
     pub reply_timeout: Micros,
     /// The first pause before a retry. It doubles with each failure.
     pub backoff_min: Micros,
@@ -102,7 +103,7 @@ impl Config {
             backoff_min: 10_000,
             backoff_max: 1_000_000,
             max_calls: 1024,
-            max_reply: 64 << 20,
+            max_reply: 1 << 30,
         }
     }
 }

@@ -607,3 +607,17 @@ fn whatever_the_servers_do_each_write_runs_at_most_once() {
     }
     assert!(lost > 0, "the servers did nothing bad");
 }
+
+#[test]
+fn a_long_reply_has_no_timeout_while_it_arrives() {
+    let mut s = Script::new(false);
+    let call = s.read("LRANGE k 0 -1");
+    s.connect();
+    assert_eq!(s.asked(), "LRANGE k 0 -1");
+    let long = "x".repeat(17 << 20);
+    for part in [&format!("*3\r\n${}\r\n{long}", long.len()), ":1", ":2"] {
+        s.now += 4_000_000;
+        s.reply(part);
+    }
+    assert!(matches!(&s.ended()[..], [(id, Ok(Value::Array(all)))] if *id == call && all.len() == 3));
+}

@@ -23,8 +23,8 @@ const CHUNK: usize = 16 << 10;
 /// The longest wait without looking at the clock.
 const MAX_WAIT: Duration = Duration::from_millis(500);
 
-/// Longest reply.
-const MAX_REPLY: usize = 64 << 20;
+/// Only memory and time limit a reply. The buffer grows with the bytes that arrive.
+const MAX_REPLY: usize = usize::MAX;
 
 /// A connection to one node. It sends a request and waits for the reply.
 #[derive(Debug)]
@@ -111,7 +111,7 @@ impl Client {
     /// The operating system has no random numbers, which the clerk needs for a unique name.
     pub fn new(nodes: Vec<String>, timeout: Duration) -> io::Result<Self> {
         let mut config = Config::new(nodes, random_u128()?);
-        config.call_timeout = micros(timeout);
+        (config.call_timeout, config.max_reply) = (micros(timeout), MAX_REPLY);
         Ok(Self {
             connect_timeout: Duration::from_micros(config.connect_timeout),
             clerk: Clerk::new(config),
