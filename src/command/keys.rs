@@ -79,6 +79,8 @@ impl KeyAccess {
     pub const RW_UPDATE: Self = Self::of("RW update", false, true);
     /// Adds to the value, and reveals nothing of it.
     pub const RW_INSERT: Self = Self::of("RW insert", false, true);
+    /// Removes a part of the value, and reveals nothing of it.
+    pub const RW_DELETE: Self = Self::of("RW delete", false, true);
     /// Changes the value, and reveals it.
     pub const RW_ACCESS_UPDATE: Self = Self::of("RW access update", true, true);
     /// Removes the value or a part of it, and reveals it.
