@@ -1,0 +1,164 @@
+//! The packed form of an element, which all types share.
+//!
+//! ```text
+//! element = varint(name length · 4 + has value · 2 + has score) · name · value? · score?
+//! value   = varint(length) · bytes
+//! score   = length u8 · a zigzag integer of 1 to 7 bytes, or the 8 bytes of a float     (little-endian)
+//! ```
+//!
+//! An empty value and a score of 0 take no bytes.
+
+use alloc::vec::Vec;
+
+use crate::kv::limits::MAX_VALUE;
+
+const HAS_SCORE: usize = 1;
+const HAS_VALUE: usize = 2;
+
+/// The longest packed element, in bytes.
+pub(super) const MAX_ELEMENT: usize = 2 * MAX_VALUE + 32;
+
+/// An element of a list, a member of a set or a sorted set, or a field of a hash.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub(crate) struct Element<'a> {
+    pub(crate) name: &'a [u8],
+    /// The value of a field.
+    pub(crate) value: &'a [u8],
+    /// The score in a sorted set. A hash keeps the field's deadline here.
+    pub(crate) score: f64,
+}
+
+impl<'a> Element<'a> {
+    pub(crate) const fn named(name: &'a [u8]) -> Self {
+        Self::scored(name, 0.0)
+    }
+
+    pub(crate) const fn scored(name: &'a [u8], score: f64) -> Self {
+        Self { name, value: &[], score }
+    }
+
+    #[inline]
+    pub(super) fn pack(self, out: &mut Vec<u8>) {
+        let (has_value, has_score) = (!self.value.is_empty(), self.score.to_bits() != 0);
+        pack_length(self.name.len() << 2 | usize::from(has_value) << 1 | usize::from(has_score), out);
+        out.extend_from_slice(self.name);
+        if has_value {
+            pack_length(self.value.len(), out);
+            out.extend_from_slice(self.value);
+        }
+        if has_score {
+            let integer = self.score as i64;
+            let zigzag = (integer << 1 ^ integer >> 63) as u64;
+            let (number, len) = match integer as f64 == self.score && (1..1 << 56).contains(&zigzag) {
+                true => (zigzag, 8 - zigzag.leading_zeros() as usize / 8),
+                false => (self.score.to_bits(), 8),
+            };
+            out.push(len as u8);
+            out.extend_from_slice(&number.to_le_bytes()[..len]);
+        }
+    }
+}
+
+fn pack_length(mut length: usize, out: &mut Vec<u8>) {
+    while length >= 0x80 {
+        out.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    out.push(length as u8);
+}
+
+#[inline(always)]
+fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    match bytes {
+        [short @ ..0x80, rest @ ..] => Some((usize::from(*short), rest)),
+        _ => {
+            let last = bytes.iter().take(4).position(|byte| *byte < 0x80)?;
+            let (digits, rest) = bytes.split_at(last + 1);
+            Some((digits.iter().rev().fold(0, |sum, byte| sum << 7 | usize::from(byte & 0x7f)), rest))
+        }
+    }
+}
+
+#[inline(always)]
+fn score(bytes: &[u8]) -> f64 {
+    if let Some(bits) = bytes.first_chunk() {
+        return f64::from_le_bytes(*bits);
+    }
+    let zigzag = bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    ((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)) as f64
+}
+
+/// Unpacks the elements in these bytes. Ends at bytes that are no element.
+#[derive(Clone, Default)]
+pub(super) struct Elements<'a>(pub(super) &'a [u8]);
+
+impl Elements<'_> {
+    /// The number of elements in untrusted bytes, or `None` if they are malformed.
+    pub(super) fn verify(bytes: &[u8]) -> Option<usize> {
+        let mut elements = Elements(bytes);
+        let is_valid = |it: Element<'_>| it.name.len().max(it.value.len()) <= MAX_VALUE && !it.score.is_nan();
+        let len = elements.try_fold(0, |len, element| is_valid(element).then_some(len + 1))?;
+        elements.0.is_empty().then_some(len)
+    }
+}
+
+impl<'a> Iterator for Elements<'a> {
+    type Item = Element<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Element<'a>> {
+        let (head, rest) = length(self.0)?;
+        let (name, mut rest) = rest.split_at_checked(head >> 2)?;
+        let mut element = Element::named(name);
+        if head & HAS_VALUE != 0 {
+            let (len, behind) = length(rest)?;
+            (element.value, rest) = behind.split_at_checked(len)?;
+        }
+        if head & HAS_SCORE != 0 {
+            let (&len, behind) = rest.split_first()?;
+            let (bytes, behind) = behind.split_at_checked(len.into())?;
+            (element.score, rest) = (score(bytes), behind);
+        }
+        self.0 = rest;
+        Some(element)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn packed(element: Element<'_>) -> Vec<u8> {
+        let mut out = Vec::new();
+        element.pack(&mut out);
+        out
+    }
+
+    #[test]
+    fn every_score_comes_back_to_the_bit() {
+        let edge = (1_u64 << 55) as f64;
+        for score in [0.0, 1.0, 127.0, 128.0, 0.1, 1.7e12, edge, edge - 4.0, 9.3e18, 5e-324, f64::INFINITY] {
+            for score in [score, -score] {
+                let bytes = packed(Element::scored(b"m", score));
+                assert_eq!(Elements(&bytes).next().unwrap().score.to_bits(), score.to_bits());
+            }
+        }
+    }
+
+    #[test]
+    fn unused_parts_take_no_bytes() {
+        assert_eq!(packed(Element::named(b"ab")), b"\x08ab");
+        assert_eq!(packed(Element { name: b"f", value: b"v", score: -300.0 }), b"\x07f\x01v\x02\x57\x02");
+    }
+
+    #[test]
+    fn the_longest_element_comes_back_and_a_cut_one_is_malformed() {
+        let long = alloc::vec![7; MAX_VALUE];
+        let element = Element { name: &long, value: &long, score: 0.5 };
+        let bytes = packed(element);
+        assert!(Elements(&bytes).eq([element]) && bytes.len() <= MAX_ELEMENT);
+        assert_eq!(Elements::verify(&bytes), Some(1));
+        assert_eq!(Elements::verify(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(Elements::verify(&packed(Element::scored(b"", f64::NAN))), None);
+    }
+}
