@@ -1,0 +1,224 @@
+//! Finds and walks the elements of a sequence, whether it is packed in a record or in a rope.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::element::{Element, Elements};
+use super::order::score_bound;
+use super::rope::{Leaf, Node, Rope};
+
+/// A page of a scan ends with the leaf that brings it to this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+
+#[derive(Clone, Copy)]
+pub(super) enum Leaves<'a> {
+    /// The packed elements of a small collection, and their number.
+    One(&'a [u8], usize),
+    Many(&'a Rope),
+}
+
+/// Some neighbours in a leaf, or the gap between two.
+#[derive(Clone)]
+pub(super) struct Spot<'a> {
+    pub(super) leaf: Leaf<'a>,
+    pub(super) bytes: Range<usize>,
+    /// The rank of the first of them, and their number.
+    pub(super) rank: usize,
+    pub(super) len: usize,
+}
+
+impl<'a> Spot<'a> {
+    /// The elements from here to the end of the leaf.
+    pub(super) fn onward(&self) -> Elements<'a> {
+        Elements(&self.leaf.bytes[self.bytes.start..])
+    }
+
+    /// The gap in front of it.
+    pub(super) const fn before(self) -> Self {
+        Self { bytes: self.bytes.start..self.bytes.start, len: 0, ..self }
+    }
+}
+
+impl<'a> Leaf<'a> {
+    pub(super) const fn elements(self) -> Elements<'a> {
+        Elements(self.bytes)
+    }
+
+    /// The first element that `is_it`, or the gap at the end.
+    #[inline(always)]
+    pub(super) fn find(self, mut is_it: impl FnMut(Element<'a>) -> bool) -> Spot<'a> {
+        let (mut elements, mut rank, size) = (self.elements(), self.start, self.bytes.len());
+        loop {
+            let start = size - elements.0.len();
+            match elements.next() {
+                None => return Spot { leaf: self, bytes: size..size, rank, len: 0 },
+                Some(element) if is_it(element) => {
+                    return Spot { leaf: self, bytes: start..size - elements.0.len(), rank, len: 1 };
+                }
+                Some(_) => rank += 1,
+            }
+        }
+    }
+
+    /// Its elements within `ranks`.
+    pub(super) fn spot(self, ranks: Range<usize>) -> Spot<'a> {
+        let [start, end] = [ranks.start, ranks.end].map(|rank| rank.clamp(self.start, self.end()));
+        let skip = |from: usize, count: usize, to: usize| {
+            if to == self.end() {
+                return self.bytes.len();
+            }
+            let mut elements = Elements(&self.bytes[from..]);
+            elements.by_ref().take(count).for_each(drop);
+            self.bytes.len() - elements.0.len()
+        };
+        let from = skip(0, start - self.start, start);
+        Spot { leaf: self, bytes: from..skip(from, end - start, end), rank: start, len: end - start }
+    }
+}
+
+/// Compares names without a call if their lengths or their last bytes differ, as nearly all in a leaf do.
+#[inline(always)]
+pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
+    one.len() == other.len() && one.last() == other.last() && one == other
+}
+
+impl<'a> Leaves<'a> {
+    pub(super) const fn len(self) -> usize {
+        match self {
+            Self::One(_, len) => len,
+            Self::Many(rope) => rope.sum.len,
+        }
+    }
+
+    /// The leaf with the element of this rank, or the last one.
+    pub(super) fn at(self, rank: usize) -> Leaf<'a> {
+        match self {
+            Self::One(bytes, len) => Leaf { bytes, len, ..Leaf::default() },
+            Self::Many(rope) => rope.at(rank),
+        }
+    }
+
+    #[inline(always)]
+    fn seek(self, is_reached: impl Fn(&Node) -> bool) -> Leaf<'a> {
+        match self {
+            Self::One(bytes, len) => Leaf { bytes, len, ..Leaf::default() },
+            Self::Many(rope) => rope.seek(is_reached),
+        }
+    }
+
+    /// The leaf for the names with this hash. A small collection does not compute it.
+    #[inline(always)]
+    pub(super) fn by_hash(self, hash: impl FnOnce() -> u64) -> Leaf<'a> {
+        let hash = if matches!(self, Self::Many(_)) { hash() } else { 0 };
+        self.seek(|node| node.bound <= hash)
+    }
+
+    /// The element with this score and name, or the gap where it belongs, and the element before it in the leaf.
+    pub(super) fn by_score(self, score: f64, name: &[u8]) -> (Spot<'a>, Option<Element<'a>>) {
+        let bound = score_bound(score);
+        let leaf = self.seek(|node| node.bound < bound || node.bound == bound && first(node).name <= name);
+        let mut previous = None;
+        let spot = leaf.find(|it| {
+            let is_before = it.score < score || it.score == score && it.name < name;
+            previous = if is_before { Some(it) } else { previous };
+            !is_before
+        });
+        let is_found = spot.onward().next().is_some_and(|it| it.score == score && it.name == name);
+        (if is_found { spot } else { spot.before() }, previous)
+    }
+
+    /// The number of leading elements for which `is_before` holds.
+    pub(super) fn partition_point(self, is_before: impl Fn(Element<'_>) -> bool) -> usize {
+        self.seek(|node| is_before(first(node))).find(|it| !is_before(it)).rank
+    }
+
+    pub(super) fn get(self, rank: usize) -> Option<Element<'a>> {
+        let leaf = self.at(rank);
+        leaf.elements().nth(rank - leaf.start)
+    }
+
+    pub(super) fn walk(self, ranks: Range<usize>, is_reversed: bool) -> Walk<'a> {
+        let ranks = ranks.start..ranks.end.min(self.len());
+        Walk { leaves: self, ranks, is_reversed, ahead: Elements::default(), behind: Vec::new() }
+    }
+
+    /// Visits about `count` elements whose hash is at least `cursor`, by whole leaves. Returns the next cursor,
+    /// or 0 at the end.
+    pub(super) fn scan(
+        self,
+        cursor: u64,
+        count: usize,
+        hash: impl Fn(Element<'_>) -> u64,
+        mut visit: impl FnMut(Element<'a>),
+    ) -> u64 {
+        let (mut leaf, mut seen, mut bytes) = (self.by_hash(|| cursor), 0, 0);
+        loop {
+            let is_whole = cursor == 0 || leaf.node.is_none() || leaf.start > 0 && cursor <= leaf.bound;
+            leaf.elements().filter(|it| is_whole || hash(*it) >= cursor).for_each(&mut visit);
+            if leaf.end() == self.len() {
+                return 0;
+            }
+            (seen, bytes) = (seen + leaf.len, bytes + leaf.bytes.len());
+            leaf = self.at(leaf.end());
+            if seen >= count || bytes >= PAGE_BYTES {
+                return leaf.bound;
+            }
+        }
+    }
+}
+
+fn first(node: &Node) -> Element<'_> {
+    Elements(node.first_leaf()).next().unwrap_or_default()
+}
+
+/// The elements of a range of ranks.
+#[derive(Clone)]
+pub(super) struct Walk<'a> {
+    leaves: Leaves<'a>,
+    /// Those that were not returned yet.
+    ranks: Range<usize>,
+    is_reversed: bool,
+    /// The rest of the current leaf: packed for a walk forward, unpacked for one backward.
+    ahead: Elements<'a>,
+    behind: Vec<Element<'a>>,
+}
+
+impl<'a> Walk<'a> {
+    fn previous(&mut self) -> Option<Element<'a>> {
+        let rank = self.ranks.next_back()?;
+        if self.behind.is_empty() {
+            let leaf = self.leaves.at(rank);
+            let skipped = self.ranks.start.saturating_sub(leaf.start);
+            let mut wanted = leaf.elements().take(rank + 1 - leaf.start).skip(skipped);
+            if self.ranks.is_empty() {
+                return wanted.next();
+            }
+            self.behind.extend(wanted);
+        }
+        self.behind.pop()
+    }
+
+    fn enter_leaf(&mut self, rank: usize) {
+        self.ahead = self.leaves.at(rank).spot(rank..usize::MAX).onward();
+    }
+}
+
+impl<'a> Iterator for Walk<'a> {
+    type Item = Element<'a>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Element<'a>> {
+        if self.is_reversed {
+            return self.previous();
+        }
+        let rank = self.ranks.next()?;
+        if self.ahead.0.is_empty() {
+            self.enter_leaf(rank);
+        }
+        self.ahead.next()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.ranks.size_hint()
+    }
+}
