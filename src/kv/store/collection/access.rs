@@ -1,0 +1,225 @@
+//! The typed accessors of collections. A missing key is an empty collection, and another type is WRONGTYPE.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use smallvec::SmallVec;
+
+use super::editor::Editor;
+use super::*;
+use crate::command::CommandError;
+use crate::kv::store::KvStore;
+use crate::kv::store::database::Db;
+use crate::kv::store::events::Classes;
+use crate::kv::store::record::{Meta, Record};
+use crate::kv::store::value::{Entry, Value};
+use crate::kv::store::writing::DbMut;
+
+/// A buffer that a long element has grown beyond this is freed.
+const KEPT_BUFFER: usize = 64 << 10;
+
+impl Kind {
+    const fn class(self) -> Classes {
+        match self {
+            Self::List => Classes::LIST,
+            Self::Set => Classes::SET,
+            Self::SortedSet => Classes::SORTED_SET,
+            Self::Hash => Classes::HASH,
+        }
+    }
+}
+
+#[inline]
+fn typed(entry: Option<Entry<'_>>, kind: Kind) -> Result<Collection<'_>, CommandError> {
+    let Some(entry) = entry else { return Ok(Collection::new(kind, Stored::Small(&EMPTY))) };
+    entry.typed(|value| value.as_collection().filter(|it| it.kind == kind))
+}
+
+/// The accessors of both handles, which differ in how long they lend.
+macro_rules! readers {
+    ($lifetime:lifetime) => {
+        #[inline]
+        pub(crate) fn collection(
+            &self,
+            key: &[u8],
+            kind: Kind,
+        ) -> Result<Collection<$lifetime>, CommandError> {
+            Ok(typed(self.get(key), kind)?.at(self.time()))
+        }
+
+        pub(crate) fn list(&self, key: &[u8]) -> Result<ListRef<$lifetime>, CommandError> {
+            self.collection(key, Kind::List).map(ListRef)
+        }
+
+        pub(crate) fn set(&self, key: &[u8]) -> Result<SetRef<$lifetime>, CommandError> {
+            Ok(SetRef(self.collection(key, Kind::Set)?, &self.store.hasher))
+        }
+
+        pub(crate) fn sorted_set(&self, key: &[u8]) -> Result<SortedSetRef<$lifetime>, CommandError> {
+            Ok(SortedSetRef(self.collection(key, Kind::SortedSet)?, &self.store.hasher))
+        }
+
+        pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$lifetime>, CommandError> {
+            Ok(HashRef(self.collection(key, Kind::Hash)?, &self.store.hasher))
+        }
+    };
+}
+
+impl<'a> Db<'a> {
+    readers!('a);
+}
+
+/// An editor is empty if its key is missing. Afterwards the key is created, or removed if it is empty, and the
+/// queued events are published. If nothing was changed, the key keeps its version.
+impl DbMut<'_> {
+    readers!('_);
+
+    #[inline]
+    pub(crate) fn edit_list<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut ListMut<'_, '_>) -> R,
+    ) -> Result<R, CommandError> {
+        self.edit_as(key, Kind::List, |editor| edit(&mut ListMut(editor)))
+    }
+
+    #[inline]
+    pub(crate) fn edit_set<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut SetMut<'_, '_>) -> R,
+    ) -> Result<R, CommandError> {
+        self.edit_as(key, Kind::Set, |editor| edit(&mut SetMut(editor)))
+    }
+
+    #[inline]
+    pub(crate) fn edit_sorted_set<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut SortedSetMut<'_, '_>) -> R,
+    ) -> Result<R, CommandError> {
+        self.edit_as(key, Kind::SortedSet, |editor| edit(&mut SortedSetMut(editor)))
+    }
+
+    #[inline]
+    pub(crate) fn edit_hash<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut HashMut<'_, '_>) -> R,
+    ) -> Result<R, CommandError> {
+        self.edit_as(key, Kind::Hash, |editor| edit(&mut HashMut(editor)))
+    }
+
+    /// Builds a collection, much faster than by insertions. The names must be distinct, except in a list, which
+    /// keeps their order. The parts of an element that the type lacks must be empty.
+    pub(crate) fn build(&self, kind: Kind, elements: Vec<Element<'_>>) -> Built {
+        Built::of(kind, elements, &self.store.hasher)
+    }
+
+    /// Replaces `key` and its deadline, and publishes `event`. An empty collection deletes the key.
+    pub(crate) fn store(&mut self, key: &[u8], built: Built, event: &str) {
+        if built.len() == 0 {
+            self.delete(key);
+        } else {
+            self.put(key, Value::Collection(built.collection()), 0);
+            self.notify(built.kind.class(), event, key);
+        }
+    }
+
+    /// Keeps [`edit_collection`](Self::edit_collection) from being compiled for each command.
+    #[inline]
+    fn edit_as<R>(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        edit: impl FnOnce(&mut Editor<'_>) -> R,
+    ) -> Result<R, CommandError> {
+        let (mut edit, mut result) = (Some(edit), None);
+        self.edit_collection(key, kind, &mut |editor| result = edit.take().map(|edit| edit(editor)))?;
+        Ok(result.expect("the editor is called unless there is an error"))
+    }
+
+    fn edit_collection(
+        &mut self,
+        key: &[u8],
+        kind: Kind,
+        edit: &mut dyn FnMut(&mut Editor<'_>),
+    ) -> Result<(), CommandError> {
+        let place = self.store.place(key);
+        let KvStore { hasher, databases, scratch, payload, garbage, time, .. } = &mut *self.store;
+        let (database, time, seed) = (&mut databases[self.index.get()], *time, hasher.digest_seed);
+        let mut record = database.tree.get_mut(place, key).filter(|record| record.is_live(time));
+        let old = typed(record.as_deref().map(Entry), kind)?;
+        let (old_size, old_deadlines) = (old.size(), old.field_deadlines());
+        let (body, old_digest) = match old.stored {
+            Stored::Small(old) => {
+                payload.clear();
+                payload.extend_from_slice(old);
+                (Body::Small(mem::take(payload)), None)
+            }
+            Stored::Large(_) => {
+                let digest = record.as_deref().map(|record| record.digest(seed, place));
+                (
+                    Body::Large(
+                        record.as_deref_mut().and_then(|it| it.large_mut()?.take()).unwrap_or_default(),
+                    ),
+                    digest,
+                )
+            }
+        };
+        let (built, dropped, events) = (Built { kind, body }, &mut garbage.nodes, SmallVec::new());
+        let mut editor = Editor { built, hasher, time, scratch, dropped, is_changed: false, events };
+        edit(&mut editor);
+        if editor.is_changed {
+            editor.shrink();
+        }
+        let is_empty = editor.collection().len() == 0;
+        let Editor { mut built, is_changed, events, .. } = editor;
+        let existed = record.is_some();
+        match record {
+            None if is_empty => {}
+            None => self.put(key, Value::Collection(built.collection()), 0),
+            Some(record) if is_changed => {
+                let old_digest = old_digest.unwrap_or_else(|| record.digest(seed, place));
+                let (size, deadlines) = (built.collection().size(), built.collection().field_deadlines());
+                // The removal of expired fields has no version, and changes nothing that clients see.
+                let meta = Meta { version: self.version.max(record.meta().version), ..record.meta() };
+                if built.return_to(record) {
+                    record.set_meta(meta);
+                } else {
+                    Value::Collection(built.collection()).copy_into(record, meta, scratch);
+                }
+                database.digest =
+                    database.digest.wrapping_sub(old_digest).wrapping_add(record.digest(seed, place));
+                database.bytes = database.bytes + size as u64 - old_size as u64;
+                database.move_field_deadlines(place, old_deadlines, deadlines);
+            }
+            Some(record) => _ = built.return_to(record),
+        }
+        if let Body::Small(buffer) = built.body
+            && buffer.capacity() > 0
+        {
+            self.store.payload = buffer;
+        }
+        if self.store.scratch.capacity() > KEPT_BUFFER {
+            self.store.scratch = Vec::new();
+        }
+        events.iter().for_each(|event| self.notify(kind.class(), event, key));
+        if existed && is_empty {
+            self.remove(key);
+            self.notify(Classes::GENERIC, "del", key);
+        }
+        Ok(())
+    }
+}
+
+impl Built {
+    /// Moves a large collection back into the record that it was taken from. Returns whether both are large.
+    fn return_to(&mut self, record: &mut Record) -> bool {
+        let (Body::Large(_), Some(slot)) = (&self.body, record.large_mut()) else { return false };
+        if let Body::Large(large) = mem::replace(&mut self.body, Body::Small(Vec::new())) {
+            *slot = Some(large);
+        }
+        true
+    }
+}

@@ -1,0 +1,175 @@
+//! A collection that one command changes, and the changes that all types are made of.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::element::{Element, Elements};
+use super::leaves::{Leaves, Spot};
+use super::order::{LEAF, Layout, Order};
+use super::rope::{Node, Rope};
+use super::{Body, Built, Collection, EMPTY, Kind, Large, small_leaves};
+use crate::kv::number::parse_i64;
+use crate::kv::store::deadlines::Time;
+use crate::kv::store::hasher::KeyHasher;
+
+/// The sequences of a collection. Only a large one has an index.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    Elements,
+    Index,
+}
+
+pub(super) struct Editor<'a> {
+    pub(super) built: Built,
+    pub(super) hasher: &'a KeyHasher,
+    pub(super) time: Time,
+    pub(super) scratch: &'a mut Vec<u8>,
+    /// Subtrees that take too long to drop within a step.
+    pub(super) dropped: &'a mut Vec<Node>,
+    pub(super) is_changed: bool,
+    pub(super) events: SmallVec<[&'static str; 2]>,
+}
+
+impl Editor<'_> {
+    #[inline]
+    pub(super) fn collection(&self) -> Collection<'_> {
+        self.built.collection().at(self.time)
+    }
+
+    /// Replaces the elements at the spot that `locate` finds by `new`. Returns how many those were. `None`
+    /// changes nothing.
+    #[inline]
+    pub(super) fn patch(
+        &mut self,
+        part: Part,
+        new: Option<Element<'_>>,
+        locate: impl for<'l> FnOnce(Leaves<'l>) -> Option<Spot<'l>>,
+    ) -> Option<usize> {
+        let mut locate = Some(locate);
+        self.rewrite(part, &mut |leaves| locate.take()?(leaves), &mut |_, out| {
+            new.map_or(0, |new| {
+                new.pack(out);
+                1
+            })
+        })
+    }
+
+    /// Like [`patch`](Self::patch), but `write` packs the new elements and returns their number. It gets the old
+    /// ones.
+    pub(super) fn rewrite(
+        &mut self,
+        part: Part,
+        locate: &mut dyn for<'l> FnMut(Leaves<'l>) -> Option<Spot<'l>>,
+        write: &mut dyn FnMut(Elements<'_>, &mut Vec<u8>) -> usize,
+    ) -> Option<usize> {
+        let (kind, scratch) = (self.built.kind, &mut *self.scratch);
+        let mut write =
+            |spot: &Spot<'_>, out: &mut _| write(Elements(&spot.leaf.bytes[spot.bytes.clone()]), out);
+        let replaced = match &mut self.built.body {
+            Body::Small(payload) => {
+                let spot = locate(small_leaves(payload))?;
+                scratch.clear();
+                scratch.extend_from_slice(&EMPTY);
+                scratch.extend_from_slice(&spot.leaf.bytes[..spot.bytes.start]);
+                let (len, replaced) = (spot.leaf.len - spot.len + write(&spot, scratch), spot.len);
+                scratch.extend_from_slice(&spot.leaf.bytes[spot.bytes.end..]);
+                scratch[..EMPTY.len()].copy_from_slice(&(len as u16).to_le_bytes());
+                mem::swap(payload, scratch);
+                let bytes = &payload[EMPTY.len()..];
+                if !kind.order().is_one_leaf(len, bytes.len()) {
+                    self.built.body = Body::Large(Large::of(kind, Elements(bytes), self.hasher));
+                }
+                replaced
+            }
+            Body::Large(large) => {
+                let (rope, order) = match (part, kind) {
+                    (Part::Elements, _) => (&mut large.elements, kind.order()),
+                    (Part::Index, Kind::SortedSet) => (&mut large.index, Order::Fingerprint),
+                    (Part::Index, _) => (&mut large.index, Order::Score),
+                };
+                let (layout, spot) = (Layout(order, self.hasher), locate(Leaves::Many(rope))?);
+                let leaves = layout.patched(&spot, rope.sum.len, |out| write(&spot, out), scratch);
+                let (start, replaced) = (spot.leaf.start, spot.len);
+                layout.replace(rope, start, leaves, scratch);
+                replaced
+            }
+        };
+        self.is_changed = true;
+        Some(replaced)
+    }
+
+    /// Removes the elements of these ranks, in logarithmic time. Does not change the index.
+    pub(super) fn remove_ranks(&mut self, ranks: Range<usize>) {
+        let (start, mut end) = (ranks.start, ranks.end.min(self.built.len()));
+        if let Body::Large(large) = &mut self.built.body
+            && end > start + 1
+            && end > large.elements.at(start).end()
+        {
+            let before = large.elements.sum.len;
+            large.elements.cut(start..end, self.dropped);
+            end -= before - large.elements.sum.len;
+            self.is_changed = true;
+        }
+        while start < end {
+            end -= self.patch(Part::Elements, None, |all| Some(all.at(start).spot(start..end))).unwrap_or(1);
+        }
+    }
+
+    /// Moves a small collection into a rope of one leaf, so that it can have an index.
+    pub(super) fn enlarge(&mut self) -> &mut Large {
+        if let Body::Small(payload) = &self.built.body {
+            let leaf = small_leaves(payload).at(0);
+            let elements = Layout(self.built.kind.order(), self.hasher).single(leaf.len, leaf.bytes);
+            self.built.body = Body::Large(Box::new(Large { elements, index: Rope::default(), base: 0 }));
+        }
+        match &mut self.built.body {
+            Body::Large(large) => large,
+            Body::Small(_) => unreachable!("it was just enlarged"),
+        }
+    }
+
+    /// Moves a collection that has shrunk back into its record.
+    pub(super) fn shrink(&mut self) {
+        if let Body::Large(large) = &self.built.body
+            && large.elements.sum.bytes <= LEAF / 2
+            && self.collection().expired().is_none()
+        {
+            let elements = Leaves::Many(&large.elements).walk(0..usize::MAX, false);
+            self.built.body = Body::Small(payload_of(large.elements.sum.len, elements));
+        }
+    }
+}
+
+fn payload_of<'e>(len: usize, elements: impl Iterator<Item = Element<'e>>) -> Vec<u8> {
+    let mut payload = (len as u16).to_le_bytes().to_vec();
+    elements.for_each(|element| element.pack(&mut payload));
+    payload
+}
+
+impl Built {
+    /// The names must be distinct, except in a list.
+    pub(super) fn of(kind: Kind, mut elements: Vec<Element<'_>>, hasher: &KeyHasher) -> Self {
+        let len = elements.len();
+        let least = elements.iter().map(|it| 1 + it.name.len() + it.value.len()).sum();
+        let may_be_small = kind.order().is_one_leaf(len, least);
+        match kind {
+            Kind::SortedSet => elements.sort_unstable_by(|one, other| {
+                (one.score + 0.0).total_cmp(&(other.score + 0.0)).then_with(|| one.name.cmp(other.name))
+            }),
+            Kind::Set if may_be_small && elements.iter().all(|it| parse_i64(it.name).is_some()) => {
+                elements.sort_by_cached_key(|it| parse_i64(it.name));
+            }
+            Kind::Set | Kind::List | Kind::Hash => {}
+        }
+        let payload = may_be_small.then(|| payload_of(len, elements.iter().copied()));
+        let body = match payload.filter(|it| kind.order().is_one_leaf(len, it.len() - EMPTY.len())) {
+            Some(payload) => Body::Small(payload),
+            None => Body::Large(Large::of(kind, elements.into_iter(), hasher)),
+        };
+        Self { kind, body }
+    }
+}
