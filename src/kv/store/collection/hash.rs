@@ -1,0 +1,207 @@
+//! Hashes: fields by their hash, each with a value and perhaps a deadline.
+//!
+//! A field's deadline is stored as its score. A lifetime is positive, and counts from the hash's base. A
+//! date is negative. So the expired fields are one range of the index, around 0, and are counted without
+//! being read.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::editor::{Editor, Part};
+use super::element::Element;
+use super::leaves::Leaves;
+use super::set::by_name;
+use super::{Collection, Stored};
+use crate::kv::store::deadlines::{Time, as_date, date};
+use crate::kv::store::hasher::KeyHasher;
+use crate::time::Millis;
+
+/// Every number of milliseconds up to this is exact as a score.
+const LATEST: Millis = 1 << 53;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Field<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) value: &'a [u8],
+    /// As the deadline of a key. 0 is never.
+    pub(crate) deadline: Millis,
+}
+
+fn score_of(deadline: Millis, base: Millis) -> f64 {
+    match as_date(deadline) {
+        Some(unix_ms) => -(unix_ms.clamp(1, LATEST) as f64),
+        None => deadline.saturating_sub(base).clamp(1, LATEST) as f64,
+    }
+}
+
+/// The scores of the fields that have expired.
+#[derive(Clone, Copy)]
+pub(super) struct Expired {
+    from: f64,
+    to: f64,
+}
+
+impl Expired {
+    pub(super) fn at(time: Time, base: Millis) -> Self {
+        Self { from: -(time.unix_end(time.log_ms) as f64), to: time.log_ms.saturating_sub(base) as f64 }
+    }
+
+    #[inline]
+    pub(super) fn has(self, field: Element<'_>) -> bool {
+        field.score != 0.0 && (self.from..=self.to).contains(&field.score)
+    }
+
+    /// Their ranks in the index.
+    pub(super) fn ranks(self, index: Leaves<'_>) -> Range<usize> {
+        index.partition_point(|it| it.score < self.from)..index.partition_point(|it| it.score <= self.to)
+    }
+}
+
+impl<'a> Collection<'a> {
+    /// An element of this hash as a field.
+    pub(in crate::kv::store) fn field(self, Element { name, value, score }: Element<'a>) -> Field<'a> {
+        let deadline = match self.stored {
+            Stored::Large(large) if score > 0.0 => large.base.saturating_add(score as Millis),
+            Stored::Large(_) if score < 0.0 => date(-score as Millis),
+            Stored::Large(_) | Stored::Small(_) => 0,
+        };
+        Field { name, value, deadline }
+    }
+
+    /// The soonest date and the soonest lifetime of its fields. 0 where there is none.
+    #[inline]
+    pub(in crate::kv::store) fn field_deadlines(self) -> [Millis; 2] {
+        if self.expired().is_none() {
+            return [0; 2];
+        }
+        let first = self.index().partition_point(|it| it.score < 0.0);
+        let deadline = |rank| self.index().get(rank).map_or(0, |it| self.field(it).deadline);
+        [first.checked_sub(1).map_or(0, deadline), deadline(first)]
+    }
+
+    fn live(self, element: Element<'a>) -> Option<Field<'a>> {
+        (!self.expired().is_some_and(|expired| expired.has(element))).then(|| self.field(element))
+    }
+}
+
+/// A hash without its expired fields.
+#[derive(Clone, Copy)]
+pub(crate) struct HashRef<'a>(pub(super) Collection<'a>, pub(super) &'a KeyHasher);
+
+impl<'a> HashRef<'a> {
+    pub(crate) const fn collection(self) -> Collection<'a> {
+        self.0
+    }
+
+    pub(crate) fn len(self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    pub(crate) fn get(self, name: &[u8]) -> Option<Field<'a>> {
+        self.0.live(by_name(self.0.leaves(), self.1, name).onward().next()?)
+    }
+
+    pub(crate) fn iter(self) -> impl Iterator<Item = Field<'a>> + Clone {
+        self.0.iter().map(move |it| self.0.field(it))
+    }
+
+    /// The number of fields, with the expired ones that were not removed yet.
+    pub(crate) fn slots(self) -> usize {
+        self.0.slots()
+    }
+
+    /// The field of this rank, unless it has expired.
+    pub(crate) fn slot(self, rank: usize) -> Option<Field<'a>> {
+        self.0.live(self.0.leaves().get(rank)?)
+    }
+
+    /// Visits about `count` fields from `cursor` on. Returns the next cursor, or 0 at the end.
+    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
+        let visit_live = |it| _ = self.0.live(it).map(|_| visit(it));
+        self.0.leaves().scan(cursor, count, |it| self.1.name(it.name), visit_live)
+    }
+}
+
+pub(crate) struct HashMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
+
+impl HashMut<'_, '_> {
+    pub(crate) fn view(&self) -> HashRef<'_> {
+        HashRef(self.0.collection(), self.0.hasher)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.view().len()
+    }
+
+    /// Queues a keyspace event.
+    pub(crate) fn notify(&mut self, event: &'static str) {
+        self.0.events.push(event);
+    }
+
+    /// Creates or replaces a field. Returns whether it is new.
+    pub(crate) fn insert(&mut self, name: &[u8], value: &[u8], deadline: Millis) -> bool {
+        if deadline == 0 {
+            return !self.write(name, Some(Element { name, value, score: 0.0 }));
+        }
+        let log_ms = self.0.time.log_ms;
+        let large = self.0.enlarge();
+        if large.index.sum.len == 0 {
+            large.base = log_ms;
+        }
+        let score = score_of(deadline, large.base);
+        let existed = self.write(name, Some(Element { name, value, score }));
+        self.0
+            .patch(Part::Index, Some(Element::scored(name, score)), |all| Some(all.by_score(score, name).0));
+        !existed
+    }
+
+    /// Returns whether the field existed.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        self.write(name, None)
+    }
+
+    /// Returns whether the field exists.
+    pub(crate) fn set_deadline(&mut self, name: &[u8], deadline: Millis) -> bool {
+        let value = self.view().get(name).map(|field| field.value.to_vec());
+        value.map(|value| self.insert(name, &value, deadline)).is_some()
+    }
+
+    /// Removes expired fields: at least one, and at most `most`. Returns how many.
+    pub(in crate::kv::store) fn remove_expired(&mut self, most: usize) -> usize {
+        let hash = self.0.collection();
+        let ranks = hash.expired().map_or(0..0, |expired| expired.ranks(hash.index()));
+        let expired = hash.index().walk(ranks, false).take(most.max(1));
+        let expired: Vec<_> = expired.map(|it| (it.name.to_vec(), it.score)).collect();
+        for (name, score) in &expired {
+            let hasher = self.0.hasher;
+            self.0.patch(Part::Elements, None, |all| Some(by_name(all, hasher, name)));
+            self.unindex(name, *score);
+        }
+        expired.len()
+    }
+
+    /// Replaces or removes a field, and takes its old deadline out of the index. Returns whether it existed.
+    fn write(&mut self, name: &[u8], new: Option<Element<'_>>) -> bool {
+        let (hasher, expired) = (self.0.hasher, self.0.collection().expired());
+        let (mut old_score, mut existed) = (0.0, false);
+        self.0.patch(Part::Elements, new, |all| {
+            let spot = by_name(all, hasher, name);
+            let old = spot.onward().next();
+            existed = old.is_some_and(|old| !expired.is_some_and(|expired| expired.has(old)));
+            old_score = old.filter(|_| existed || new.is_some()).map_or(0.0, |old| old.score);
+            (existed || new.is_some()).then_some(spot)
+        });
+        if old_score != 0.0 && expired.is_some() {
+            self.unindex(name, old_score);
+        }
+        existed
+    }
+
+    fn unindex(&mut self, name: &[u8], score: f64) {
+        self.0.patch(Part::Index, None, |all| Some(all.by_score(score, name).0));
+    }
+}

@@ -1,0 +1,201 @@
+//! Sorted sets: members by score and name.
+//!
+//! The index of a large one finds a member's score. Where no other member has that score, it holds only a
+//! fingerprint of the member, so that long members are stored once. Members with equal scores are in it
+//! whole: ZSCAN walks the index, and could not find one among a million others by its fingerprint.
+
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::Range;
+
+use super::editor::{Editor, Part};
+use super::element::Element;
+use super::leaves::{Leaves, Spot, is_same};
+use super::order::{Layout, Order, fingerprint};
+use super::rope::Rope;
+use super::{Body, Collection};
+use crate::kv::store::hasher::KeyHasher;
+
+/// A member of at most this many bytes is no longer than its fingerprint.
+const SHORT: usize = 8;
+
+fn entry<'e>(member: Element<'e>, fingerprint: &'e [u8; 7], is_tied: bool) -> Element<'e> {
+    let is_whole = is_tied || member.name.len() <= SHORT;
+    if is_whole { member } else { Element { name: &[], value: fingerprint, score: member.score } }
+}
+
+pub(super) fn index_of(elements: &Rope, hasher: &KeyHasher) -> Rope {
+    let all: Vec<_> = Leaves::Many(elements).walk(0..usize::MAX, false).collect();
+    let fingerprints: Vec<_> = all.iter().map(|it| fingerprint(hasher.name(it.name))).collect();
+    let members = all.chunk_by(|one, other| one.score == other.score);
+    let members = members.flat_map(|run| run.iter().map(|member| (*member, run.len() > 1)));
+    let entries = members.zip(&fingerprints).map(|((member, is_tied), hash)| entry(member, hash, is_tied));
+    Layout(Order::Fingerprint, hasher).rope(entries)
+}
+
+/// The entry of `name` in the index, or the gap for it. `has_score` tells equal fingerprints apart.
+#[inline]
+fn in_index<'l>(index: Leaves<'l>, hash: u64, name: &[u8], has_score: impl Fn(f64) -> bool) -> Spot<'l> {
+    let fingerprint = fingerprint(hash);
+    index.by_hash(|| hash).find(|it| match it.value.first_chunk() {
+        Some(other) => *other == fingerprint && has_score(it.score),
+        None => is_same(it.name, name),
+    })
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct SortedSetRef<'a>(pub(super) Collection<'a>, pub(super) &'a KeyHasher);
+
+impl<'a> SortedSetRef<'a> {
+    pub(crate) const fn collection(self) -> Collection<'a> {
+        self.0
+    }
+
+    pub(crate) fn len(self) -> usize {
+        self.0.slots()
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    pub(crate) fn score(self, member: &[u8]) -> Option<f64> {
+        let all = self.0.leaves();
+        let spot = match all {
+            Leaves::One(..) => all.at(0).find(|it| is_same(it.name, member)),
+            Leaves::Many(_) => {
+                in_index(self.0.index(), self.1.name(member), member, |it| all.by_score(it, member).0.len > 0)
+            }
+        };
+        spot.onward().next().map(|it| it.score)
+    }
+
+    pub(crate) fn rank(self, member: &[u8]) -> Option<usize> {
+        Some(self.0.leaves().by_score(self.score(member)?, member).0.rank)
+    }
+
+    pub(crate) fn walk(
+        self,
+        ranks: Range<usize>,
+        is_reversed: bool,
+    ) -> impl Iterator<Item = Element<'a>> + Clone {
+        self.0.leaves().walk(ranks, is_reversed)
+    }
+
+    /// The number of leading members for which `is_before` holds. It gets a score and a member.
+    pub(crate) fn partition_point(self, is_before: impl Fn(f64, &[u8]) -> bool) -> usize {
+        self.0.leaves().partition_point(|it| is_before(it.score, it.name))
+    }
+
+    /// Visits about `count` members from `cursor` on. Returns the next cursor, or 0 at the end. It walks the
+    /// index: by score it would miss a member whose score changes meanwhile.
+    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
+        let all = self.0.leaves();
+        let source = if self.0.is_small() { all } else { self.0.index() };
+        source.scan(
+            cursor,
+            count,
+            |it| Layout(Order::Fingerprint, self.1).bound(it),
+            |it| match it.value {
+                [] => visit(it),
+                _ => all.get(all.by_score(it.score, &[]).0.rank).into_iter().for_each(&mut visit),
+            },
+        )
+    }
+}
+
+pub(crate) struct SortedSetMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
+
+impl SortedSetMut<'_, '_> {
+    pub(crate) fn view(&self) -> SortedSetRef<'_> {
+        SortedSetRef(self.0.collection(), self.0.hasher)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.view().len()
+    }
+
+    /// Queues a keyspace event.
+    pub(crate) fn notify(&mut self, event: &'static str) {
+        self.0.events.push(event);
+    }
+
+    /// Adds a member, or changes its score, which must be a number. Returns its old score.
+    pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        let old = self.view().score(member);
+        if old != Some(score) {
+            self.update(member, old, score);
+        }
+        old
+    }
+
+    /// Like [`insert`](Self::insert), for a caller that has just read the `old` score.
+    pub(crate) fn update(&mut self, member: &[u8], old: Option<f64>, score: f64) {
+        if let Some(old) = old {
+            self.0.patch(Part::Elements, None, |all| Some(all.by_score(old, member).0));
+        }
+        // A set that outgrows its record gets a whole index.
+        let has_index = !self.0.collection().is_small();
+        let (element, mut is_tied, mut rival) = (Element::scored(member, score), false, None);
+        self.0.patch(Part::Elements, Some(element), |all| {
+            let (gap, previous) = all.by_score(score, member);
+            let next = gap.onward().next().or_else(|| all.get(gap.rank));
+            let [previous, next] = [previous, next].map(|it| it.filter(|it| has_index && it.score == score));
+            is_tied = previous.or(next).is_some();
+            // A neighbour that had the score to itself may be indexed by its fingerprint.
+            rival =
+                previous.xor(next).filter(|it| it.name.len() > SHORT).map(|it| (it.name.to_vec(), it.score));
+            Some(gap)
+        });
+        if let Some((name, score)) = rival {
+            let hash = self.0.hasher.name(&name);
+            self.0.patch(Part::Index, Some(Element::scored(&name, score)), |index| {
+                let spot = in_index(index, hash, &name, |it| it == score);
+                spot.onward().next().is_some_and(|it| !it.value.is_empty()).then_some(spot)
+            });
+        }
+        if has_index {
+            let hash = self.0.hasher.name(member);
+            self.0.patch(Part::Index, Some(entry(element, &fingerprint(hash), is_tied)), |index| {
+                Some(in_index(index, hash, member, |it| Some(it) == old))
+            });
+        }
+    }
+
+    /// Returns the score that the member had.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
+        let score = self.view().score(member)?;
+        self.0.patch(Part::Elements, None, |all| Some(all.by_score(score, member).0));
+        if !self.0.collection().is_small() {
+            self.unindex(Element::scored(member, score));
+        }
+        Some(score)
+    }
+
+    /// Takes time for the members that it removes, or for those that it keeps, whichever are fewer.
+    pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) {
+        let ranks = ranks.start..ranks.end.min(self.len());
+        let is_most = 2 * ranks.len() > self.len();
+        if let Body::Large(large) = &mut self.0.built.body
+            && !is_most
+        {
+            let elements = mem::take(&mut large.elements);
+            Leaves::Many(&elements).walk(ranks.clone(), false).for_each(|member| self.unindex(member));
+            self.0.enlarge().elements = elements;
+        }
+        self.0.remove_ranks(ranks);
+        if let Body::Large(large) = &mut self.0.built.body
+            && is_most
+        {
+            large.index.cut(0..usize::MAX, self.0.dropped);
+            large.index = index_of(&large.elements, self.0.hasher);
+        }
+    }
+
+    fn unindex(&mut self, member: Element<'_>) {
+        let hash = self.0.hasher.name(member.name);
+        self.0.patch(Part::Index, None, |index| {
+            Some(in_index(index, hash, member.name, |it| it == member.score))
+        });
+    }
+}
