@@ -66,6 +66,14 @@ pub enum Group {
     Scripting,
     /// Commands that begin and end transactions.
     Transactions,
+    /// Commands for hashes.
+    Hash,
+    /// Commands for lists.
+    List,
+    /// Commands for sets.
+    Set,
+    /// Commands for sorted sets.
+    SortedSet,
 }
 
 impl Group {
@@ -82,6 +90,10 @@ impl Group {
             Self::Pubsub => "pubsub",
             Self::Scripting => "scripting",
             Self::Transactions => "transactions",
+            Self::Hash => "hash",
+            Self::List => "list",
+            Self::Set => "set",
+            Self::SortedSet => "sorted-set",
         }
     }
 
@@ -90,6 +102,10 @@ impl Group {
         match self {
             Self::String => const { Categories::of("string") },
             Self::Bitmap => const { Categories::of("bitmap") },
+            Self::Hash => const { Categories::of("hash") },
+            Self::List => const { Categories::of("list") },
+            Self::Set => const { Categories::of("set") },
+            Self::SortedSet => const { Categories::of("sortedset") },
             Self::Generic | Self::Server => const { Categories::of("keyspace") },
             Self::Module
             | Self::Cluster
@@ -126,7 +142,7 @@ impl Categories {
     pub(super) const WRITE: Self = Self::of("write");
 
     /// For constants, where an unknown name does not compile.
-    const fn of(name: &str) -> Self {
+    pub(crate) const fn of(name: &str) -> Self {
         let mut at = 0;
         while !is_same(Self::NAMES[at], name) {
             at += 1;

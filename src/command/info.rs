@@ -51,6 +51,8 @@ pub struct CommandInfo {
     /// Its arguments, in the notation of [`with_arguments`](Self::with_arguments).
     syntax: &'static str,
     pub(crate) needs: Needs,
+    /// Whether the shape of its reply depends on the client's protocol, so that the store must be told that.
+    pub(crate) is_by_protocol: bool,
     pub(crate) level: u64,
 }
 
@@ -107,6 +109,7 @@ pub(crate) const fn describe(
         subcommands: &[],
         syntax,
         needs: Needs::Nothing,
+        is_by_protocol: false,
         level: 0,
     }
 }
@@ -196,6 +199,10 @@ impl CommandInfo {
 
     pub(crate) const fn containing(self, subcommands: &'static [Self]) -> Self {
         Self { subcommands, ..self }
+    }
+
+    pub(crate) const fn by_protocol(self) -> Self {
+        Self { is_by_protocol: true, ..self }
     }
 
     pub(crate) const fn needing(self, needs: Needs) -> Self {

@@ -16,3 +16,10 @@ pub const MAX_SCAN_KEYS: usize = 10_000;
 /// Most commands of a pipeline. This limit is part of the encoding: every build rejects a longer
 /// one.
 pub const MAX_PIPELINE: usize = 512;
+
+/// Most elements that a command reads, writes or removes if it cannot work in pieces, such as ZUNIONSTORE,
+/// SINTER or SORT. All other commands wait while it runs.
+pub const MAX_ELEMENTS: usize = 1_000_000;
+
+/// Most bytes of those elements.
+pub const MAX_ELEMENT_BYTES: usize = 256 << 20;

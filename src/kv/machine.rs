@@ -38,7 +38,7 @@ impl StateMachine for KvStore {
     const LOG_TIME: bool = true;
 
     fn next_deadline(&self) -> Option<Millis> {
-        self.first_deadline().map(|(deadline, ..)| self.time.end(deadline))
+        self.first_deadline().map(|deadline| self.time.end(deadline))
     }
 
     /// A key that expired at a date must not come back, so it has to be removed first.
@@ -131,7 +131,7 @@ impl StateMachine for KvStore {
     }
 
     fn digest(&self) -> u128 {
-        self.digest.wrapping_add(self.sources.digest)
+        self.digest_of_keys().wrapping_add(self.sources.digest)
     }
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
@@ -140,7 +140,7 @@ impl StateMachine for KvStore {
 
     fn usage(&self) -> Usage {
         let [hits, misses] = [&self.hits, &self.misses].map(|count| count.load(Ordering::Relaxed) as u64);
-        Usage { bytes: Some(self.bytes), hits, misses, expired: self.expired, evicted: self.evicted }
+        Usage { bytes: Some(self.bytes()), hits, misses, expired: self.expired, evicted: self.evicted }
     }
 
     fn limit_memory(&mut self, limit: MemoryLimit) {

@@ -50,16 +50,22 @@
 //! `table.rs`. They read with `Entry::typed` and write with `DbMut::put`. A type that changes in place
 //! adds those changes to the store, as `store/string.rs` does. The commands in `keys/` stay as they are.
 
+mod collections;
 mod effects;
 mod encoding;
+mod generic;
+mod hashes;
 mod keys;
 mod limits;
+mod lists;
 mod machine;
 mod maxmemory;
 mod number;
 mod pipeline;
 mod reply;
 pub(crate) mod scripted;
+mod sets;
+mod sorted_sets;
 mod store;
 mod strings;
 mod table;
@@ -71,7 +77,10 @@ mod tests;
 pub use crate::command::{Call, CommandError, CommandInfo, Group, KeyPositions, Pack};
 pub(crate) use effects::{Draft, Effects};
 pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
-pub use limits::{MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE};
+pub use limits::{
+    MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY,
+    MAX_SCAN_KEYS, MAX_VALUE,
+};
 pub use machine::words;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;

@@ -1,4 +1,7 @@
-//! Parses and formats integers as Redis does.
+//! Parses and formats integers and scores as Redis does.
+
+use alloc::vec::Vec;
+use core::fmt::{self, Write};
 
 /// Reads a 64-bit integer in canonical decimal form: what [`Decimal`] writes and nothing else, so neither spaces, `+`,
 /// leading zeros nor `-0`.
@@ -37,6 +40,58 @@ pub(super) fn parse_cursor(text: &[u8]) -> Option<u64> {
         sum.checked_mul(10)?.checked_add(digit)
     })?;
     Some(if negative { magnitude.wrapping_neg() } else { magnitude })
+}
+
+/// Reads a float as `strtod` does, in decimal or hexadecimal form. NaN is `None`. A number that is too large
+/// or too small becomes infinite or 0.
+pub(super) fn parse_double(text: &[u8]) -> Option<f64> {
+    let text = core::str::from_utf8(text).ok()?;
+    text.parse().ok().or_else(|| parse_hexadecimal(text)).filter(|number: &f64| !number.is_nan())
+}
+
+#[cold]
+fn parse_hexadecimal(text: &str) -> Option<f64> {
+    let magnitude = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let digits = magnitude.strip_prefix('0')?.strip_prefix(['x', 'X'])?;
+    let (digits, power) = digits.split_once(['p', 'P']).unwrap_or((digits, "0"));
+    let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+    let mut digits = whole.chars().chain(fraction.chars()).map(|digit| digit.to_digit(16));
+    let first = u128::from(digits.next()??);
+    let mut value =
+        digits.try_fold(first, |sum, digit| Some(sum.checked_mul(16)? | u128::from(digit?)))? as f64;
+    let power = i64::from(power.parse::<i32>().ok()?) - 4 * fraction.len() as i64;
+    for _ in 0..power.unsigned_abs().min(1300) {
+        value *= if power < 0 { 0.5 } else { 2.0 };
+    }
+    Some(if text.starts_with('-') { -value } else { value })
+}
+
+/// Appends the shortest text that is read as `value`, with an exponent where Redis 7.2 has one.
+pub(super) fn write_double(out: &mut Vec<u8>, value: f64) {
+    struct Text<'a>(&'a mut Vec<u8>);
+    impl Write for Text<'_> {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0.extend_from_slice(text.as_bytes());
+            Ok(())
+        }
+    }
+    let integer = value as i64;
+    if (integer as f64).to_bits() == value.to_bits() && integer.unsigned_abs() <= 1 << 62 {
+        return out.extend_from_slice(Decimal::signed(integer).as_bytes());
+    }
+    // Most scores are in this range, which has no exponent.
+    if (1.0..1e15).contains(&value.abs()) || !value.is_normal() && !value.is_subnormal() {
+        let _ = write!(Text(out), "{value}");
+        return;
+    }
+    let text = alloc::format!("{value:e}");
+    let (mantissa, exponent) = text.split_once('e').unwrap_or_default();
+    let exponent: i32 = exponent.parse().unwrap_or_default();
+    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
+    let last = exponent + 1 - digits;
+    let is_plain = if last >= 0 { exponent < digits + 7 } else { last > -7 || exponent.abs() < 4 };
+    let _ =
+        if is_plain { write!(Text(out), "{value}") } else { write!(Text(out), "{mantissa}e{exponent:+}") };
 }
 
 /// A 64-bit integer in decimal, without an allocation.

@@ -3,11 +3,20 @@
 use alloc::vec::Vec;
 
 use super::limits::MAX_REPLY;
-use super::number::Decimal;
+use super::number::{Decimal, write_double};
 use crate::command::CommandError;
 
 /// The error of a command that `maxmemory` refuses.
 pub(crate) const OOM: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+
+/// The version of RESP that a client speaks. The gateway converts replies for RESP2, but it cannot tell which
+/// null is an array, or which array is flat there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Protocol {
+    Resp2,
+    #[default]
+    Resp3,
+}
 
 /// `+OK`.
 pub(super) fn ok(out: &mut Vec<u8>) {
@@ -37,6 +46,37 @@ pub(super) fn array(out: &mut Vec<u8>, len: usize) {
 /// The head of a map of `len` pairs, which must follow.
 pub(super) fn map(out: &mut Vec<u8>, len: usize) {
     line(out, b'%', Decimal::unsigned(len as u64).as_bytes());
+}
+
+/// The head of a set of `len` values, which must follow.
+pub(super) fn set(out: &mut Vec<u8>, len: usize) {
+    line(out, b'~', Decimal::unsigned(len as u64).as_bytes());
+}
+
+/// The null that stands for a missing array.
+pub(super) fn null_array(out: &mut Vec<u8>, protocol: Protocol) {
+    match protocol {
+        Protocol::Resp2 => out.extend_from_slice(b"*-1\r\n"),
+        Protocol::Resp3 => null(out),
+    }
+}
+
+/// The head of an array of `len` pairs, each of which begins with [`pair`]. In RESP2 it is flat.
+pub(super) fn pairs(out: &mut Vec<u8>, protocol: Protocol, len: usize) {
+    array(out, if protocol == Protocol::Resp2 { len.saturating_mul(2) } else { len });
+}
+
+pub(super) fn pair(out: &mut Vec<u8>, protocol: Protocol) {
+    if protocol == Protocol::Resp3 {
+        out.extend_from_slice(b"*2\r\n");
+    }
+}
+
+/// A score.
+pub(super) fn double(out: &mut Vec<u8>, value: f64) {
+    out.push(b',');
+    write_double(out, value);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// One line of text that is a name or a state.

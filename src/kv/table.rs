@@ -6,12 +6,21 @@ use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
 use super::store::{DbIndex, KvStore};
-use super::{keys, strings};
+use super::{generic, hashes, keys, lists, sets, sorted_sets, strings};
 use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 
-/// All families of commands.
-const FAMILIES: &[Family] = &[
+/// The families of each folder.
+const FOLDERS: &[&[Family]] = &[
+    KEYS_AND_STRINGS,
+    generic::FAMILIES,
+    hashes::FAMILIES,
+    lists::FAMILIES,
+    sets::FAMILIES,
+    sorted_sets::FAMILIES,
+];
+
+const KEYS_AND_STRINGS: &[Family] = &[
     keys::expiry::FAMILY,
     keys::keyspace::FAMILY,
     keys::presence::FAMILY,
@@ -28,13 +37,26 @@ const FAMILIES: &[Family] = &[
     strings::ranges::FAMILY,
 ];
 
+/// The family with `before` others before it.
+const fn nth_family(mut before: usize) -> Option<&'static Family> {
+    let mut folder = 0;
+    while folder < FOLDERS.len() {
+        if before < FOLDERS[folder].len() {
+            return Some(&FOLDERS[folder][before]);
+        }
+        before -= FOLDERS[folder].len();
+        folder += 1;
+    }
+    None
+}
+
 /// All commands of the state machine, sorted by name.
 pub const COMMANDS: &[CommandInfo] = &sorted();
 
 const COUNT: usize = {
     let (mut count, mut family) = (0, 0);
-    while family < FAMILIES.len() {
-        count += FAMILIES[family].commands.len();
+    while let Some(of) = nth_family(family) {
+        count += of.commands.len();
         family += 1;
     }
     count
@@ -42,12 +64,12 @@ const COUNT: usize = {
 
 /// An insertion sort of all rows.
 const fn sorted() -> [CommandInfo; COUNT] {
-    let mut all = [FAMILIES[0].commands[0]; COUNT];
+    let mut all = [FOLDERS[0][0].commands[0]; COUNT];
     let (mut len, mut family) = (0, 0);
-    while family < FAMILIES.len() {
+    while let Some(of) = nth_family(family) {
         let mut row = 0;
-        while row < FAMILIES[family].commands.len() {
-            let new = FAMILIES[family].commands[row];
+        while row < of.commands.len() {
+            let new = of.commands[row];
             let mut at = len;
             while at > 0 && is_before(new.name, all[at - 1].name) {
                 all[at] = all[at - 1];
@@ -76,8 +98,8 @@ const fn is_before(one: &str, other: &str) -> bool {
 static BY_OPCODE: [Option<&Row>; 256] = {
     let mut all = [None; 256];
     let mut family = 0;
-    while family < FAMILIES.len() {
-        let rows: &'static [Row] = FAMILIES[family].operations;
+    while let Some(of) = nth_family(family) {
+        let rows: &'static [Row] = of.operations;
         let mut row = 0;
         while row < rows.len() {
             let opcode = rows[row].opcode as usize;
@@ -207,7 +229,7 @@ mod tests {
     }
 
     fn examples() -> impl Iterator<Item = (&'static CommandInfo, &'static str, Call)> {
-        FAMILIES.iter().flat_map(|family| family.examples).map(|&line| {
+        FOLDERS.iter().copied().flatten().flat_map(|family| family.examples).map(|&line| {
             let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
             (CommandInfo::find(&words[0]).expect(line), line, parse(&words).expect(line))
         })

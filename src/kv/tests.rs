@@ -20,7 +20,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::store::{Db, DbIndex, Value};
 use super::{Call, KvStore, parse};
-use crate::replica::{Context, StateMachine, View};
+use crate::replica::{Context, Restorer, StateMachine, View};
 
 const SEED: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 
@@ -29,7 +29,7 @@ pub(super) struct Client {
     pub(super) store: KvStore,
     index: u64,
     /// The log's clock.
-    ms: u64,
+    pub(super) ms: u64,
 }
 
 impl Client {
@@ -44,10 +44,21 @@ impl Client {
         client
     }
 
-    /// Runs one command and returns its reply.
-    fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
+    /// A client of a store that was restored from this one's snapshot.
+    pub(super) fn restored(&self) -> Self {
+        let mut restorer = KvStore::restorer();
+        read_all(self.store.view(), 700).chunks(1_000).for_each(|chunk| restorer.push(chunk).unwrap());
+        let mut store = restorer.finish().unwrap();
+        (store.time, store.has_dates) = (self.store.time, self.store.has_dates);
+        assert_eq!((store.digest(), store.usage().bytes), (self.store.digest(), self.store.usage().bytes));
+        assert_eq!(self.store.digest_of_keys(), self.store.digest_from_scratch());
+        Self { store, ..*self }
+    }
+
+    /// Runs one command and returns its reply. A random one draws the index of the last write.
+    pub(super) fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
         let mut out = b"before".to_vec();
-        match parse(args) {
+        match parse(args).map(|call| call.drawing(|| self.index)) {
             Ok(Call::Write(packed)) => {
                 self.index += 1;
                 self.store.apply(self.context(), &packed, &mut out);
@@ -60,7 +71,7 @@ impl Client {
     }
 
     /// Lets time pass, and an entry tell it.
-    fn tick(&mut self, ms: u64, most: usize) {
+    pub(super) fn tick(&mut self, ms: u64, most: usize) {
         self.index += 1;
         self.ms += ms;
         self.store.expire(self.context(), most);
@@ -135,7 +146,7 @@ fn assert_one_value(reply: &[u8]) {
         let (line, rest) = (&bytes[1..end], &bytes[end + 2..]);
         let number = || core::str::from_utf8(line).unwrap().parse::<usize>().unwrap();
         match bytes[0] {
-            b'+' | b'-' => rest,
+            b'+' | b'-' | b',' => rest,
             b':' => {
                 core::str::from_utf8(line).unwrap().parse::<i64>().unwrap();
                 rest
@@ -148,7 +159,7 @@ fn assert_one_value(reply: &[u8]) {
                 let (_, rest) = rest.split_at(number());
                 rest.strip_prefix(b"\r\n").unwrap()
             }
-            b'*' => (0..number()).fold(rest, |rest, _| value(rest)),
+            b'*' | b'~' => (0..number()).fold(rest, |rest, _| value(rest)),
             b'%' => (0..2 * number()).fold(rest, |rest, _| value(rest)),
             other => panic!("{other}"),
         }

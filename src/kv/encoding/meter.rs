@@ -9,7 +9,7 @@ use alloc::collections::BTreeMap;
 use super::Pairs;
 use super::argument::{Argument, Blob, Key};
 use crate::kv::limits::{MAX_LISTED_KEYS, MAX_VALUE};
-use crate::kv::store::Db;
+use crate::kv::store::{Collection, Db, Entry};
 
 /// The most work of a transaction. No client is served while it runs.
 pub(crate) const MOST: u64 = 50_000_000;
@@ -33,6 +33,21 @@ pub(crate) const fn reading(len: usize) -> u64 {
     len as u64 / 4
 }
 
+/// The cost of finding a collection, and of reading or changing `count` elements anywhere in it.
+pub(crate) const fn touching(count: usize) -> u64 {
+    STORE.saturating_add((count as u64).saturating_mul(500))
+}
+
+/// The cost of finding a collection, and of reading `count` elements in order.
+pub(crate) const fn walking(count: usize) -> u64 {
+    FIND.saturating_add((count as u64).saturating_mul(20))
+}
+
+/// The cost of a union, or the like, of `count` elements.
+pub(crate) const fn combining(count: usize) -> u64 {
+    STORE.saturating_add((count as u64).saturating_mul(200))
+}
+
 /// The cost of matching keys against a pattern. Matching has a step limit of its own.
 pub(crate) fn matching(keys: usize, pattern: Option<Blob<'_>>) -> u64 {
     let each = NEXT + 4 * pattern.map_or(0, |pattern| pattern.0.len()) as u64;
@@ -43,8 +58,17 @@ pub(crate) fn matching(keys: usize, pattern: Option<Blob<'_>>) -> u64 {
 pub(crate) struct Meter<'a> {
     /// With `None`, every bound is the largest possible.
     db: Option<Db<'a>>,
-    /// In a transaction: the longest value that earlier commands may have written to each key.
-    written: Option<BTreeMap<&'a [u8], usize>>,
+    /// In a transaction: what earlier commands may have written to each key.
+    written: Option<BTreeMap<&'a [u8], Written>>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Written {
+    /// The longest string.
+    len: usize,
+    /// What was added to a collection.
+    elements: usize,
+    bytes: usize,
 }
 
 impl<'a> Meter<'a> {
@@ -63,11 +87,39 @@ impl<'a> Meter<'a> {
         Self { db: Some(db), written: Some(BTreeMap::new()) }
     }
 
-    /// The size of the value of `key`, at most.
+    fn written(&self, key: &[u8]) -> Written {
+        self.written.as_ref().and_then(|written| written.get(key)).copied().unwrap_or_default()
+    }
+
+    /// The bytes that a copy of `key` takes, at most. A copy of a large collection shares them all.
     pub(crate) fn len(&self, key: &[u8]) -> usize {
-        let stored = |db: Db<'_>| db.peek(key).map_or(0, |entry| entry.value().size());
-        let written = self.written.as_ref().and_then(|written| written.get(key)).copied().unwrap_or_default();
-        self.db.map_or(MAX_VALUE, stored).max(written)
+        let stored = |db: Db<'_>| db.peek(key).map_or(0, Entry::payload_len);
+        self.db.map_or(MAX_VALUE, stored).max(self.written(key).len)
+    }
+
+    /// The number of elements of the collection at `key`, at most.
+    pub(crate) fn elements(&self, key: &[u8]) -> usize {
+        self.collection(key, Collection::slots).saturating_add(self.written(key).elements)
+    }
+
+    /// The bytes of the collection at `key`, at most.
+    pub(crate) fn size(&self, key: &[u8]) -> usize {
+        self.collection(key, Collection::size).saturating_add(self.written(key).bytes)
+    }
+
+    fn collection(&self, key: &[u8], measure: impl Fn(Collection<'a>) -> usize) -> usize {
+        let stored =
+            |db: Db<'a>| db.peek(key).and_then(|entry| entry.value().as_collection()).map_or(0, measure);
+        self.db.map_or(1 << 30, stored)
+    }
+
+    /// Notes that a command may add elements to `key`.
+    pub(crate) fn adds(&mut self, key: &'a [u8], elements: usize, bytes: usize) {
+        if let Some(written) = &mut self.written {
+            let written = written.entry(key).or_default();
+            written.elements = written.elements.saturating_add(elements);
+            written.bytes = written.bytes.saturating_add(bytes);
+        }
     }
 
     /// The number of keys, at most.
@@ -85,7 +137,7 @@ impl<'a> Meter<'a> {
     /// Notes that a command may write a value of `len` bytes to `key`.
     pub(crate) fn writes(&mut self, key: &'a [u8], len: usize) {
         if let Some(written) = &mut self.written {
-            let longest = written.entry(key).or_default();
+            let longest = &mut written.entry(key).or_default().len;
             *longest = len.max(*longest);
         }
     }

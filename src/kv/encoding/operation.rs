@@ -45,6 +45,9 @@ pub(crate) trait Operation: 'static {
     /// write must have a short reply.
     const MAY_JOIN: bool = false;
 
+    /// Whether its first argument is a `Draw`, which [`Call::drawing`] fills in.
+    const DRAWS: bool = false;
+
     /// The arguments, in the order in which they are packed.
     type Arguments<'a>: Argument<'a>;
 
@@ -156,6 +159,7 @@ pub(crate) struct Row {
     pub(crate) opcode: u8,
     pub(crate) level: u64,
     pub(crate) key_at: Option<usize>,
+    pub(crate) draws: bool,
     pub(crate) run: Run,
     /// Whether `maxmemory` refuses it.
     pub(crate) grows: bool,
@@ -191,6 +195,7 @@ impl Row {
             opcode: T::OPCODE,
             level: T::LEVEL,
             key_at: <T::Arguments<'static>>::KEY_AT,
+            draws: T::DRAWS,
             run,
             grows: false,
             prolongs: |_| false,

@@ -145,7 +145,7 @@ impl Read for RandomKey {
 }
 
 impl Call {
-    /// Gives RANDOMKEY a random number. Every other command stays unchanged.
+    /// Gives a command that chooses at random, such as RANDOMKEY or SPOP, its random number. Every other command stays unchanged.
     ///
     /// The state machine has no random numbers of its own, because the same query of the same state
     /// must give the same reply. So the sender of the command draws one each time.
@@ -154,7 +154,14 @@ impl Call {
             Self::Read(packed) if packed.first() == Some(&RandomKey::OPCODE) => {
                 RandomKey::encode(draw(), &mut BytesMut::new()).unwrap_or(self)
             }
-            Self::Read(_) | Self::Write(_) => self,
+            Self::Read(packed) | Self::Write(packed) => match crate::kv::table::split(packed) {
+                Some((operation, [_, _, _, _, _, _, _, _, rest @ ..])) if operation.draws => {
+                    crate::kv::scripted::call_of(
+                        [&[operation.opcode][..], &draw().to_le_bytes(), rest].concat().into(),
+                    )
+                }
+                _ => self,
+            },
         }
     }
 }

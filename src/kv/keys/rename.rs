@@ -47,6 +47,7 @@ impl Operation for Rename {
     fn cost<'a>(meter: &mut Meter<'a>, (_, Key(from), Key(to)): Self::Arguments<'a>) -> u64 {
         let len = meter.len(from);
         meter.writes(to, len);
+        meter.adds(to, meter.elements(from), meter.size(from));
         2 * STORE + 2 * copying(len)
     }
 
@@ -100,7 +101,7 @@ impl Write for CopyKey {
         (replace, Key(from), Key(to)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let is_copied = (replace || db.get(to).is_none()) && db.copy(from, to);
+        let is_copied = (replace || db.get(to).is_none()) && db.copy(from, db.index(), to);
         if is_copied {
             db.notify(Classes::GENERIC, "copy_to", to);
         }

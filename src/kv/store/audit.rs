@@ -1,29 +1,43 @@
 //! For tests: recomputes from the records what the store maintains incrementally.
 
+use alloc::vec::Vec;
+
 use super::KvStore;
 use super::deadlines::Deadlines;
+use super::record::Record;
+use crate::time::Millis;
 
 impl KvStore {
+    /// Also asserts the sizes and the deadlines of fields.
     pub(in crate::kv) fn digest_from_scratch(&self) -> u128 {
-        let records = self.databases.iter().flat_map(|database| database.tree.range(0));
-        let digests = records.map(|(place, record)| record.digest(self.hasher.digest_seed, place));
-        digests.fold(0, u128::wrapping_add)
+        let mut fork = self.fork();
+        for (number, database) in fork.databases.iter_mut().enumerate() {
+            let records = || database.tree.range(0);
+            let digests = records().map(|(place, record)| record.digest(self.hasher.digest_seed, place));
+            database.digest = digests.fold(0, u128::wrapping_add);
+            let sizes = records().map(|(_, record)| record.value().counted(record.key()));
+            assert_eq!(database.bytes, sizes.sum::<u64>());
+            let expected = self.index_of(number, Record::field_deadlines);
+            assert_eq!(database.field_deadlines, expected);
+        }
+        fork.digest_of_keys()
     }
 
     pub(in crate::kv) fn key_of_rank(&self, rank: usize) -> Option<&[u8]> {
-        let [database] = &self.databases;
-        database.tree.nth(rank).map(|record| record.key())
+        self.databases[0].tree.nth(rank).map(|record| record.key())
     }
 
-    /// The index of deadlines.
+    /// The index of deadlines of database 0.
     pub(in crate::kv) fn deadlines(&self) -> &Deadlines {
-        let [database] = &self.databases;
-        &database.deadlines
+        &self.databases[0].deadlines
     }
 
     pub(in crate::kv) fn deadlines_from_scratch(&self) -> Deadlines {
-        let [database] = &self.databases;
-        let records = database.tree.range(0).map(|(place, record)| (record.meta().deadline, place));
-        Deadlines::of(records.filter(|(deadline, _)| *deadline != 0).collect())
+        self.index_of(0, |record| [record.meta().deadline, 0])
+    }
+
+    fn index_of(&self, database: usize, deadlines: impl Fn(&Record) -> [Millis; 2]) -> Deadlines {
+        let records = self.databases[database].tree.range(0);
+        Deadlines::of(records.flat_map(|(place, it)| deadlines(it).map(|at| (at, place))).collect::<Vec<_>>())
     }
 }

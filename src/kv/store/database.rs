@@ -3,29 +3,43 @@
 use core::sync::atomic::Ordering;
 
 use super::KvStore;
+use super::collection::Kind;
 use super::deadlines::{Deadlines, Time};
 use super::hasher::Placed;
 use super::record::Record;
 use super::tree::Tree;
-use super::value::Entry;
+use super::value::{Entry, Value};
+use crate::kv::reply::Protocol;
 use crate::rng::Rng;
 use crate::time::Millis;
 
 /// The number of databases.
-pub(super) const DATABASES: usize = 1;
+pub(crate) const DATABASES: usize = 16;
 
 /// The number of an existing database.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct DbIndex(u8);
 
 impl DbIndex {
     /// The database of every command that names none.
     pub(crate) const DEFAULT: Self = Self(0);
 
-    /// The remainder changes nothing, and saves a bounds check.
-    #[allow(clippy::modulo_one)]
-    pub(super) const fn get(self) -> usize {
-        self.0 as usize % DATABASES
+    /// `None` if there is no such database.
+    pub(crate) fn new(number: impl TryInto<u8>) -> Option<Self> {
+        number.try_into().ok().filter(|number| usize::from(*number) < DATABASES).map(Self)
+    }
+
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        (0..DATABASES as u8).map(Self)
+    }
+
+    pub(crate) const fn get(self) -> usize {
+        self.0 as usize
+    }
+
+    /// The factor of its digest in that of the store. So SWAPDB takes constant time, and still changes that.
+    pub(super) const fn weight(self) -> u128 {
+        (self.0 as u128).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834) | 1
     }
 }
 
@@ -34,9 +48,24 @@ impl DbIndex {
 pub(super) struct Database {
     pub(super) tree: Tree,
     pub(super) deadlines: Deadlines,
+    /// For each hash, the soonest date and the soonest lifetime of its fields.
+    pub(super) field_deadlines: Deadlines,
+    /// The sum of the digests of its keys, and their size as `maxmemory` counts it.
+    pub(super) digest: u128,
+    pub(super) bytes: u64,
+    /// The log index of the last SWAPDB. For WATCH, that has changed every key.
+    pub(super) swapped_at: u64,
 }
 
 impl Database {
+    /// The digest of all databases. That of database 0 alone is the sum of its keys' digests.
+    pub(super) fn digest_of<'a>(all: impl Iterator<Item = &'a Self>) -> u128 {
+        all.zip(DbIndex::all()).fold(0, |sum, (database, index)| {
+            let digest = database.digest.wrapping_add(database.swapped_at.into());
+            sum.wrapping_add(digest.wrapping_mul(index.weight()))
+        })
+    }
+
     /// Updates the index of deadlines after the key at `place` has changed. 0 is no deadline.
     pub(super) fn move_deadline(&mut self, place: u64, from: Millis, to: Millis) {
         if from == to {
@@ -49,10 +78,28 @@ impl Database {
         self.deadlines.insert(to, place);
     }
 
+    /// The same for the [deadlines of its fields](Record::field_deadlines).
+    #[inline]
+    pub(super) fn move_field_deadlines(&mut self, place: u64, from: [Millis; 2], to: [Millis; 2]) {
+        for (from, to) in from.into_iter().zip(to).filter(|(from, to)| from != to) {
+            if from != 0 && self.with_field_expiring_at(from, place).is_none() {
+                self.field_deadlines.remove(from, place);
+            }
+            self.field_deadlines.insert(to, place);
+        }
+    }
+
     /// A record at `place` with this deadline.
     pub(super) fn expiring_at(&self, deadline: Millis, place: u64) -> Option<&Record> {
-        let mut there = self.tree.range(place).take_while(|(hash, _)| *hash == place);
-        there.find(|(_, record)| record.meta().deadline == deadline).map(|(_, record)| record)
+        self.at(place).find(|record| record.meta().deadline == deadline)
+    }
+
+    pub(super) fn with_field_expiring_at(&self, deadline: Millis, place: u64) -> Option<&Record> {
+        self.at(place).find(|record| record.field_deadlines().contains(&deadline))
+    }
+
+    fn at(&self, place: u64) -> impl Iterator<Item = &Record> {
+        self.tree.range(place).take_while(move |(hash, _)| *hash == place).map(|(_, record)| record)
     }
 }
 
@@ -60,16 +107,17 @@ impl KvStore {
     /// A handle to read a database.
     #[inline]
     pub(in crate::kv) fn db(&self, index: DbIndex) -> Db<'_> {
-        Db { store: self, index, now_ms: self.time.log_ms }
+        Db { store: self, index, now_ms: self.time.log_ms, protocol: Protocol::Resp3 }
     }
 }
 
 /// Read access to one database.
 #[derive(Clone, Copy)]
 pub(crate) struct Db<'a> {
-    store: &'a KvStore,
+    pub(super) store: &'a KvStore,
     index: DbIndex,
     now_ms: Millis,
+    protocol: Protocol,
 }
 
 impl<'a> Db<'a> {
@@ -79,18 +127,37 @@ impl<'a> Db<'a> {
         Self { now_ms, ..self }
     }
 
-    fn database(self) -> &'a Database {
-        &self.store.databases[self.index.get()]
+    /// Sets the protocol of the client, for the few replies whose shape depends on it.
+    pub(crate) const fn speaking(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
+    }
+
+    pub(crate) const fn protocol(self) -> Protocol {
+        self.protocol
+    }
+
+    pub(crate) const fn index(self) -> DbIndex {
+        self.index
+    }
+
+    /// The same handle on another database.
+    pub(crate) const fn select(self, index: DbIndex) -> Self {
+        Self { index, ..self }
+    }
+
+    /// `None` if it was never written.
+    fn database(self) -> Option<&'a Database> {
+        self.store.databases.get(self.index.get())
     }
 
     /// The number of keys, which may include expired ones that were not removed yet.
     pub(crate) fn len(self) -> usize {
-        self.database().tree.len()
+        self.database().map_or(0, |it| it.tree.len())
     }
 
     /// The number of keys that have a deadline.
     pub(crate) fn expiring(self) -> usize {
-        self.database().deadlines.len()
+        self.database().map_or(0, |it| it.deadlines.len())
     }
 
     pub(crate) fn time(self) -> Time {
@@ -117,24 +184,33 @@ impl<'a> Db<'a> {
         self.store.find(self.index, key)
     }
 
-    /// The version of `key`, or 0 if it does not exist.
+    /// A number below 2^63 that changes whenever `key` does, or 0 if it does not exist.
     pub(crate) fn version(self, key: &[u8]) -> u64 {
-        self.peek(key).map_or(0, Entry::version)
+        let Some((entry, database)) = self.peek(key).zip(self.database()) else { return 0 };
+        let written = entry.version().max(database.swapped_at);
+        match entry.value() {
+            // Fields expire without a write.
+            Value::Collection(hash) if hash.kind() == Kind::Hash => {
+                Rng::stream(written, hash.at(self.time()).len() as u64).next_u64() >> 1 | 1
+            }
+            Value::Collection(_) | Value::String(_) => written,
+        }
     }
 
     /// Whether `entry` has not expired.
     pub(crate) fn is_live(self, entry: Entry<'_>) -> bool {
-        self.store.is_live(entry)
+        entry.0.is_live(self.store.time)
     }
 
     /// The keys from `place` on, in order and with their places. Includes expired keys.
     pub(crate) fn entries_from(self, place: u64) -> impl Iterator<Item = (u64, Entry<'a>)> {
-        self.database().tree.range(place).map(|(place, record)| (place, Entry(record)))
+        let records = self.database().map(|it| it.tree.range(place)).unwrap_or_default();
+        records.map(|(place, record)| (place, Entry(record)))
     }
 
     /// A random key, which may have expired.
     pub(crate) fn draw(self, rng: &mut Rng) -> Option<Entry<'a>> {
-        let tree = &self.database().tree;
+        let tree = &self.database()?.tree;
         // Earlier cluster versions draw by the shape of the tree, which differs on a restored node.
         if self.store.has_scripts { tree.nth(rng.below(tree.len() as u64) as usize) } else { tree.draw(rng) }
             .map(Entry)
@@ -143,9 +219,9 @@ impl<'a> Db<'a> {
     /// Loads these keys into the processor's cache.
     pub(crate) fn prefetch<'k>(self, mut keys: impl Iterator<Item = &'k [u8]>) {
         // A single key has no other search to overlap with, so it is not worth its hash.
-        if let (Some(first), Some(second)) = (keys.next(), keys.next()) {
+        if let (Some(first), Some(second), Some(database)) = (keys.next(), keys.next(), self.database()) {
             let places = [first, second].into_iter().chain(keys).map(|key| self.store.hasher.place(key));
-            self.database().tree.prefetch(places);
+            database.tree.prefetch(places);
         }
     }
 
@@ -155,7 +231,8 @@ impl<'a> Db<'a> {
         places: &mut [Placed],
         keys: impl Iterator<Item = Option<&'k [u8]>>,
     ) {
-        self.database().tree.prefetch(places.iter_mut().zip(keys).filter_map(|(placed, key)| {
+        let Some(database) = self.database() else { return places.fill(Placed::default()) };
+        database.tree.prefetch(places.iter_mut().zip(keys).filter_map(|(placed, key)| {
             *placed = Placed::new(key?, self.store.hasher.place(key?));
             Some(placed.place)
         }));
@@ -165,13 +242,13 @@ impl<'a> Db<'a> {
 impl KvStore {
     /// The one lookup behind both handles.
     pub(super) fn find(&self, index: DbIndex, key: &[u8]) -> Option<Entry<'_>> {
-        let record = self.databases[index.get()].tree.get(self.hasher.place(key), key)?;
-        Some(Entry(record)).filter(|entry| self.is_live(*entry))
+        let record = self.databases.get(index.get())?.tree.get(self.hasher.place(key), key)?;
+        record.is_live(self.time).then_some(Entry(record))
     }
 
-    /// Only log time decides this, so that all nodes and all reads agree.
-    pub(super) fn is_live(&self, entry: Entry<'_>) -> bool {
-        let deadline = entry.deadline();
-        deadline == 0 || !self.time.is_over(deadline) || planted!("dead-keys-are-read")
+    /// The place of a key that is written. A pipeline has computed it already.
+    #[inline]
+    pub(super) fn place(&self, key: &[u8]) -> u64 {
+        if self.placed.is_for(key) { self.placed.place } else { self.hasher.place(key) }
     }
 }

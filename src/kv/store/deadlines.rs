@@ -19,6 +19,11 @@ pub(super) const fn date(unix_ms: Millis) -> Millis {
     unix_ms | DATE
 }
 
+/// The Unix time of a deadline that is a date.
+pub(super) const fn as_date(deadline: Millis) -> Option<Millis> {
+    if deadline & DATE == 0 { None } else { Some(deadline & !DATE) }
+}
+
 /// The store's clock: log time, and the offset of Unix time from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Time {

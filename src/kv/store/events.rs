@@ -19,6 +19,10 @@ pub(crate) struct Classes(u16);
 impl Classes {
     pub(crate) const GENERIC: Self = Self::of(b'g');
     pub(crate) const STRING: Self = Self::of(b'$');
+    pub(crate) const LIST: Self = Self::of(b'l');
+    pub(crate) const SET: Self = Self::of(b's');
+    pub(crate) const HASH: Self = Self::of(b'h');
+    pub(crate) const SORTED_SET: Self = Self::of(b'z');
     pub(crate) const EXPIRED: Self = Self::of(b'x');
     pub(crate) const EVICTED: Self = Self::of(b'e');
     pub(crate) const NEW: Self = Self::of(b'n');

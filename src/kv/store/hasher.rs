@@ -39,6 +39,16 @@ impl KeyHasher {
         let hash = hash & self.mask;
         hash
     }
+
+    /// The hash by which the members and fields of a collection are ordered. It is also their cursor, and with
+    /// 53 bits that survives clients that keep it in a float.
+    #[inline]
+    pub(crate) fn name(&self, name: &[u8]) -> u64 {
+        let hash = self.order.hash(name);
+        #[cfg(test)]
+        let hash = hash & self.mask;
+        hash >> 11
+    }
 }
 
 /// The cached place of a key, which is identified by its address and length. Valid only while that

@@ -7,6 +7,7 @@
 
 #[cfg(test)]
 mod audit;
+mod collection;
 mod database;
 mod deadlines;
 mod events;
@@ -24,8 +25,14 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::sync::atomic::AtomicUsize;
 
-use database::{DATABASES, Database};
-pub(super) use database::{Db, DbIndex};
+#[allow(unused_imports)]
+pub(super) use collection::{
+    Built, Collection, Element, Field, HashMut, HashRef, Kind, ListMut, ListRef, SetMut, SetRef, Shared,
+    SortedSetMut, SortedSetRef,
+};
+use database::Database;
+pub(super) use database::Db;
+pub(crate) use database::{DATABASES, DbIndex};
 use deadlines::Time;
 pub(crate) use events::Classes;
 use events::Events;
@@ -36,12 +43,13 @@ pub(crate) use sources::{Sha, Sources, sha_of};
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
 
-/// The state machine of the `quorate` command: a replicated store of Redis strings.
+pub(crate) use super::reply::Protocol;
+
+/// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {
     pub(super) hasher: KeyHasher,
-    /// Code that handles only one database matches this as `[database]`. It stops compiling when
-    /// there are more.
-    databases: [Database; DATABASES],
+    /// Up to the highest one that was written. So unused databases cost nothing.
+    databases: Vec<Database>,
     /// Keys whose deadline is not after this time have expired.
     pub(super) time: Time,
     /// Whether deadlines can be dates: from cluster version 3 on.
@@ -52,10 +60,7 @@ pub struct KvStore {
     pub(super) level: u64,
     pub(super) sources: Sources,
     pub(super) events: Events,
-    /// The sum of the digests of all keys.
-    pub(super) digest: u128,
-    /// The size of all keys as `maxmemory` counts it, and its limit.
-    pub(super) bytes: u64,
+    /// The limit of `maxmemory`.
     pub(super) max_bytes: u64,
     pub(super) evicts: bool,
     /// Statistics, not state. Queries share the store, and it must stay `Sync`.
@@ -65,7 +70,9 @@ pub struct KvStore {
     pub(super) evicted: u64,
     /// While a command of a pipeline runs: its first key, with the place computed for the prefetch.
     pub(super) placed: Placed,
+    /// Buffers for a new record or leaf, and for a small collection that is being changed.
     scratch: Vec<u8>,
+    payload: Vec<u8>,
     pub(super) garbage: Garbage,
 }
 
@@ -74,15 +81,14 @@ impl KvStore {
     pub(super) fn new(seed: u128) -> Self {
         Self {
             hasher: KeyHasher::new(seed),
-            databases: Default::default(),
+            databases: alloc::vec![Database::default()],
             time: Time::default(),
             has_dates: false,
             has_scripts: false,
             level: 0,
             sources: Sources::default(),
             events: Events::default(),
-            digest: 0,
-            bytes: 0,
+
             max_bytes: u64::MAX,
             evicts: false,
             hits: AtomicUsize::new(0),
@@ -91,6 +97,7 @@ impl KvStore {
             evicted: 0,
             placed: Placed::default(),
             scratch: Vec::new(),
+            payload: Vec::new(),
             garbage: Garbage::default(),
         }
     }
@@ -105,6 +112,7 @@ impl KvStore {
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),
             scratch: Vec::new(),
+            payload: Vec::new(),
             garbage: Garbage::default(),
             ..*self
         }
@@ -120,6 +128,10 @@ impl KvStore {
         self.len() == 0
     }
 
+    pub(super) fn digest_of_keys(&self) -> u128 {
+        Database::digest_of(self.databases.iter())
+    }
+
     /// The number of keys that have a deadline.
     pub(super) fn expiring(&self) -> usize {
         self.databases.iter().map(|database| database.deadlines.len()).sum()
@@ -130,7 +142,7 @@ impl fmt::Debug for KvStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("KvStore")
             .field("keys", &self.len())
-            .field("digest", &format_args!("{:032x}", self.digest))
+            .field("digest", &format_args!("{:032x}", self.digest_of_keys()))
             .finish_non_exhaustive()
     }
 }

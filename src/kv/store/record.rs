@@ -4,11 +4,13 @@
 //! record = version u64 · deadline u64 · key length u24 · type u8 · key · payload    (little-endian)
 //! ```
 //!
-//! The payload of a string is its value. A snapshot contains the same bytes. The state and its views
+//! The payload of a string is its value, and that of a small collection its elements. A large collection
+//! has none: it hangs on the record. A snapshot contains the same bytes. The state and its views
 //! share records. A record is changed in place only if it is not shared.
 
 mod long;
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -16,11 +18,15 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use self::long::LongRecord;
+use super::collection::Large;
 use crate::checksum;
 use crate::kv::limits::{MAX_KEY, MAX_VALUE};
 
 /// Bytes before the key.
 pub(super) const HEADER: usize = 20;
+
+/// Set in the type of a large collection.
+pub(super) const TREE: u8 = 0x10;
 
 /// Longest record.
 pub(super) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_VALUE;
@@ -43,7 +49,7 @@ pub(super) const ALL: Range<usize> = 0..usize::MAX;
 pub(super) enum Record {
     /// Short, without spare capacity.
     Exact(Arc<[u8]>),
-    /// Long, or appended to: with room to grow.
+    /// Long, or appended to: with room to grow. Also a large collection.
     Long(Arc<LongRecord>),
 }
 
@@ -58,9 +64,9 @@ pub(super) struct Meta {
 
 impl Record {
     /// A record of a key and a value within their limits. `scratch` is overwritten.
-    pub(super) fn new(meta: Meta, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
+    pub(super) fn new(meta: Meta, tag: u8, key: &[u8], value: &[u8], scratch: &mut Vec<u8>) -> Self {
         scratch.clear();
-        write_head(scratch, meta, key);
+        write_head(scratch, meta, tag, key);
         if scratch.len() + value.len() >= LARGE {
             return Self::long(scratch, value, 0);
         }
@@ -68,11 +74,41 @@ impl Record {
         Self::Exact(Arc::from(scratch.as_slice()))
     }
 
+    /// The record of a large collection.
+    pub(super) fn of_large(meta: Meta, tag: u8, key: &[u8], large: Box<Large>) -> Self {
+        let mut head = Vec::new();
+        write_head(&mut head, meta, tag | TREE, key);
+        let mut long = LongRecord::new(&head, &[], 0);
+        long.large = Some(large);
+        Self::Long(Arc::new(long))
+    }
+
+    #[inline]
+    pub(super) fn large(&self) -> Option<&Large> {
+        match self {
+            Self::Exact(_) => None,
+            Self::Long(long) => long.large.as_deref(),
+        }
+    }
+
+    /// Where a large collection hangs. An editor takes it from there, and puts it back.
+    pub(super) fn large_mut(&mut self) -> Option<&mut Option<Box<Large>>> {
+        let is_large = self.tag() & TREE != 0;
+        match self {
+            Self::Long(long) if is_large => {
+                let long = Arc::make_mut(long);
+                long.digest = 0;
+                Some(&mut long.large)
+            }
+            Self::Long(_) | Self::Exact(_) => None,
+        }
+    }
+
     fn long(head: &[u8], value: &[u8], spare: usize) -> Self {
         Self::Long(Arc::new(LongRecord::new(head, value, spare)))
     }
 
-    /// Copies untrusted bytes. Returns `None` if they are not the record of a string.
+    /// Copies untrusted bytes. Returns `None` if their lengths are not those of a record.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let value = bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_VALUE);
         value.filter(|_| key_len(bytes) <= MAX_KEY)?;
@@ -83,9 +119,10 @@ impl Record {
         Some(Self::Exact(Arc::from(bytes)))
     }
 
-    /// The type tag in the bytes of a record.
-    pub(super) fn tag_of(bytes: &[u8]) -> Option<u8> {
-        bytes.get(HEADER - 1).copied()
+    /// The type of its value.
+    #[inline]
+    pub(super) fn tag(&self) -> u8 {
+        self.front().get(HEADER - 1).copied().unwrap_or_default()
     }
 
     /// Its bytes as a snapshot has them, in two pieces.
@@ -151,7 +188,7 @@ impl Record {
                 old.copy_from_slice(value);
                 write_meta(head, meta);
             }
-            Some(_) | None => *self = Self::new(meta, self.key(), value, scratch),
+            Some(_) | None => *self = Self::new(meta, self.tag(), self.key(), value, scratch),
         }
     }
 
@@ -269,13 +306,13 @@ fn parts_mut(record: &mut [u8]) -> (&mut [u8], &mut [u8]) {
 
 fn key_len(record: &[u8]) -> usize {
     let word = record.get(16..).and_then(|b| b.first_chunk()).copied();
-    word.map_or(0, |word| u32::from_le_bytes(word) as usize)
+    word.map_or(0, |word| u32::from_le_bytes(word) as usize & 0xff_ffff)
 }
 
-fn write_head(out: &mut Vec<u8>, meta: Meta, key: &[u8]) {
+fn write_head(out: &mut Vec<u8>, meta: Meta, tag: u8, key: &[u8]) {
     out.extend_from_slice(&meta.version.to_le_bytes());
     out.extend_from_slice(&meta.deadline.to_le_bytes());
-    out.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    out.extend_from_slice(&(key.len() as u32 | u32::from(tag) << 24).to_le_bytes());
     out.extend_from_slice(key);
 }
 
@@ -305,7 +342,7 @@ mod tests {
     fn parts_come_back_whatever_the_lengths() {
         for (key, value) in [(0, 0), (0, 5), (5, 0), (16, 100), (300, 1), (10, 5000), (MAX_KEY, MAX_VALUE)] {
             let (key, value) = (alloc::vec![b'k'; key], alloc::vec![b'v'; value]);
-            let record = Record::new(meta(7), &key, &value, &mut Vec::new());
+            let record = Record::new(meta(7), 0, &key, &value, &mut Vec::new());
             assert_eq!((record.key(), record.payload(), record.meta()), (&key[..], &value[..], meta(7)));
             let again = Record::from_bytes(&record.pieces().concat()).unwrap();
             assert_eq!(again.pieces().concat(), record.pieces().concat());
@@ -314,21 +351,21 @@ mod tests {
 
     #[test]
     fn bytes_that_are_no_record_are_refused() {
-        let good = Record::new(meta(1), b"key", b"", &mut Vec::new()).pieces().concat();
+        let good = Record::new(meta(1), 0, b"key", b"", &mut Vec::new()).pieces().concat();
         assert!(Record::from_bytes(&good).is_some());
         assert!(Record::from_bytes(&good[..good.len() - 1]).is_none());
         assert!(Record::from_bytes(&good[..HEADER - 1]).is_none());
         assert!(Record::from_bytes(&[]).is_none());
-        let long_key = Record::new(meta(1), &alloc::vec![0; MAX_KEY + 1], b"", &mut Vec::new());
+        let long_key = Record::new(meta(1), 0, &alloc::vec![0; MAX_KEY + 1], b"", &mut Vec::new());
         assert!(Record::from_bytes(&long_key.pieces().concat()).is_none());
-        let long_value = Record::new(meta(1), b"", &alloc::vec![0; MAX_VALUE + 1], &mut Vec::new());
+        let long_value = Record::new(meta(1), 0, b"", &alloc::vec![0; MAX_VALUE + 1], &mut Vec::new());
         assert!(Record::from_bytes(&long_value.pieces().concat()).is_none());
     }
 
     #[test]
     fn a_shared_record_is_never_changed_in_place() {
         for len in [10, 5000] {
-            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; len], &mut Vec::new());
             let shared = record.clone();
             record.set_payload(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
             record.append(meta(3), b"c", &mut Vec::new());
@@ -340,7 +377,7 @@ mod tests {
     #[test]
     fn a_value_of_the_same_length_stays_where_it_is() {
         for len in [1, 10, 5000] {
-            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; len], &mut Vec::new());
             let place = record.front().as_ptr();
             record.set_payload(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
             assert_eq!(record.front().as_ptr(), place);
@@ -350,7 +387,7 @@ mod tests {
 
     #[test]
     fn appending_piece_by_piece_copies_rarely() {
-        let mut record = Record::new(meta(1), b"k", b"", &mut Vec::new());
+        let mut record = Record::new(meta(1), 0, b"k", b"", &mut Vec::new());
         let mut moved = 0;
         for i in 0..100_000_u32 {
             let place = record.front().as_ptr();
@@ -370,7 +407,7 @@ mod tests {
             |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
         ];
         for change in changes {
-            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; 5000], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; 5000], &mut Vec::new());
             assert_eq!(record.cached_digest(), None);
             record.cache_digest(7);
             let shared = record.clone();
@@ -381,7 +418,7 @@ mod tests {
             change(&mut record);
             assert_eq!(record.cached_digest(), None);
         }
-        let mut short = Record::new(meta(1), b"k", b"v", &mut Vec::new());
+        let mut short = Record::new(meta(1), 0, b"k", b"v", &mut Vec::new());
         short.cache_digest(7);
         assert_eq!(short.cached_digest(), None, "it costs less to compute than to keep");
     }
@@ -389,7 +426,7 @@ mod tests {
     #[test]
     fn a_digest_from_somewhere_on_is_what_an_append_changes() {
         for len in [0, 1, 4000, 4075, 4076, 4096, 10_000, 12_267] {
-            let mut record = Record::new(meta(1), b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; len], &mut Vec::new());
             let (whole, from) = (record.block_digest(5, 6, ALL), record.len());
             let before = record.block_digest(5, 6, from..usize::MAX);
             record.append(meta(2), b"tail", &mut Vec::new());
@@ -405,7 +442,7 @@ mod tests {
             for value in [0, 1, 1_024, 5_000] {
                 let bytes = |len| (0..len).map(|i| (i % 251) as u8).collect::<Vec<_>>();
                 let whole =
-                    Record::new(meta(1), &bytes(key), &bytes(value), &mut Vec::new()).pieces().concat();
+                    Record::new(meta(1), 0, &bytes(key), &bytes(value), &mut Vec::new()).pieces().concat();
                 let long = Record::long(&whole[..HEADER + key], &whole[HEADER + key..], 0);
                 assert_eq!(
                     long.block_digest(5, 6, ALL),
@@ -427,7 +464,7 @@ mod tests {
         let bulk =
             |value: &[u8]| [alloc::format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
         for change in changes {
-            let mut record = Record::new(meta(1), b"k", &[b'a'; 9_999], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &[b'a'; 9_999], &mut Vec::new());
             let before = record.shared_reply().unwrap();
             assert_eq!(before[7..].as_ptr(), record.payload().as_ptr());
             change(&mut record);

@@ -1,4 +1,4 @@
-//! Removes keys that no command names: by expiry and by eviction. Collects what is slow to drop.
+//! Removes keys and fields that no command names: by expiry and by eviction. Collects what is slow to drop.
 //!
 //! Every node evicts by itself, from the state alone. So the order of evictions is frozen with
 //! cluster version 4. There is no LRU, because reads are not in the log.
@@ -9,7 +9,9 @@ use core::any::Any;
 use core::mem;
 
 use super::KvStore;
+use super::collection::Node;
 use super::database::{Database, DbIndex};
+use super::deadlines::Deadlines;
 use super::events::Classes;
 use super::record::Record;
 use crate::time::Millis;
@@ -17,31 +19,85 @@ use crate::time::Millis;
 /// The most keys that are removed to make room for one command.
 const MAX_EVICTIONS: usize = 64;
 
+/// A deadline, with the place and the database of its key.
+type Due = (Millis, u64, DbIndex);
+
 impl KvStore {
-    /// The deadline that comes first, with the place and the database of its key.
+    /// The deadline of a key or a field that comes first.
     #[inline]
-    pub(in crate::kv) fn first_deadline(&self) -> Option<(Millis, u64, DbIndex)> {
-        let [database] = &self.databases;
-        database.deadlines.first(self.time).map(|(deadline, place)| (deadline, place, DbIndex::DEFAULT))
+    pub(in crate::kv) fn first_deadline(&self) -> Option<Millis> {
+        let both = [self.first_of(|it| &it.deadlines), self.first_of(|it| &it.field_deadlines)];
+        both.into_iter().flatten().map(|(deadline, ..)| deadline).min_by_key(|it| self.time.end(*it))
     }
 
-    /// Whether a key has expired at a date, and was not removed yet.
-    pub(in crate::kv) fn has_expired_date(&self) -> bool {
-        self.databases.iter().filter_map(|it| it.deadlines.first_date()).any(|date| self.time.is_over(date))
-    }
-
-    /// Removes at most `most` expired keys.
-    pub(in crate::kv) fn remove_expired(&mut self, most: usize) {
-        for _ in 0..most {
-            if !self.remove_soonest(false) {
-                return;
+    #[inline(always)]
+    fn first_of(&self, index: impl Fn(&Database) -> &Deadlines) -> Option<Due> {
+        let mut first: Option<Due> = None;
+        for (database, number) in self.databases.iter().map(index).zip(DbIndex::all()) {
+            if database.len() > 0
+                && let Some((deadline, place)) = database.first(self.time)
+                && first.is_none_or(|(other, ..)| self.time.end(deadline) < self.time.end(other))
+            {
+                first = Some((deadline, place, number));
             }
+        }
+        first
+    }
+
+    /// Whether a key or a field has expired at a date, and was not removed yet.
+    pub(in crate::kv) fn has_expired_date(&self) -> bool {
+        let all = self.databases.iter().flat_map(|it| [&it.deadlines, &it.field_deadlines]);
+        all.filter_map(Deadlines::first_date).any(|date| self.time.is_over(date))
+    }
+
+    /// Removes at most `most` expired keys and fields.
+    #[inline]
+    pub(in crate::kv) fn remove_expired(&mut self, most: usize) {
+        if self.databases.iter().any(|it| it.deadlines.len() + it.field_deadlines.len() > 0) {
+            self.remove_due(most);
         }
     }
 
+    fn remove_due(&mut self, mut most: usize) {
+        while most > 0 && self.remove_soonest(false) {
+            most -= 1;
+        }
+        while most > 0
+            && let Some(due) = self.first_of(|it| &it.field_deadlines).filter(|it| self.time.is_over(it.0))
+        {
+            most = most.saturating_sub(self.remove_fields(due, most).max(1));
+        }
+    }
+
+    /// Removes at most `most` expired fields of one hash, or the hash if no other is left. Returns how many.
+    fn remove_fields(&mut self, (deadline, place, index): Due, most: usize) -> usize {
+        let database = &mut self.databases[index.get()];
+        let Some(record) = database.with_field_expiring_at(deadline, place) else {
+            database.field_deadlines.remove(deadline, place);
+            return 0;
+        };
+        let (key, is_live) = (record.key().to_vec(), record.is_live(self.time));
+        let mut db = self.db_mut(index, 0);
+        if !is_live {
+            db.take(&key);
+            return 1;
+        }
+        let removed = db.edit_hash(&key, |hash| {
+            hash.notify("hexpired");
+            hash.remove_expired(most)
+        });
+        removed.unwrap_or_default()
+    }
+
+    /// The size of all keys, as `maxmemory` counts it.
+    pub(in crate::kv) fn bytes(&self) -> u64 {
+        self.databases.iter().map(|database| database.bytes).sum()
+    }
+
     /// Whether the data is within `maxmemory`.
+    #[inline]
     pub(in crate::kv) fn is_within_limit(&self) -> bool {
-        self.bytes <= self.max_bytes
+        self.max_bytes == u64::MAX || self.bytes() <= self.max_bytes
     }
 
     /// Removes keys that have expired or may be evicted. Returns whether that was enough.
@@ -61,7 +117,8 @@ impl KvStore {
     /// was one.
     #[inline]
     fn remove_soonest(&mut self, evicts: bool) -> bool {
-        let first = self.first_deadline().filter(|(deadline, ..)| evicts || self.time.is_over(*deadline));
+        let first =
+            self.first_of(|it| &it.deadlines).filter(|(deadline, ..)| evicts || self.time.is_over(*deadline));
         first.map(|(deadline, place, index)| self.remove_at(deadline, place, index)).is_some()
     }
 
@@ -86,6 +143,8 @@ impl KvStore {
 pub(crate) struct Garbage {
     databases: Vec<Database>,
     records: Vec<Record>,
+    /// Parts of collections.
+    pub(super) nodes: Vec<Node>,
 }
 
 impl Garbage {
@@ -105,7 +164,7 @@ impl Garbage {
 
     /// Hands over everything that was collected.
     pub(crate) fn take(&mut self) -> Option<Box<dyn Any + Send>> {
-        if self.databases.is_empty() && self.records.is_empty() {
+        if self.databases.is_empty() && self.records.is_empty() && self.nodes.is_empty() {
             None
         } else {
             Some(Box::new(mem::take(self)))

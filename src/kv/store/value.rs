@@ -1,46 +1,62 @@
 //! The types of values, and everything that the store must know about each.
 //!
 //! Each function here that depends on the type matches [`Value`] exhaustively. So a new type does
-//! not compile until it has a size, a digest, a snapshot form, a copy and a way to be dropped.
+//! not compile until it has a size, a copy and a way to be dropped.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::Range;
 
 use bytes::Bytes;
 
-use super::record::{ALL, Meta, Record};
+use super::collection::{Collection, Kind, Stored, is_small_payload};
+use super::deadlines::Time;
+use super::record::{ALL, HEADER, Meta, Record, TREE};
+use crate::checksum;
 use crate::command::CommandError;
 use crate::time::Millis;
 
-/// The tag of each type in a record, and so in snapshots.
+/// The tag of a string in a record, and so in snapshots. Those of collections are their [`Kind`].
 const STRING: u8 = 0;
 
 /// What `maxmemory` counts for a key besides its name and value. Header, allocator and tree take 72
 /// to 130 bytes. Frozen with cluster version 4.
 const PER_KEY: u64 = 96;
 
+/// A larger collection is not dropped within a step.
+const QUICK_TO_DROP: usize = 64 << 10;
+
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The value of a key, borrowed from the store or from a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     String(&'a [u8]),
+    Collection(Collection<'a>),
 }
 
 impl<'a> Value<'a> {
     /// Every result of [`type_name`](Self::type_name).
-    pub(crate) const TYPE_NAMES: &'static [&'static str] = &["string"];
+    pub(crate) const TYPE_NAMES: &'static [&'static str] = &["string", "list", "set", "zset", "hash"];
 
     /// The name for TYPE and SCAN.
     pub(crate) const fn type_name(self) -> &'static str {
         match self {
             Self::String(_) => "string",
+            Self::Collection(collection) => collection.kind().name(),
         }
     }
 
     pub(crate) const fn as_string(self) -> Option<&'a [u8]> {
         match self {
             Self::String(bytes) => Some(bytes),
+            Self::Collection(_) => None,
+        }
+    }
+
+    pub(crate) const fn as_collection(self) -> Option<Collection<'a>> {
+        match self {
+            Self::String(_) => None,
+            Self::Collection(collection) => Some(collection),
         }
     }
 
@@ -48,6 +64,7 @@ impl<'a> Value<'a> {
     pub(crate) const fn size(self) -> usize {
         match self {
             Self::String(bytes) => bytes.len(),
+            Self::Collection(collection) => collection.size(),
         }
     }
 
@@ -56,17 +73,29 @@ impl<'a> Value<'a> {
         (key.len() + self.size()) as u64 + PER_KEY
     }
 
-    /// Copies it into a new record.
+    /// Copies it into a new record. A large collection shares its leaves.
+    #[inline]
     pub(super) fn to_record(self, meta: Meta, key: &[u8], scratch: &mut Vec<u8>) -> Record {
         match self {
-            Self::String(bytes) => Record::new(meta, key, bytes, scratch),
+            Self::String(bytes) => Record::new(meta, STRING, key, bytes, scratch),
+            Self::Collection(it) => match it.stored {
+                Stored::Small(payload) => Record::new(meta, it.kind() as u8, key, payload, scratch),
+                Stored::Large(large) => Record::of_large(meta, it.kind() as u8, key, Box::new(large.clone())),
+            },
         }
     }
 
     /// Copies it over the value of `record`, in place if possible.
+    #[inline]
     pub(super) fn copy_into(self, record: &mut Record, meta: Meta, scratch: &mut Vec<u8>) {
-        match (self, record.value()) {
-            (Self::String(bytes), Value::String(_)) => record.set_payload(meta, bytes, scratch),
+        match self {
+            Self::String(bytes) if record.tag() == STRING => record.set_payload(meta, bytes, scratch),
+            Self::Collection(it @ Collection { stored: Stored::Small(payload), .. })
+                if record.tag() == it.kind() as u8 =>
+            {
+                record.set_payload(meta, payload, scratch);
+            }
+            Self::String(_) | Self::Collection(_) => *record = self.to_record(meta, record.key(), scratch),
         }
     }
 }
@@ -74,30 +103,53 @@ impl<'a> Value<'a> {
 impl Record {
     #[inline]
     pub(super) fn value(&self) -> Value<'_> {
-        Value::String(self.payload())
+        let Some(kind) = Kind::of_tag(self.tag() & !TREE) else { return Value::String(self.payload()) };
+        let stored = self.large().map_or_else(|| Stored::Small(self.payload()), Stored::Large);
+        Value::Collection(Collection::new(kind, stored))
     }
 
-    /// What it adds to the digest of the store.
+    /// What `maxmemory` counts for it.
+    #[inline]
+    pub(super) fn counted(&self) -> u64 {
+        match self.large() {
+            None => (self.len() - HEADER) as u64 + PER_KEY,
+            Some(_) => self.value().counted(self.key()),
+        }
+    }
+
+    /// Whether it has not expired. Only log time decides this, so that all nodes and all reads agree.
+    #[inline]
+    pub(super) fn is_live(&self, time: Time) -> bool {
+        let deadline = self.meta().deadline;
+        let is_over = deadline != 0 && time.is_over(deadline) && !planted!("dead-keys-are-read");
+        !is_over && (self.large().is_none() || self.has_live_element(time))
+    }
+
+    /// A hash ends with its last field.
+    #[inline(never)]
+    fn has_live_element(&self, time: Time) -> bool {
+        self.value().as_collection().is_some_and(|it| it.at(time).len() > 0)
+    }
+
+    /// The soonest date and the soonest lifetime of its fields. 0 where there is none.
+    pub(super) fn field_deadlines(&self) -> [Millis; 2] {
+        self.value().as_collection().map_or([0; 2], Collection::field_deadlines)
+    }
+
+    /// What it adds to the digest of its database.
     #[inline]
     pub(super) fn digest(&self, seed: u64, place: u64) -> u128 {
-        match self.value() {
-            Value::String(_) => self.block_digest(seed, place, ALL),
-        }
+        let own = self.block_digest(seed, place, ALL);
+        self.large().map_or(own, |large| own.wrapping_add(checksum::wide(&large.digest(), !seed ^ place)))
     }
 
-    /// The length of its snapshot form, and the bytes of that form in `range`.
-    pub(super) fn snapshot_form(&self, range: Range<usize>) -> (usize, [&[u8]; 2]) {
-        match self.value() {
-            Value::String(_) => (self.len(), self.range(range)),
-        }
-    }
-
-    /// Reads a snapshot form. Returns `None` if it is malformed, or if its type is unknown.
-    pub(super) fn from_snapshot_form(bytes: &[u8]) -> Option<Self> {
-        match Self::tag_of(bytes)? {
-            STRING => Self::from_bytes(bytes),
-            _ => None,
-        }
+    /// Reads a record of a snapshot. Returns `None` if it is malformed, or if its type is unknown. That of a large
+    /// collection is only a head: the caller verifies its payload.
+    pub(super) fn from_snapshot(bytes: &[u8]) -> Option<Self> {
+        Self::from_bytes(bytes).filter(|record| match Kind::of_tag(record.tag() & !TREE) {
+            Some(kind) => record.tag() & TREE != 0 || is_small_payload(kind, record.payload()),
+            None => record.tag() == STRING,
+        })
     }
 
     /// Whether freeing it would stall a step, so that it must be dropped elsewhere.
@@ -105,6 +157,7 @@ impl Record {
         match self.value() {
             // One allocation, however long.
             Value::String(_) => false,
+            Value::Collection(collection) => collection.size() > QUICK_TO_DROP,
         }
     }
 }
@@ -133,6 +186,16 @@ impl<'a> Entry<'a> {
         self.0.value()
     }
 
+    /// The bytes that it counts for `maxmemory`.
+    pub(crate) fn counted(self) -> u64 {
+        self.0.counted()
+    }
+
+    /// The bytes that a copy of it does not share.
+    pub(crate) fn payload_len(self) -> usize {
+        self.0.payload().len()
+    }
+
     /// The value as the type that `cast` selects, or WRONGTYPE.
     #[inline]
     pub(crate) fn typed<T>(self, cast: impl FnOnce(Value<'a>) -> Option<T>) -> Result<T, CommandError> {
@@ -144,6 +207,7 @@ impl<'a> Entry<'a> {
     pub(crate) fn shared_reply(self) -> Option<Bytes> {
         match self.value() {
             Value::String(_) => self.0.shared_reply(),
+            Value::Collection(_) => None,
         }
     }
 }
@@ -168,9 +232,9 @@ mod tests {
 
     #[test]
     fn a_snapshot_form_of_an_unknown_type_is_rejected() {
-        let mut form = record().snapshot_form(ALL).1.concat();
-        assert_eq!(Record::from_snapshot_form(&form).unwrap().value(), Value::String(b"v"));
+        let mut form = record().pieces().concat();
+        assert_eq!(Record::from_snapshot(&form).unwrap().value().as_string(), Some(&b"v"[..]));
         form[19] = 0xff;
-        assert!(Record::from_snapshot_form(&form).is_none());
+        assert!(Record::from_snapshot(&form).is_none());
     }
 }

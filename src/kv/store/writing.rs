@@ -6,29 +6,62 @@ use core::ops::Range;
 use alloc::vec::Vec;
 
 use super::KvStore;
-use super::database::DbIndex;
+use super::database::{Database, Db, DbIndex};
 use super::deadlines::{Time, date};
 use super::events::Classes;
 use super::record::{Meta, Record};
 use super::value::{Entry, Value};
+use crate::kv::reply::Protocol;
 use crate::time::Millis;
 
 impl KvStore {
     /// A handle to change a database. Every key that it writes gets this `version`.
     #[inline]
     pub(in crate::kv) fn db_mut(&mut self, index: DbIndex, version: u64) -> DbMut<'_> {
-        DbMut { store: self, index, version }
+        if self.databases.len() <= index.get() {
+            self.open_database(index);
+        }
+        DbMut { store: self, index, version, protocol: Protocol::Resp3 }
+    }
+
+    #[cold]
+    fn open_database(&mut self, index: DbIndex) {
+        self.databases.resize_with(index.get() + 1, Database::default);
     }
 }
 
 /// Write access to one database, for one log entry.
 pub(crate) struct DbMut<'a> {
-    store: &'a mut KvStore,
-    index: DbIndex,
-    version: u64,
+    pub(super) store: &'a mut KvStore,
+    pub(super) index: DbIndex,
+    pub(super) version: u64,
+    protocol: Protocol,
 }
 
 impl DbMut<'_> {
+    /// Sets the protocol of the client, for the few replies whose shape depends on it.
+    pub(crate) fn speaking(self, protocol: Protocol) -> Self {
+        Self { protocol, ..self }
+    }
+
+    pub(crate) const fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    pub(crate) const fn index(&self) -> DbIndex {
+        self.index
+    }
+
+    /// The same handle on another database.
+    pub(crate) fn select(&mut self, index: DbIndex) -> DbMut<'_> {
+        self.store.db_mut(index, self.version).speaking(self.protocol)
+    }
+
+    /// A handle to read the same database.
+    pub(crate) fn as_read(&self) -> Db<'_> {
+        self.store.db(self.index).speaking(self.protocol)
+    }
+
     /// Finds a key that has not expired. Writes count no hits or misses.
     #[inline]
     pub(crate) fn get(&self, key: &[u8]) -> Option<Entry<'_>> {
@@ -55,37 +88,61 @@ impl DbMut<'_> {
         if self.store.events.are_on() {
             self.notify_if_new(key);
         }
-        let meta = Meta { version: self.version, deadline };
-        let KvStore { hasher, placed, databases, digest, bytes, scratch, garbage, .. } = &mut *self.store;
-        let place = if placed.is_for(key) { placed.place } else { hasher.place(key) };
+        let (meta, place) = (Meta { version: self.version, deadline }, self.store.place(key));
+        let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
         let (database, seed) = (&mut databases[self.index.get()], hasher.digest_seed);
+        let Database { tree, digest, bytes, .. } = database;
         *bytes += value.counted(key);
-        let mut old_deadline = 0;
-        database.tree.upsert(place, key, |found| {
+        let (mut old_deadline, mut old_large) = (0, None);
+        tree.upsert(place, key, |found| {
             let Some(record) = found else {
                 let mut record = value.to_record(meta, key, scratch);
                 *digest = digest.wrapping_add(new_digest(&mut record, seed, place));
                 return Some(record);
             };
             old_deadline = record.meta().deadline;
-            *bytes -= record.value().counted(key);
+            *bytes -= record.counted();
             let before = old_digest(record, seed, place);
-            garbage.defer_drop(record);
+            if record.large().is_some() {
+                old_large = Some(record.clone());
+            }
             value.copy_into(record, meta, scratch);
             *digest = digest.wrapping_sub(before).wrapping_add(new_digest(record, seed, place));
             None
         });
         database.move_deadline(place, old_deadline, deadline);
+        if let Value::Collection(collection) = value {
+            database.move_field_deadlines(place, [0; 2], collection.field_deadlines());
+        }
+        if let Some(old) = old_large {
+            self.release(place, &old);
+        }
+    }
+
+    /// Finishes the removal of a large collection.
+    #[cold]
+    fn release(&mut self, place: u64, record: &Record) {
+        self.store.databases[self.index.get()].move_field_deadlines(place, record.field_deadlines(), [0; 2]);
+        self.store.garbage.defer_drop(record);
     }
 
     #[cold]
     fn notify_if_new(&mut self, key: &[u8]) {
         match self.store.databases[self.index.get()].tree.get(self.store.hasher.place(key), key) {
-            Some(record) if self.store.is_live(Entry(record)) => return,
-            Some(_) => self.notify(Classes::EXPIRED, "expired", key),
+            Some(record) if record.is_live(self.store.time) => return,
+            Some(record) => self.notify_expired(key, record.meta().deadline),
             None => {}
         }
         self.notify(Classes::NEW, "new", key);
+    }
+
+    /// A key whose own `deadline` has not passed is a hash whose last field has expired.
+    fn notify_expired(&mut self, key: &[u8], deadline: Millis) {
+        if deadline != 0 && self.store.time.is_over(deadline) {
+            return self.notify(Classes::EXPIRED, "expired", key);
+        }
+        self.notify(Classes::HASH, "hexpired", key);
+        self.notify(Classes::GENERIC, "del", key);
     }
 
     /// Removes `key`, with the event `del`. Returns whether it existed.
@@ -95,18 +152,27 @@ impl DbMut<'_> {
 
     /// Removes `key`. Returns its record if it had not expired.
     pub(super) fn take(&mut self, key: &[u8]) -> Option<Record> {
-        let KvStore { hasher, databases, digest, bytes, garbage, .. } = &mut *self.store;
-        let (database, place) = (&mut databases[self.index.get()], hasher.place(key));
-        let record = database.tree.remove(place, key)?;
-        *bytes -= record.value().counted(key);
-        *digest = digest.wrapping_sub(old_digest(&record, hasher.digest_seed, place));
-        database.move_deadline(place, record.meta().deadline, 0);
-        garbage.defer_drop(&record);
-        if self.store.is_live(Entry(&record)) {
+        let record = self.remove(key)?;
+        if record.is_live(self.store.time) {
             return Some(record);
         }
-        self.notify(Classes::EXPIRED, "expired", key);
+        self.notify_expired(key, record.meta().deadline);
         None
+    }
+
+    /// Removes `key` without an event, even if it has expired.
+    #[inline]
+    pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
+        let KvStore { hasher, databases, .. } = &mut *self.store;
+        let (database, place) = (&mut databases[self.index.get()], hasher.place(key));
+        let record = database.tree.remove(place, key)?;
+        database.bytes -= record.counted();
+        database.digest = database.digest.wrapping_sub(old_digest(&record, hasher.digest_seed, place));
+        database.move_deadline(place, record.meta().deadline, 0);
+        if record.large().is_some() {
+            self.release(place, &record);
+        }
+        Some(record)
     }
 
     /// Moves a value with its deadline to another key, if `from` exists.
@@ -116,10 +182,16 @@ impl DbMut<'_> {
         }
     }
 
-    /// Copies a value with its deadline to another key. Returns whether `from` exists.
-    pub(crate) fn copy(&mut self, from: &[u8], to: &[u8]) -> bool {
+    /// Moves a key to another database, unless it exists there. Returns whether it was moved.
+    pub(crate) fn move_to(&mut self, key: &[u8], index: DbIndex) -> bool {
+        let source = self.select(index).get(key).is_none().then(|| self.take(key)).flatten();
+        source.inspect(|source| self.select(index).put_copy(source, key)).is_some()
+    }
+
+    /// Copies a value with its deadline to a key of any database. Returns whether `from` exists.
+    pub(crate) fn copy(&mut self, from: &[u8], index: DbIndex, to: &[u8]) -> bool {
         let source = self.get(from).map(|entry| entry.0.clone());
-        source.inspect(|source| self.put_copy(source, to)).is_some()
+        source.inspect(|source| self.select(index).put_copy(source, to)).is_some()
     }
 
     fn put_copy(&mut self, source: &Record, key: &[u8]) {
@@ -150,14 +222,15 @@ impl DbMut<'_> {
         changed: impl FnOnce(&Record) -> Range<usize>,
         change: impl FnOnce(&mut Record, Meta, &mut Vec<u8>),
     ) {
-        let KvStore { hasher, databases, digest, bytes, scratch, .. } = &mut *self.store;
+        let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
         let (database, place) = (&mut databases[self.index.get()], hasher.place(key));
-        let Some(record) = database.tree.get_mut(place, key) else { return };
+        let Database { tree, digest, bytes, .. } = database;
+        let Some(record) = tree.get_mut(place, key) else { return };
         let (changed, old) = (changed(record), record.meta());
         *digest = digest.wrapping_sub(record.block_digest(hasher.digest_seed, place, changed.clone()));
-        *bytes -= record.value().counted(key);
+        *bytes -= record.counted();
         change(record, Meta { version: self.version, ..old }, scratch);
-        *bytes += record.value().counted(key);
+        *bytes += record.counted();
         let is_append = changed.end == usize::MAX;
         let start =
             if is_append && planted!("append-digests-from-its-end") { record.len() } else { changed.start };
@@ -166,11 +239,23 @@ impl DbMut<'_> {
         database.move_deadline(place, old.deadline, deadline);
     }
 
+    /// Removes the keys of this database, in constant time.
+    pub(crate) fn flush(&mut self) {
+        self.store.garbage.add_database(mem::take(&mut self.store.databases[self.index.get()]));
+    }
+
     /// Removes the keys of all databases, in constant time.
     pub(crate) fn flush_all(&mut self) {
-        let KvStore { databases, digest, bytes, garbage, .. } = &mut *self.store;
-        (*digest, *bytes) = (0, 0);
-        mem::take(databases).into_iter().for_each(|database| garbage.add_database(database));
+        DbIndex::all().take(self.store.databases.len()).for_each(|index| self.select(index).flush());
+    }
+
+    /// Exchanges the keys of two databases, in constant time.
+    pub(crate) fn swap(&mut self, one: DbIndex, other: DbIndex) {
+        if one != other {
+            self.select(one.max(other));
+            self.store.databases.swap(one.get(), other.get());
+            [one, other].iter().for_each(|it| self.store.databases[it.get()].swapped_at = self.version);
+        }
     }
 }
 

@@ -83,7 +83,7 @@ fn the_counted_size_is_that_of_a_recount_and_of_a_restored_store() {
         let mut restorer = KvStore::restorer();
         restorer.push(&read_all(client.store.view(), 1 << 20)).unwrap();
         assert_eq!(
-            [client.store.bytes, restorer.finish().unwrap().bytes],
+            [client.store.bytes(), restorer.finish().unwrap().bytes()],
             [recount; 2] as [u64; 2],
             "{line}"
         );

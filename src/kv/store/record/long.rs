@@ -9,12 +9,14 @@
 //! make the allocator return its pages to the system and fault them in again, which more than halves the
 //! rate. Snapshots and the digest contain neither the gap nor the last two bytes.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use crate::kv::number::Decimal;
+use crate::kv::store::collection::Large;
 
 const CRLF: &[u8] = b"\r\n";
 
@@ -30,6 +32,8 @@ pub(in crate::kv::store) struct LongRecord {
     reply: usize,
     /// Its whole digest, or 0 if that has to be computed. It saves reading a value that is overwritten.
     pub(super) digest: u128,
+    /// A third variant of `Record` would cost every key 8 bytes. Here it fills padding.
+    pub(super) large: Option<Box<Large>>,
 }
 
 impl LongRecord {
@@ -39,7 +43,7 @@ impl LongRecord {
         bytes.extend_from_slice(head);
         bytes.extend_from_slice(&[0; GAP]);
         bytes.extend_from_slice(CRLF);
-        let mut record = Self { bytes, head: head.len(), reply: 0, digest: 0 };
+        let mut record = Self { bytes, head: head.len(), reply: 0, digest: 0, large: None };
         record.append(value);
         record
     }

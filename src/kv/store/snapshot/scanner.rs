@@ -2,6 +2,7 @@
 
 use super::KvRestorer;
 use crate::kv::store::KvStore;
+use crate::kv::store::database::DbIndex;
 use crate::kv::store::deadlines::Time;
 use crate::kv::store::record::Record;
 use crate::kv::store::value::Value;
@@ -29,7 +30,7 @@ impl<'a> Item<'a> {
     fn of(record: &'a Record, time: Time) -> Option<Self> {
         let deadline = Some(record.meta().deadline).filter(|deadline| *deadline != 0);
         let expires_at = deadline.map(|deadline| time.unix_end(deadline));
-        let Value::String(value) = record.value();
+        let value = record.value().as_string()?;
         let item = Self { key: record.key(), value, expires_at };
         deadline.is_none_or(|deadline| !time.is_over(deadline)).then_some(item)
     }
@@ -38,8 +39,7 @@ impl<'a> Item<'a> {
 impl KvStore {
     /// All keys that have not expired, in no particular order.
     pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
-        let [database] = &self.databases;
-        database.tree.range(0).filter_map(|(_, record)| Item::of(record, self.time))
+        self.databases[0].tree.range(0).filter_map(|(_, record)| Item::of(record, self.time))
     }
 }
 
@@ -64,9 +64,11 @@ impl<F: FnMut(Item<'_>)> Scanner<F> {
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.restorer.push(chunk)?;
         let (log_ms, offset) = self.restorer.time();
-        for record in self.restorer.state_mut().take_passed() {
+        for (index, record) in self.restorer.state_mut().take_passed() {
             self.keys += 1;
-            Item::of(&record, Time { log_ms, offset }).map(&mut self.visit);
+            Item::of(&record, Time { log_ms, offset })
+                .filter(|_| index == DbIndex::DEFAULT)
+                .map(&mut self.visit);
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use alloc::collections::BTreeMap;
 type Model = BTreeMap<(u64, Vec<u8>), Vec<u8>>;
 
 fn record(key: &[u8], value: &[u8]) -> Record {
-    Record::new(Meta { version: 1, deadline: 0 }, key, value, &mut Vec::new())
+    Record::new(Meta { version: 1, deadline: 0 }, 0, key, value, &mut Vec::new())
 }
 
 /// Gives the key a value; the one that it had.

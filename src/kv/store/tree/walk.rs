@@ -1,5 +1,6 @@
 //! Iterates over the records of a tree, or of a clone that is freed on the way.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::slice;
@@ -7,6 +8,7 @@ use core::slice;
 use smallvec::SmallVec;
 
 use super::{Leaf, Node, Slot, Tree};
+use crate::kv::store::collection::Large;
 use crate::kv::store::record::Record;
 
 impl Tree {
@@ -40,6 +42,7 @@ impl Tree {
 }
 
 /// Records in order, with their hashes.
+#[derive(Default)]
 pub(in crate::kv::store) struct Iter<'a> {
     /// What is still to come at each height.
     above: SmallVec<[slice::Iter<'a, Node>; 8]>,
@@ -79,6 +82,12 @@ impl Remaining {
     /// The next record.
     pub(in crate::kv::store) fn first(&self) -> Option<&Record> {
         self.leaf.as_ref()?.get(self.at).map(|slot| &slot.record)
+    }
+
+    /// Takes the large collection of the next record, so that its leaves can be released one by one.
+    pub(in crate::kv::store) fn take_large(&mut self) -> Option<Box<Large>> {
+        self.first()?.large()?;
+        Arc::make_mut(self.leaf.as_mut()?).get_mut(self.at)?.record.large_mut()?.take()
     }
 
     /// Advances to the next record.

@@ -1,0 +1,310 @@
+//! Reads a snapshot.
+
+use alloc::vec::Vec;
+use core::hint::black_box;
+use core::{fmt, mem};
+
+use super::{HEAD, PLAIN, WITH_LEVEL};
+use crate::kv::store::KvStore;
+use crate::kv::store::collection::{Assembly, MAX_LEAF};
+use crate::kv::store::database::{DATABASES, Database, DbIndex};
+use crate::kv::store::deadlines::Deadlines;
+use crate::kv::store::hasher::KeyHasher;
+use crate::kv::store::record::{HEADER, MAX_RECORD, Record, TREE};
+use crate::kv::store::sources::{self, Sources};
+use crate::kv::store::tree::Builder;
+use crate::replica::{RestoreError, Restorer, StateMachine};
+use crate::time::Millis;
+
+/// An upper estimate of the memory for each byte of a snapshot. A short record also needs a header in the
+/// allocator and a slot in the tree.
+const MEMORY: usize = 2;
+
+/// A database that is being restored.
+struct Growing {
+    records_left: u64,
+    builder: Builder,
+    /// The deadlines of its keys so far, with their places.
+    deadlines: Vec<(Millis, u64)>,
+    /// All but the tree and those deadlines.
+    database: Database,
+}
+
+impl Growing {
+    fn new(records_left: u64, swapped_at: u64) -> Self {
+        let database = Database { swapped_at, ..Database::default() };
+        Self { records_left, builder: Builder::new(), deadlines: Vec::new(), database }
+    }
+
+    fn finish(self) -> Database {
+        let deadlines = if planted!("snapshot-without-deadlines") { Vec::new() } else { self.deadlines };
+        Database { tree: self.builder.finish(), deadlines: Deadlines::of(deadlines), ..self.database }
+    }
+}
+
+/// Restores a [`KvStore`] from the bytes of a view.
+pub struct KvRestorer {
+    awaits: Awaits,
+    /// The beginning of the awaited part, when a piece ended inside of it.
+    partial: Vec<u8>,
+    pub(in crate::kv) hasher: KeyHasher,
+    version: u32,
+    level: u64,
+    sources: Option<Sources>,
+    databases: Vec<Growing>,
+    /// The one that the next record belongs to.
+    current: usize,
+    /// The head and the leaves of a large collection that is not complete.
+    large: Option<(Record, Assembly)>,
+    /// Where records go instead, if no store is built.
+    passed: Option<Vec<(DbIndex, Record)>>,
+}
+
+/// The next part of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Awaits {
+    Head,
+    ExtrasLength,
+    Extras(usize),
+    Length,
+    Record(usize),
+    Leaf(usize),
+    Digest,
+    Nothing,
+    /// The bytes were invalid. Every later call returns this error.
+    Failed(RestoreError),
+}
+
+impl KvRestorer {
+    pub(in crate::kv) fn new() -> Self {
+        Self {
+            awaits: Awaits::Head,
+            partial: Vec::new(),
+            hasher: KeyHasher::new(0),
+            version: PLAIN,
+            level: 0,
+            sources: None,
+            databases: Vec::new(),
+            current: 0,
+            large: None,
+            passed: None,
+        }
+    }
+
+    /// Verifies records and passes them on. The store that it finishes has the digest, but no keys.
+    pub(super) fn passing() -> Self {
+        Self { passed: Some(Vec::new()), ..Self::new() }
+    }
+
+    pub(super) fn take_passed(&mut self) -> impl Iterator<Item = (DbIndex, Record)> {
+        self.passed.iter_mut().flat_map(|passed| passed.drain(..))
+    }
+
+    /// How many bytes the awaited part has.
+    const fn needs(&self) -> usize {
+        match self.awaits {
+            Awaits::Head => HEAD,
+            Awaits::Length | Awaits::ExtrasLength => 4,
+            Awaits::Record(len) | Awaits::Leaf(len) | Awaits::Extras(len) => len,
+            Awaits::Digest => 16,
+            Awaits::Nothing | Awaits::Failed(_) => 0,
+        }
+    }
+
+    /// Takes the awaited part, which is whole.
+    fn take(&mut self, part: &[u8]) -> Result<(), RestoreError> {
+        self.awaits = match self.awaits {
+            Awaits::Head => self.take_head(part)?,
+            Awaits::ExtrasLength => match u32::from_le_bytes(array(part)?) as usize {
+                len if (1..=2 * sources::MAX_BYTES).contains(&len) => Awaits::Extras(len),
+                _ => return Err(RestoreError::Malformed("the length of the scripts")),
+            },
+            Awaits::Extras(_) => self.take_extras(part)?,
+            Awaits::Length => match (u32::from_le_bytes(array(part)?) as usize, &self.large) {
+                (len @ HEADER..=MAX_RECORD, None) => Awaits::Record(len),
+                (len @ 1..=MAX_LEAF, Some(_)) => Awaits::Leaf(len),
+                _ => return Err(RestoreError::Malformed("a record's length")),
+            },
+            Awaits::Record(_) => self.take_record(part)?,
+            Awaits::Leaf(_) => self.take_leaf(part)?,
+            Awaits::Digest => {
+                let scripts = self.sources.as_ref().map_or(0, |it| it.digest);
+                let digest = Database::digest_of(self.databases.iter().map(|it| &it.database));
+                if u128::from_le_bytes(array(part)?) != digest.wrapping_add(scripts) {
+                    return Err(RestoreError::Malformed("the digest is not that of the records"));
+                }
+                Awaits::Nothing
+            }
+            Awaits::Nothing => return Err(RestoreError::Length),
+            Awaits::Failed(error) => return Err(error),
+        };
+        Ok(())
+    }
+
+    fn take_head(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
+        let (version, rest) = part.split_first_chunk().ok_or(RestoreError::Length)?;
+        self.version = u32::from_le_bytes(*version);
+        if !(PLAIN..=WITH_LEVEL).contains(&self.version) {
+            return Err(RestoreError::Version(self.version));
+        }
+        let (seed, records) = rest.split_first_chunk().ok_or(RestoreError::Length)?;
+        // Tests set their mask before they push.
+        #[cfg(test)]
+        let mask = self.hasher.mask;
+        self.hasher = KeyHasher::new(u128::from_le_bytes(*seed));
+        #[cfg(test)]
+        {
+            self.hasher.mask = mask;
+        }
+        self.databases = alloc::vec![Growing::new(u64::from_le_bytes(array(records)?), 0)];
+        Ok(if self.version == PLAIN { self.next_record() } else { Awaits::ExtrasLength })
+    }
+
+    fn take_extras(&mut self, mut part: &[u8]) -> Result<Awaits, RestoreError> {
+        if self.version == WITH_LEVEL {
+            self.level = part.split_off_first().map_or(0, |level| u64::from(*level));
+            if !(1..=KvStore::LEVEL).contains(&self.level) {
+                return Err(RestoreError::Malformed("the level of the store"));
+            }
+            part = self.take_databases(part).ok_or(RestoreError::Malformed("the list of databases"))?;
+        }
+        if let Some((&by_slot, sources)) = part.split_first() {
+            if by_slot > 1 {
+                return Err(RestoreError::Malformed("the order of keys"));
+            }
+            self.hasher.by_slot = by_slot == 1;
+            self.sources = Some(Sources::decode(sources).ok_or(RestoreError::Malformed("the scripts"))?);
+        }
+        Ok(self.next_record())
+    }
+
+    /// Reads the list of databases, and returns the bytes behind it.
+    fn take_databases<'a>(&mut self, part: &'a [u8]) -> Option<&'a [u8]> {
+        let (&count, part) =
+            part.split_first().filter(|(count, _)| (1..=DATABASES).contains(&(**count).into()))?;
+        let (list, rest) = part.split_at_checked(16 * usize::from(count))?;
+        let numbers = list.chunks_exact(16).filter_map(|it| Some(u128::from_le_bytes(array(it).ok()?)));
+        let records = self.databases.first()?.records_left;
+        self.databases = numbers.map(|both| Growing::new(both as u64, (both >> 64) as u64)).collect();
+        let left = self.databases.iter().try_fold(records, |left, it| left.checked_sub(it.records_left));
+        (left == Some(0)).then_some(rest)
+    }
+
+    fn take_record(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
+        let record = Record::from_snapshot(part).filter(|record| record.tag() == 0 || self.level > 0);
+        let record = record.ok_or(RestoreError::Malformed("a record's lengths"))?;
+        if record.tag() & TREE == 0 {
+            return self.add(record);
+        }
+        let assembly =
+            Assembly::new(record.payload()).ok_or(RestoreError::Malformed("a collection's head"))?;
+        self.large = Some((record, assembly));
+        Ok(Awaits::Length)
+    }
+
+    fn take_leaf(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
+        let is_last = self.large.as_mut().and_then(|(_, leaves)| leaves.push(part, self.hasher.digest_seed));
+        let is_last = is_last.ok_or(RestoreError::Malformed("a leaf of a collection"))?;
+        match self.large.take_if(|_| is_last) {
+            Some((head, leaves)) => {
+                self.add(Record::of_large(head.meta(), head.tag(), head.key(), leaves.finish()))
+            }
+            None => Ok(Awaits::Length),
+        }
+    }
+
+    #[inline]
+    fn add(&mut self, record: Record) -> Result<Awaits, RestoreError> {
+        let place = self.hasher.place(record.key());
+        let Growing { records_left, builder, deadlines, database } = &mut self.databases[self.current];
+        database.digest = database.digest.wrapping_add(record.digest(self.hasher.digest_seed, place));
+        *records_left -= 1;
+        if let Some(passed) = &mut self.passed {
+            passed.push((DbIndex::new(self.current).unwrap_or_default(), record));
+            return Ok(self.next_record());
+        }
+        database.bytes += record.counted();
+        let deadline = record.meta().deadline;
+        if deadline != 0 {
+            deadlines.push((deadline, place));
+        }
+        if record.large().is_some() {
+            database.move_field_deadlines(place, [0; 2], record.field_deadlines());
+        }
+        if !builder.push(place, record) {
+            return Err(RestoreError::Malformed("the records are out of order"));
+        }
+        Ok(self.next_record())
+    }
+
+    fn next_record(&mut self) -> Awaits {
+        while let Some(database) = self.databases.get(self.current) {
+            if database.records_left > 0 {
+                return Awaits::Length;
+            }
+            self.current += 1;
+        }
+        Awaits::Digest
+    }
+}
+
+impl Restorer for KvRestorer {
+    type State = KvStore;
+
+    fn push(&mut self, mut chunk: &[u8]) -> Result<(), RestoreError> {
+        // Allocating and freeing this at once makes glibc grow its arena in one step. Outside the main thread it
+        // would otherwise grow page by page. Only speed depends on it.
+        let mut room = Vec::<u8>::new();
+        let _ = room.try_reserve_exact(MEMORY.saturating_mul(chunk.len()));
+        drop(black_box(room));
+        while !chunk.is_empty() {
+            let missing = self.needs().saturating_sub(self.partial.len());
+            let Some((part, rest)) = chunk.split_at_checked(missing) else {
+                self.partial.extend_from_slice(chunk);
+                return Ok(());
+            };
+            chunk = rest;
+            let taken = if self.partial.is_empty() {
+                self.take(part)
+            } else {
+                let mut whole = mem::take(&mut self.partial);
+                whole.extend_from_slice(part);
+                let taken = self.take(&whole);
+                whole.clear();
+                self.partial = whole;
+                taken
+            };
+            if let Err(error) = taken {
+                self.awaits = Awaits::Failed(error);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<KvStore, RestoreError> {
+        match self.awaits {
+            Awaits::Nothing => {}
+            Awaits::Failed(error) => return Err(error),
+            _ => return Err(RestoreError::Length),
+        }
+        let mut store = KvStore::new(self.hasher.seed);
+        (store.hasher, store.level) = (self.hasher, self.level);
+        (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
+        store.databases = self.databases.into_iter().map(Growing::finish).collect();
+        Ok(store)
+    }
+}
+
+impl fmt::Debug for KvRestorer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KvRestorer")
+            .field("keys", &self.databases.iter().map(|it| it.builder.len()).sum::<usize>())
+            .field("awaits", &self.awaits)
+            .finish_non_exhaustive()
+    }
+}
+
+fn array<const N: usize>(bytes: &[u8]) -> Result<[u8; N], RestoreError> {
+    bytes.try_into().map_err(|_| RestoreError::Length)
+}

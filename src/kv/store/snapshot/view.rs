@@ -1,0 +1,144 @@
+//! Writes a snapshot.
+
+use alloc::vec::Vec;
+use core::fmt;
+
+use bytes::Bytes;
+
+use super::{HEAD, PLAIN, WITH_LEVEL, WITH_SCRIPTS};
+use crate::kv::store::KvStore;
+use crate::kv::store::collection::IntoLeaves;
+use crate::kv::store::sources::Sources;
+use crate::kv::store::tree::Remaining;
+use crate::replica::{StateMachine, View};
+
+/// A view of a [`KvStore`] for a snapshot, which is freed in small steps while it is read. Writes
+/// do not copy the parts that were read, and memory that only the view uses is freed on the way.
+/// Freeing all of it at the end would delay other allocations.
+pub struct KvView {
+    /// The records of the databases, the next one last.
+    left: Vec<Remaining>,
+    /// The number of records and the last SWAPDB of each database.
+    databases: Vec<[u64; 2]>,
+    seed: u128,
+    digest: u128,
+    /// Whether keys are ordered by slot, and the scripts.
+    scripts: Option<(bool, Sources)>,
+    level: u64,
+    /// The rest of a part that did not fit into the last chunk. `None` before the first one.
+    rest: Option<Bytes>,
+    /// How many bytes of the next record were written, once its length was.
+    written: Option<usize>,
+    /// The remaining leaves of a large collection.
+    leaves: IntoLeaves,
+    ended: bool,
+}
+
+impl KvView {
+    pub(in crate::kv) fn new(store: &KvStore) -> Self {
+        let last = store.databases.iter().rposition(|it| it.tree.len() > 0 || it.swapped_at > 0);
+        let used = &store.databases[..=last.unwrap_or(0)];
+        Self {
+            left: used.iter().rev().map(|it| it.tree.clone().into_remaining()).collect(),
+            databases: used.iter().map(|it| [it.tree.len() as u64, it.swapped_at]).collect(),
+            seed: store.hasher.seed,
+            digest: store.digest(),
+            scripts: store.has_scripts.then(|| (store.hasher.by_slot, store.sources.clone())),
+            level: store.level,
+            rest: None,
+            written: None,
+            leaves: IntoLeaves::default(),
+            ended: false,
+        }
+    }
+
+    fn records(&self) -> u64 {
+        self.databases.iter().map(|[records, _]| records).sum()
+    }
+
+    fn head(&self) -> Bytes {
+        let (mut version, mut extras) = (PLAIN, Vec::new());
+        if self.level > 0 {
+            version = WITH_LEVEL;
+            extras.extend([self.level as u8, self.databases.len() as u8]);
+            extras.extend(self.databases.iter().flatten().flat_map(|number| number.to_le_bytes()));
+        }
+        if let Some((by_slot, sources)) = &self.scripts {
+            version = version.max(WITH_SCRIPTS);
+            extras.push(u8::from(*by_slot));
+            extras.extend_from_slice(&sources.encode());
+        }
+        let mut head =
+            [&version.to_le_bytes()[..], &self.seed.to_le_bytes(), &self.records().to_le_bytes()].concat();
+        if version != PLAIN {
+            head.extend((extras.len() as u32).to_le_bytes());
+            head.extend(extras);
+        }
+        head.into()
+    }
+
+    /// Appends the next leaf or record, or as much of it as ends before `end`. Returns whether there was one.
+    fn append(&mut self, end: usize, out: &mut Vec<u8>) -> bool {
+        if let Some((bound, leaf)) = self.leaves.next() {
+            out.extend_from_slice(&(8 + leaf.len() as u32).to_le_bytes());
+            out.extend_from_slice(&bound.to_le_bytes());
+            if out.len() + leaf.len() <= end {
+                out.extend_from_slice(&leaf);
+            } else {
+                self.rest = Some(Bytes::from_owner(leaf));
+            }
+            return true;
+        }
+        let Some(left) = self.left.last_mut() else { return false };
+        let Some(record) = left.first() else { return self.left.pop().is_some() };
+        if let Some(large) = record.large() {
+            let len = (record.len() + large.payload().len()) as u32;
+            self.rest = Some([&len.to_le_bytes(), record.pieces()[0], &large.payload()].concat().into());
+            self.leaves = left.take_large().map(|large| large.into_leaves()).unwrap_or_default();
+            left.pass();
+            return true;
+        }
+        let from = self.written.take().unwrap_or_else(|| {
+            out.extend_from_slice(&(record.len() as u32).to_le_bytes());
+            0
+        });
+        let to = from.saturating_add(end.saturating_sub(out.len()));
+        for piece in record.range(from..to).into_iter().filter(|piece| !piece.is_empty()) {
+            out.extend_from_slice(piece);
+        }
+        if to < record.len() {
+            self.written = Some(to);
+        } else {
+            left.pass();
+        }
+        true
+    }
+}
+
+impl View for KvView {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+        if self.ended {
+            return false;
+        }
+        let end = out.len().saturating_add(target.max(if self.rest.is_none() { HEAD } else { 1 }));
+        if self.rest.is_none() {
+            self.rest = Some(self.head());
+        }
+        while out.len() < end {
+            if let Some(rest) = self.rest.as_mut().filter(|rest| !rest.is_empty()) {
+                out.extend_from_slice(&rest.split_to(rest.len().min(end - out.len())));
+            } else if !self.append(end, out) {
+                out.extend_from_slice(&self.digest.to_le_bytes());
+                self.ended = true;
+                break;
+            }
+        }
+        true
+    }
+}
+
+impl fmt::Debug for KvView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("KvView").field("keys", &self.records()).finish_non_exhaustive()
+    }
+}
