@@ -1,0 +1,330 @@
+//! The words `FIELDS numfields …`, and the options around them.
+//!
+//! Redis has three parsers for them, which differ in their errors. Options may also follow the fields.
+
+use super::{Entries, Names};
+use crate::command::CommandError;
+use crate::kv::encoding::*;
+use crate::kv::number::parse_i64;
+use crate::kv::store::DbMut;
+use crate::time::Millis;
+
+/// The latest Unix time at which a field may expire, in milliseconds, as in Redis.
+const LATEST: u64 = (1 << 46) - 1;
+
+/// A time as the client gave it. Its unit tells the commands apart that an error may name.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Expiry {
+    pub(super) unit: TimeUnit,
+    pub(super) number: u64,
+}
+
+impl Expiry {
+    pub(super) fn parse(unit: TimeUnit, text: &[u8], command: &'static str) -> Result<Self, CommandError> {
+        let number = u64::try_from(parse_i64(text).ok_or(CommandError::NotInteger)?)
+            .map_err(|_| CommandError::Text("ERR invalid expire time, must be >= 0"))?;
+        Self { unit, number }.checked().ok_or(CommandError::ExpireTime(command))
+    }
+
+    fn millis(self) -> u64 {
+        self.number.saturating_mul(if self.unit.is_seconds() { 1_000 } else { 1 })
+    }
+
+    fn checked(self) -> Option<Self> {
+        (self.millis() <= LATEST).then_some(self)
+    }
+
+    pub(super) fn lifetime(self) -> Lifetime {
+        let millis = self.millis() as i64;
+        if self.unit.is_relative() { Lifetime::For(millis) } else { Lifetime::Until(millis) }
+    }
+}
+
+impl Argument<'_> for Expiry {
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        (self.unit, self.number).pack(to)
+    }
+
+    fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
+        Argument::unpack(from).and_then(|(unit, number)| Self { unit, number }.checked())
+    }
+
+    fn words(self, words: Words) -> Words {
+        words.unsigned(self.number)
+    }
+}
+
+/// The deadline that `lifetime` gives to a new field. Only the time of the entry tells whether a
+/// relative time ends too late. The error names the `command`.
+pub(super) fn deadline(
+    db: &DbMut<'_>,
+    lifetime: Lifetime,
+    command: &'static str,
+) -> Result<Millis, CommandError> {
+    let deadline = lifetime.deadline(db, 0);
+    let is_too_late = deadline != 0 && db.time().unix_end(deadline) > LATEST;
+    if is_too_late { Err(CommandError::ExpireTime(command)) } else { Ok(deadline) }
+}
+
+/// Which fields a command changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Condition {
+    Always = 0,
+    /// Those without a deadline.
+    Nx = 1,
+    /// Those with a deadline.
+    Xx = 2,
+    /// Those whose deadline gets later.
+    Gt = 3,
+    /// Those whose deadline gets earlier.
+    Lt = 4,
+    /// All, if none exists.
+    Fnx = 5,
+    /// All, if all exist.
+    Fxx = 6,
+}
+
+impl Condition {
+    const ON_DEADLINES: [(&str, Self); 4] =
+        [("NX", Self::Nx), ("XX", Self::Xx), ("GT", Self::Gt), ("LT", Self::Lt)];
+    const ON_FIELDS: [(&str, Self); 2] = [("FNX", Self::Fnx), ("FXX", Self::Fxx)];
+
+    fn named() -> impl Iterator<Item = (&'static str, Self)> {
+        Self::ON_DEADLINES.into_iter().chain(Self::ON_FIELDS)
+    }
+
+    /// Whether HSETEX has it.
+    pub(super) fn is_on_fields(self) -> bool {
+        matches!(self, Self::Fnx | Self::Fxx)
+    }
+
+    /// Whether the end `new` may replace `old`. 0 is no deadline, which is later than any.
+    pub(super) fn admits(self, old: Millis, new: Millis) -> bool {
+        match self {
+            Self::Always | Self::Fnx | Self::Fxx => true,
+            Self::Nx => old == 0,
+            Self::Xx => old != 0,
+            Self::Gt => old != 0 && new > old,
+            Self::Lt => old == 0 || new < old,
+        }
+    }
+}
+
+impl Byte for Condition {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        Self::named().map(|(_, it)| it).chain([Self::Always]).find(|it| it.to_byte() == byte)
+    }
+
+    fn show(self, words: Words) -> Words {
+        Self::named().fold(words, |words, (name, it)| words.flag(it == self, name))
+    }
+}
+
+/// Appends `FIELDS numfields …`.
+pub(super) fn show_fields<'a>(words: Words, fields: impl Argument<'a> + ExactSizeIterator) -> Words {
+    fields.words(words.and(b"FIELDS").unsigned(fields.len() as u64))
+}
+
+/// `FIELDS numfields field …`, without options.
+pub(super) fn only_fields(mut args: Parser<'_>) -> Result<Names<'_>, CommandError> {
+    let error = |text| Err(CommandError::Text(text));
+    if !args.flag("FIELDS") {
+        return error("ERR Mandatory argument FIELDS is missing or not at the right position");
+    }
+    match args.take::<i64>() {
+        Ok(count) if count == args.len() as i64 => args.take(),
+        Ok(1..) => error("ERR The `numfields` parameter must match the number of arguments"),
+        _ => error("ERR Number of fields must be a positive integer"),
+    }
+}
+
+/// `[NX | XX | GT | LT] FIELDS numfields field …`
+pub(super) fn of_hexpire(args: Parser<'_>) -> Result<(Condition, Names<'_>), CommandError> {
+    let (mut condition, mut are_several) = (Condition::Always, false);
+    let count = |args: &mut Parser<'_>| match args.len() {
+        ..2 => Err(CommandError::Text("ERR FIELDS requires at least numfields and one field argument")),
+        _ => take_count(args, "ERR Parameter `numFields` should be greater than 0"),
+    };
+    let mut fields = split(args, count, |args| {
+        let Some(new) = args.one_of(&Condition::ON_DEADLINES) else { return Ok(false) };
+        are_several |= condition != Condition::Always && condition != new;
+        condition = new;
+        Ok(true)
+    })?;
+    if are_several {
+        return Err(CommandError::Text("ERR Multiple condition flags specified"));
+    }
+    Ok((condition, fields.take()?))
+}
+
+/// `[EX seconds | PX … | EXAT … | PXAT … | PERSIST] FIELDS numfields field …`
+pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<Lifetime>, Names<'_>), CommandError> {
+    let mut lifetime = None;
+    let mut fields =
+        split(args, |args| HGETEX.take_count(args), |args| HGETEX.take_lifetime(args, &mut lifetime))?;
+    Ok((lifetime, fields.take()?))
+}
+
+/// `[FNX | FXX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL] FIELDS numfields field value …`
+pub(super) fn of_hsetex(args: Parser<'_>) -> Result<(Condition, Lifetime, Entries<'_>), CommandError> {
+    let (mut condition, mut lifetime) = (Condition::Always, None);
+    let option = |args: &mut Parser<'_>| match args.one_of(&Condition::ON_FIELDS) {
+        Some(_) if condition != Condition::Always => {
+            Err(CommandError::Text("ERR Only one of FXX or FNX arguments can be specified"))
+        }
+        Some(new) => {
+            condition = new;
+            Ok(true)
+        }
+        None => HSETEX.take_lifetime(args, &mut lifetime),
+    };
+    let mut fields = split(args, |args| HSETEX.take_count(args), option)?;
+    Ok((condition, lifetime.unwrap_or_default(), fields.take()?))
+}
+
+/// What the parsers of HGETEX and HSETEX differ in.
+struct Grammar {
+    command: &'static str,
+    words_a_field: usize,
+    untimed: (&'static str, Lifetime),
+    two_lifetimes: &'static str,
+}
+
+const HGETEX: Grammar = Grammar {
+    command: "hgetex",
+    words_a_field: 1,
+    untimed: LifetimeOption::PERSIST,
+    two_lifetimes: "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified",
+};
+
+const HSETEX: Grammar = Grammar {
+    command: "hsetex",
+    words_a_field: 2,
+    untimed: LifetimeOption::KEEPTTL,
+    two_lifetimes: "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+};
+
+impl Grammar {
+    /// Takes `numfields`, and returns the number of words that it announces.
+    fn take_count(&self, args: &mut Parser<'_>) -> Result<usize, CommandError> {
+        if args.is_empty() {
+            return Err(CommandError::Arity(self.command));
+        }
+        Ok(take_count(args, "ERR invalid number of fields")?.saturating_mul(self.words_a_field))
+    }
+
+    /// Takes the next option if it gives a lifetime.
+    fn take_lifetime(
+        &self,
+        args: &mut Parser<'_>,
+        lifetime: &mut Option<Lifetime>,
+    ) -> Result<bool, CommandError> {
+        let mut option = LifetimeOption::Absent;
+        let is_taken = option.take(args, self.untimed);
+        if is_taken == Ok(false) {
+            return is_taken;
+        }
+        if lifetime.is_some() {
+            return Err(CommandError::Text(self.two_lifetimes));
+        }
+        *lifetime = Some(match option {
+            LifetimeOption::Absent => return Err(CommandError::Text("ERR missing expire time")),
+            LifetimeOption::Untimed(untimed) => untimed,
+            LifetimeOption::Timed(unit, text) => Expiry::parse(unit, text, self.command)?.lifetime(),
+        });
+        Ok(true)
+    }
+}
+
+fn take_count(args: &mut Parser<'_>, error: &'static str) -> Result<usize, CommandError> {
+    let count = args.take::<i64>().ok().filter(|count| (1..=i32::MAX.into()).contains(count));
+    count.map(|count| count as usize).ok_or(CommandError::Text(error))
+}
+
+/// Returns the words of the fields. `count` takes their number, and `option` takes any other word that
+/// it knows.
+fn split<'a>(
+    mut args: Parser<'a>,
+    count: impl Fn(&mut Parser<'a>) -> Result<usize, CommandError>,
+    mut option: impl FnMut(&mut Parser<'a>) -> Result<bool, CommandError>,
+) -> Result<Parser<'a>, CommandError> {
+    let mut fields = None;
+    while !args.is_empty() {
+        if args.flag("FIELDS") {
+            if fields.is_some() {
+                return Err(CommandError::Text("ERR FIELDS keyword specified multiple times"));
+            }
+            let words = count(&mut args)?;
+            fields = Some(args.split_off(words).ok_or(CommandError::Text("ERR wrong number of arguments"))?);
+        } else if !option(&mut args)? {
+            // Redis shows the word as a C string, which ends at a NUL.
+            let shown = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
+            return Err(CommandError::Unknown([b"ERR unknown argument: ", shown].concat()));
+        }
+    }
+    fields.ok_or(CommandError::Text("ERR missing FIELDS argument"))
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use crate::kv::hashes::tests::client;
+    use crate::replica::StateMachine;
+
+    #[test]
+    fn errors_are_those_of_redis_8_and_change_nothing() {
+        let mut client = client();
+        let digest = client.store.digest();
+        for (line, error) in [
+            ("httl h x 1 a", "Mandatory argument FIELDS is missing or not at the right position"),
+            ("httl h fields 0 a", "Number of fields must be a positive integer"),
+            ("hpersist h fields x a", "Number of fields must be a positive integer"),
+            ("hgetdel h fields 1 a b", "The `numfields` parameter must match the number of arguments"),
+            ("hexpire h x x 1 a", "value is not an integer or out of range"),
+            ("hexpire h -1 fields 1 a", "invalid expire time, must be >= 0"),
+            ("hexpire h 1 fields 1 a b", "unknown argument: b"),
+            ("hexpire h 1 fields 2 a", "wrong number of arguments"),
+            ("hexpire h 1 fields 2147483648 a", "Parameter `numFields` should be greater than 0"),
+            ("hexpire h 1 fields 1 a fields 1 a", "FIELDS keyword specified multiple times"),
+            ("hexpire h 1 nx fields 0", "FIELDS requires at least numfields and one field argument"),
+            ("hexpire h 1 nx xx gt", "missing FIELDS argument"),
+            ("hexpire h 1 gt fields 1 a xx", "Multiple condition flags specified"),
+            ("hgetex h fields 0 a", "invalid number of fields"),
+            ("hgetex h ex 1 fields", "wrong number of arguments for 'hgetex' command"),
+            ("hgetex h fields 1 a ex", "missing expire time"),
+            ("hgetex h keepttl fields 1 a", "unknown argument: keepttl"),
+            ("hgetex h ex 1 px x", "Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified"),
+            (
+                "hsetex h ex 1 keepttl x",
+                "Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified",
+            ),
+            ("hsetex h fnx fnx fields 1 a 1", "Only one of FXX or FNX arguments can be specified"),
+            ("hsetex h fields 2 a 1 b", "wrong number of arguments"),
+            ("hpexpireat h 70368744177664 fields 1 a", "invalid expire time in 'hpexpireat' command"),
+            ("hexpireat h 70368744178 fields 1 a", "invalid expire time in 'hexpireat' command"),
+            ("hexpire h 9223372036854775807 fields 1 a", "invalid expire time in 'hexpire' command"),
+            ("hpexpire none 70368743177664 fields 1 a", "invalid expire time in 'hpexpire' command"),
+            ("hgetex h px 70368743177664 fields 1 a", "invalid expire time in 'hgetex' command"),
+            ("hsetex h px 70368743177664 fields 1 a 1", "invalid expire time in 'hsetex' command"),
+        ] {
+            assert_eq!(client.say(line), format!("-ERR {error}|"), "{line}");
+        }
+        assert_eq!(client.store.digest(), digest);
+    }
+
+    #[test]
+    fn options_may_follow_the_fields_and_fields_may_look_like_options() {
+        client().check(&[
+            ("hsetex h FIELDS 2 fields 1 ex 2 EX 5 fnx", ":1|"),
+            ("hexpire h 7 gt fields 2 fields nx gt", "*2|:1|:-2|"),
+            ("httl h fields 2 fields ex", "*2|:7|:5|"),
+            ("hpexpire h 70368743177663 fields 1 a", "*1|:1|"),
+            ("hpexpiretime h fields 1 a", "*1|:70368744177663|"),
+        ]);
+    }
+}
