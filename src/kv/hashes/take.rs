@@ -1,0 +1,191 @@
+//! HDEL, HGETDEL and HGETEX: commands that remove fields, or return them and change their lifetime.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::get::{HMGet, returning, write_values};
+use super::options::{self, Condition, only_fields, show_fields};
+use super::refusal::{refuse, type_first};
+use super::{Names, expiry};
+use crate::command::{CommandError, CommandInfo, Group, KeyAccess, KeyPositions, WRITE_FAST, command};
+use crate::kv::collections::check_work;
+use crate::kv::encoding::meter::touching;
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::DbMut;
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("hdel", -3, WRITE_FAST, KeyPositions::ONE, positional::<HDel>)
+        .with_arguments("key field...").using(KeyAccess::RW_DELETE)
+        .docs(Group::Hash, "2.0.0", "Remove fields of a hash")
+        .complexity(super::BY_FIELDS).from_level(1),
+    command("hgetdel", -5, WRITE_FAST, KeyPositions::ONE, hgetdel)
+        .with_arguments("key FIELDS (numfields:int field...)").using(KeyAccess::RW_ACCESS_DELETE)
+        .docs(Group::Hash, "8.0.0", "Read fields of a hash, and remove them")
+        .complexity(super::BY_FIELDS).from_level(1),
+    command("hgetex", -5, WRITE_FAST, KeyPositions::ONE, hgetex)
+        .with_arguments("key [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|\
+            PXAT unix-time-milliseconds:time|PERSIST] FIELDS (numfields:int field...)")
+        .docs(Group::Hash, "8.0.0", "Read fields of a hash, and change their lifetime")
+        .complexity(super::BY_FIELDS).from_level(1),
+];
+
+#[rustfmt::skip]
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<HDel>(), Row::write::<HGetEx>()],
+    #[cfg(test)]
+    examples: &[
+        "hdel k a b", "hgetdel k fields 2 a b", "hgetex k fields 1 a", "hgetex k persist fields 1 a",
+        "hgetex k exat 5 fields 1 a",
+    ],
+};
+
+/// Removes fields with the event `hdel`, and returns how many existed.
+pub(super) fn remove<'a>(
+    db: &mut DbMut<'_>,
+    key: &[u8],
+    names: impl Iterator<Item = &'a [u8]>,
+) -> Result<usize, CommandError> {
+    db.edit_hash(key, |hash| {
+        let removed = names.filter(|name| hash.remove(name)).count();
+        if removed > 0 {
+            hash.notify("hdel");
+        }
+        removed
+    })
+}
+
+struct HDel;
+
+impl Operation for HDel {
+    const OPCODE: u8 = 0x24;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "HDEL";
+    type Arguments<'a> = (Key<'a>, Names<'a>);
+
+    fn cost<'a>(_: &mut Meter<'a>, (_, names): Self::Arguments<'a>) -> u64 {
+        touching(names.len())
+    }
+
+    fn may_join((_, names): Self::Arguments<'_>) -> bool {
+        names.len() <= super::MAX_JOINED
+    }
+}
+
+impl Write for HDel {
+    fn run(db: &mut DbMut<'_>, (Key(key), names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        check_work(names.len(), 0)?;
+        reply::count(out, remove(db, key, names.map(|Blob(name)| name))?);
+        Ok(())
+    }
+}
+
+/// HGETEX with an option, and HGETDEL.
+struct HGetEx;
+
+/// The lifetime that makes HGETDEL of HGETEX. No correction of Unix time moves it into the future.
+const ENDED: Lifetime = Lifetime::For(0);
+
+impl Operation for HGetEx {
+    const OPCODE: u8 = 0x25;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "HGETEX";
+    type Arguments<'a> = (Key<'a>, Lifetime, Names<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, names): Self::Arguments<'a>) -> u64 {
+        returning(meter, key, names.len()) + expiry::cost(meter, key, names)
+    }
+
+    fn is_valid((_, lifetime, _): Self::Arguments<'_>) -> bool {
+        lifetime != Lifetime::Kept
+    }
+
+    fn words((key, lifetime, names): Self::Arguments<'_>) -> Words {
+        let words = match lifetime {
+            ENDED => key.words(Words::of("HGETDEL")),
+            _ => (key, lifetime).words(Words::of(Self::NAME)).flag(lifetime == Lifetime::Forever, "PERSIST"),
+        };
+        show_fields(words, names)
+    }
+}
+
+impl Write for HGetEx {
+    /// The reply is written first, because it may be too long.
+    fn run(
+        db: &mut DbMut<'_>,
+        (Key(key), lifetime, names): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        let hash = db.hash(key)?;
+        let deadline = options::deadline(db, lifetime, "hgetex")?;
+        let is_over = deadline != 0 && db.time().is_over(deadline);
+        // A field that is named twice is gone the second time.
+        let mut gone = BTreeSet::new();
+        write_values(out, names, |name| {
+            hash.get(name).filter(|_| !is_over || gone.insert(name)).map(|field| field.value)
+        })?;
+        expiry::set_deadlines(db, key, names, Condition::Always, deadline, |_| {})
+    }
+}
+
+fn hgetdel(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    type_first::<HGetEx>(args, space, |key, args| Ok((key, ENDED, only_fields(args)?)))
+}
+
+/// Without an option it is HMGET.
+fn hgetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let key = args.take()?;
+    match options::of_hgetex(args) {
+        Ok((Some(lifetime), names)) => HGetEx::encode((key, lifetime, names), space),
+        Ok((None, names)) => HMGet::encode((key, names), space),
+        Err(error) => refuse(key, &error, space),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::kv::hashes::tests::client;
+
+    #[test]
+    fn the_key_goes_with_its_last_field() {
+        for remove in ["hdel h", "hgetdel h fields 2", "hgetex h ex 0 fields 2", "hgetex h pxat 0 fields 2"] {
+            let mut client = client();
+            let mut events = |names| client.events_of(&alloc::format!("{remove} {names}"));
+            assert!(events("x y").is_empty());
+            assert_eq!(events("a x"), ["hdel h"]);
+            assert_eq!(events("b b"), ["hdel h", "del h"]);
+            assert!(events("a b").is_empty());
+            assert_eq!(client.say("exists h"), ":0|");
+        }
+    }
+
+    #[test]
+    fn a_field_that_is_named_twice_is_removed_once() {
+        client().check(&[
+            ("hdel h a a x", ":1|"),
+            ("hgetdel h fields 3 b b x", "*3|$1|2|_|_|"),
+            ("hgetdel h fields 1 b", "*1|_|"),
+        ]);
+    }
+
+    #[test]
+    fn hgetex_changes_the_lifetimes_of_the_fields_that_exist() {
+        let mut client = client();
+        client.check(&[
+            ("hgetex h fields 2 b x", "*2|$1|2|_|"),
+            ("hgetex h ex 5 fields 3 a a x", "*3|$1|1|$1|1|_|"),
+            ("httl h fields 3 a b x", "*3|:5|:100|:-2|"),
+            ("hgetex h persist fields 1 b", "*1|$1|2|"),
+            ("httl h fields 1 b", "*1|:-1|"),
+        ]);
+        assert!(client.events_of("hgetex h persist fields 1 b").is_empty());
+        assert!(client.events_of("hgetex h ex 5 fields 1 x").is_empty());
+        assert_eq!(client.events_of("hgetex h persist fields 2 a b"), ["hpersist h"]);
+        assert_eq!(client.events_of("hgetex h exat 9999 fields 2 a b"), ["hexpire h"]);
+    }
+}
