@@ -1,5 +1,10 @@
-//! The commands for sets.
+//! Commands for sets, one file a family.
+
+mod listing;
+mod members;
+#[cfg(test)]
+mod tests;
 
 use super::encoding::Family;
 
-pub(super) const FAMILIES: &[Family] = &[];
+pub(super) const FAMILIES: &[Family] = &[listing::FAMILY, members::FAMILY];

@@ -1,0 +1,127 @@
+//! SMEMBERS and SSCAN: all members of a set, at once or in several calls.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
+use crate::kv::collections::scan::Page;
+use crate::kv::collections::{Form, Listing, Lists};
+use crate::kv::encoding::meter::{FIND, copying, walking};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::Db;
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("smembers", 2, READ, KeyPositions::ONE, positional::<SMembers>)
+        .with_arguments("key")
+        .docs(Group::Set, "1.0.0", "Return all members of a set")
+        .complexity("O(N) where N is the size of the set.")
+        .from_level(1),
+    command("sscan", -3, READ, KeyPositions::ONE, sscan)
+        .with_arguments("key cursor:int [MATCH pattern:pattern] [COUNT count:int]")
+        .docs(Group::Set, "2.8.0", "Return the members of a set in several calls")
+        .complexity("O(COUNT) for every call. O(N) for a complete iteration.")
+        .from_level(1),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::listing::<SMembers>(), Row::read::<SScan>()],
+    #[cfg(test)]
+    examples: &["smembers k", "sscan k 0", "sscan k 17 match a* count 3"],
+};
+
+struct SMembers;
+
+impl Operation for SMembers {
+    const OPCODE: u8 = 0xb7;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "SMEMBERS";
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
+        walking(meter.elements(key)).saturating_add(copying(meter.size(key)))
+    }
+}
+
+impl Lists for SMembers {
+    fn list<'d>(db: Db<'d>, Key(key): Key<'_>) -> Result<Listing<'d>, CommandError> {
+        Ok(Listing::new(db.set(key)?.collection(), Form::Set))
+    }
+}
+
+struct SScan;
+
+impl Operation for SScan {
+    const OPCODE: u8 = 0xb9;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "SSCAN";
+    type Arguments<'a> = (Key<'a>, Page<'a>);
+
+    fn cost<'a>(_: &mut Meter<'a>, (_, page): Self::Arguments<'a>) -> u64 {
+        FIND + page.cost()
+    }
+}
+
+impl Read for SScan {
+    fn run(db: Db<'_>, (Key(key), page): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let set = db.set(key)?;
+        page.reply(
+            out,
+            1,
+            |cursor, count, visit| set.scan(cursor, count, visit),
+            |out, it| reply::bulk(out, it.name),
+        )
+    }
+}
+
+/// `SSCAN key cursor [MATCH pattern] [COUNT count]`
+fn sscan(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    SScan::encode((args.take()?, Page::parse(&mut args, None)?.0), space)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+    use alloc::format;
+
+    use crate::kv::sets::tests::{WRONGTYPE, add_all, strings};
+    use crate::kv::tests::Client;
+
+    #[test]
+    fn a_small_set_of_integers_comes_sorted_and_in_one_call() {
+        Client::at_level(1).check(&[
+            ("smembers k", "~0|"),
+            ("sscan k 5", "*2|$1|0|*0|"),
+            ("sadd k 10 -3 1", ":3|"),
+            ("smembers k", "~3|$2|-3|$1|1|$2|10|"),
+            ("sscan k 5 count 1", "*2|$1|0|*3|$2|-3|$1|1|$2|10|"),
+            ("sscan k 0 match 1*", "*2|$1|0|*2|$1|1|$2|10|"),
+            ("sscan k x", "-ERR invalid cursor|"),
+            ("sscan k 0 count 0", "-ERR syntax error|"),
+            ("sscan k 0 type set", "-ERR syntax error|"),
+            ("set k x", "+OK|"),
+            ("smembers k", WRONGTYPE),
+            ("sscan k 0", WRONGTYPE),
+        ]);
+    }
+
+    #[test]
+    fn a_scan_returns_each_member_that_stays_while_others_come_and_go() {
+        let mut client = Client::at_level(1);
+        add_all(&mut client, "k", 0..2_000);
+        let (mut cursor, mut seen, mut calls) = (0, BTreeSet::new(), 0);
+        while cursor != 0 || calls == 0 {
+            let mut numbers = strings(&client.say(&format!("sscan k {cursor} count 50"))).into_iter();
+            cursor = numbers.next().unwrap().parse::<u64>().unwrap();
+            seen.extend(numbers);
+            add_all(&mut client, "k", 2_000 + 20 * calls..2_020 + 20 * calls);
+            client.say(&format!("srem k {}", 1_000 + calls));
+            calls += 1;
+        }
+        assert!(calls > 10 && (0..1_000).all(|member| seen.contains(&format!("{member}"))));
+    }
+}
