@@ -2,9 +2,10 @@
 
 mod listing;
 mod members;
+mod random;
 #[cfg(test)]
 mod tests;
 
 use super::encoding::Family;
 
-pub(super) const FAMILIES: &[Family] = &[listing::FAMILY, members::FAMILY];
+pub(super) const FAMILIES: &[Family] = &[listing::FAMILY, members::FAMILY, random::FAMILY];

@@ -1,0 +1,250 @@
+//! SPOP and SRANDMEMBER: members that a drawn number chooses.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{
+    CommandError, CommandInfo, Group, KeyAccess, KeyPositions, Needs, READ, WRITE_FAST, command,
+};
+use crate::kv::collections::{Draw, check_work, sample};
+use crate::kv::encoding::meter::touching;
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Classes, Db, DbMut, SetRef};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("spop", -2, WRITE_FAST, KeyPositions::ONE, spop)
+        .with_arguments("key [count:int]").using(KeyAccess::RW_ACCESS_DELETE)
+        .docs(Group::Set, "1.0.0", "Take random members out of a set")
+        .complexity("O(log N) for each returned member, where N is the size of the set.")
+        .needing(Needs::RandomNumber)
+        .from_level(1),
+    command("srandmember", -2, READ, KeyPositions::ONE, srandmember)
+        .with_arguments("key [count:int]")
+        .docs(Group::Set, "1.0.0", "Return random members of a set")
+        .complexity("O(log N) for each returned member, where N is the size of the set.")
+        .needing(Needs::RandomNumber)
+        .from_level(1),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<SPop>(), Row::read::<SRandMember>()],
+    #[cfg(test)]
+    examples: &["spop k", "spop k 3", "srandmember k", "srandmember k 0", "srandmember k -3"],
+};
+
+const NEGATIVE: &str = "ERR value is out of range, must be positive";
+const NO_MAGNITUDE: &str =
+    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
+
+/// No count, or one. A negative count allows a member to repeat.
+type Count<'a> = List<'a, i64, 0>;
+
+/// How many members `count` chooses among `len`.
+fn chosen(count: Option<i64>, len: usize) -> usize {
+    let count = count.unwrap_or(1);
+    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    if count < 0 && len > 0 { wanted } else { wanted.min(len) }
+}
+
+fn choose(set: SetRef<'_>, draw: Draw, count: Option<i64>) -> Result<Vec<&[u8]>, CommandError> {
+    let len = chosen(count, set.len());
+    check_work(len, 0)?;
+    let members: Vec<_> = if count.is_some_and(i64::is_negative) {
+        sample::repeated(draw, set.len()).take(len).filter_map(|rank| set.nth(rank)).collect()
+    } else if len == set.len() {
+        set.iter().collect()
+    } else {
+        sample::distinct(draw, set.len(), len).into_iter().filter_map(|rank| set.nth(rank)).collect()
+    };
+    check_work(len, members.iter().fold(0, |bytes, member| member.len().saturating_add(bytes)))?;
+    Ok(members)
+}
+
+/// Without a count, the reply is one member or null. With a count, it begins with `head`.
+fn answer(out: &mut Vec<u8>, members: &[&[u8]], count: Option<i64>, head: fn(&mut Vec<u8>, usize)) {
+    if count.is_some() {
+        head(out, members.len());
+    } else if members.is_empty() {
+        reply::null(out);
+    }
+    members.iter().for_each(|member| reply::bulk(out, member));
+}
+
+struct SPop;
+
+impl Operation for SPop {
+    const OPCODE: u8 = 0x37;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "SPOP";
+    const DRAWS: bool = true;
+    type Arguments<'a> = (Draw, Key<'a>, Count<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, Key(key), mut count): Self::Arguments<'a>) -> u64 {
+        touching(chosen(count.next(), meter.elements(key))).saturating_mul(2)
+    }
+
+    fn is_valid((_, _, mut count): Self::Arguments<'_>) -> bool {
+        count.len() <= 1 && !count.any(i64::is_negative)
+    }
+}
+
+impl Write for SPop {
+    const PROLONGS: bool = false;
+
+    fn run(
+        db: &mut DbMut<'_>,
+        (draw, Key(key), mut count): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        let (set, count) = (db.set(key)?, count.next());
+        let members = choose(set, draw, count)?;
+        answer(out, &members, count, reply::set);
+        if members.is_empty() {
+            return Ok(());
+        }
+        if members.len() == set.len() {
+            db.notify(Classes::SET, "spop", key);
+            db.delete(key);
+            return Ok(());
+        }
+        let members: Vec<Vec<u8>> = members.into_iter().map(Vec::from).collect();
+        db.edit_set(key, |set| {
+            members.iter().for_each(|member| _ = set.remove(member));
+            set.notify("spop");
+        })
+    }
+}
+
+struct SRandMember;
+
+impl Operation for SRandMember {
+    const OPCODE: u8 = 0xb8;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "SRANDMEMBER";
+    const DRAWS: bool = true;
+    type Arguments<'a> = (Draw, Key<'a>, Count<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, Key(key), mut count): Self::Arguments<'a>) -> u64 {
+        touching(chosen(count.next(), meter.elements(key)))
+    }
+
+    fn is_valid((_, _, mut count): Self::Arguments<'_>) -> bool {
+        count.len() <= 1 && count.next() != Some(i64::MIN)
+    }
+}
+
+impl Read for SRandMember {
+    fn run(db: Db<'_>, (draw, Key(key), mut count): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let count = count.next();
+        answer(out, &choose(db.set(key)?, draw, count)?, count, reply::array);
+        Ok(())
+    }
+}
+
+/// `SPOP key [count]`
+fn spop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    match key_and_count(args) {
+        Ok(arguments) if SPop::is_valid(arguments) => SPop::encode(arguments, space),
+        Err(CommandError::Syntax) => Err(CommandError::Syntax),
+        _ => Err(CommandError::Text(NEGATIVE)),
+    }
+}
+
+/// `SRANDMEMBER key [count]`
+fn srandmember(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let arguments = key_and_count(args)?;
+    if !SRandMember::is_valid(arguments) {
+        return Err(CommandError::Text(NO_MAGNITUDE));
+    }
+    SRandMember::encode(arguments, space)
+}
+
+fn key_and_count(args: &[Bytes]) -> Result<(Draw, Key<'_>, Count<'_>), CommandError> {
+    let mut args = Parser::new(args);
+    if args.len() > 2 { Err(CommandError::Syntax) } else { Ok((Draw(0), args.take()?, args.take()?)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeSet;
+    use alloc::format;
+
+    use super::*;
+    use crate::kv::sets::tests::WRONGTYPE;
+    use crate::kv::tests::Client;
+    use crate::replica::StateMachine;
+
+    #[test]
+    fn a_count_decides_the_shape_of_the_reply() {
+        Client::at_level(1).check(&[
+            ("spop k", "_|"),
+            ("spop k 1", "~0|"),
+            ("srandmember k", "_|"),
+            ("srandmember k 1", "*0|"),
+            ("srandmember k -9223372036854775807", "*0|"),
+            ("sadd k 7", ":1|"),
+            ("srandmember k", "$1|7|"),
+            ("srandmember k 0", "*0|"),
+            ("srandmember k -1", "*1|$1|7|"),
+            ("srandmember k -2", "*2|$1|7|$1|7|"),
+            ("spop k 0", "~0|"),
+            ("spop k", "$1|7|"),
+            ("sadd k 3 1 2", ":3|"),
+            ("srandmember k 9223372036854775807", "*3|$1|1|$1|2|$1|3|"),
+            ("spop k 9223372036854775807", "~3|$1|1|$1|2|$1|3|"),
+            ("exists k", ":0|"),
+        ]);
+    }
+
+    #[test]
+    fn the_count_is_checked_before_the_type() {
+        Client::at_level(1).check(&[
+            ("set k x", "+OK|"),
+            ("spop k x y", "-ERR syntax error|"),
+            ("spop k x", &format!("-{NEGATIVE}|")),
+            ("spop k -1", &format!("-{NEGATIVE}|")),
+            ("spop k 0", WRONGTYPE),
+            ("srandmember k x y", "-ERR syntax error|"),
+            ("srandmember k x", "-ERR value is not an integer or out of range|"),
+            ("srandmember k -9223372036854775808", &format!("-{NO_MAGNITUDE}|")),
+            ("srandmember k 0", WRONGTYPE),
+        ]);
+    }
+
+    #[test]
+    fn a_pop_has_one_event_and_keeps_the_deadline() {
+        let mut client = Client::at_level(1);
+        client.check(&[("sadd k a b c d e", ":5|"), ("expire k 100", ":1|")]);
+        assert!(client.events_of("spop k 0").is_empty() && client.events_of("spop none").is_empty());
+        assert_eq!(client.events_of("spop k"), ["spop k"]);
+        assert_eq!(client.events_of("spop k 2"), ["spop k"]);
+        client.check(&[("scard k", ":2|"), ("ttl k", ":100|")]);
+        assert_eq!(client.events_of("spop k 2"), ["spop k", "del k"]);
+    }
+
+    #[test]
+    fn each_member_can_be_chosen() {
+        for line in ["spop k", "srandmember k", "srandmember k 1", "srandmember k -1"] {
+            let mut client = Client::at_level(1);
+            let reply = |_| {
+                client.say("sadd k a b c d e");
+                client.say(line)
+            };
+            assert_eq!((0..60).map(reply).collect::<BTreeSet<_>>().len(), 5, "{line}");
+        }
+    }
+
+    #[test]
+    fn too_many_or_too_long_members_are_refused() {
+        let mut client = Client::at_level(1);
+        client.say(&format!("sadd k {}", "x".repeat(100_000)));
+        let digest = client.store.digest();
+        let refusal = format!("-{}|", check_work(usize::MAX, 0).unwrap_err());
+        client.check(&[("srandmember k -9223372036854775807", &refusal), ("srandmember k -20000", &refusal)]);
+        assert_eq!(client.store.digest(), digest);
+    }
+}
