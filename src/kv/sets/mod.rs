@@ -1,5 +1,6 @@
 //! Commands for sets, one file a family.
 
+mod combine;
 mod listing;
 mod members;
 mod random;
@@ -8,4 +9,4 @@ mod tests;
 
 use super::encoding::Family;
 
-pub(super) const FAMILIES: &[Family] = &[listing::FAMILY, members::FAMILY, random::FAMILY];
+pub(super) const FAMILIES: &[Family] = &[combine::FAMILY, listing::FAMILY, members::FAMILY, random::FAMILY];
