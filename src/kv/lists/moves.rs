@@ -1,0 +1,123 @@
+//! LMOVE and RPOPLPUSH.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::end::{End, bytes_of};
+use crate::command::{CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, command};
+use crate::kv::encoding::meter::{copying, touching};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::DbMut;
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("lmove", 5, GROW, KeyPositions::TWO, positional::<Move>)
+        .with_arguments("source:key destination:key (LEFT|RIGHT) (LEFT|RIGHT)").with_key_specs(KEY_SPECS)
+        .docs(Group::List, "6.2.0", "Move an element from an end of one list to an end of another")
+        .complexity("O(log N)")
+        .from_level(1),
+    command("rpoplpush", 3, GROW, KeyPositions::TWO, rpoplpush)
+        .with_arguments("source:key destination:key").with_key_specs(KEY_SPECS)
+        .docs(Group::List, "1.2.0", "Move an element from the right end of one list to the left end of another")
+        .complexity("O(log N)")
+        .from_level(1),
+];
+
+const KEY_SPECS: &[KeySpec] =
+    &[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::RW_INSERT)];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::growing::<Move>()],
+    #[cfg(test)]
+    examples: &["lmove a b left right", "rpoplpush a b"],
+};
+
+struct Move;
+
+impl Operation for Move {
+    const OPCODE: u8 = 0x2e;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "LMOVE";
+    /// The source, the destination, and the end of each.
+    type Arguments<'a> = (Key<'a>, Key<'a>, (End, End));
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(source), Key(destination), _): Self::Arguments<'a>) -> u64 {
+        let bytes = bytes_of(meter, source, 1);
+        meter.adds(destination, 1, bytes);
+        2 * (touching(1) + copying(bytes))
+    }
+}
+
+impl Write for Move {
+    /// The push comes first. So its type is checked before any change, the events have Redis's order,
+    /// and a list that is both source and destination is never empty, and keeps its deadline.
+    fn run(
+        db: &mut DbMut<'_>,
+        (Key(source), Key(destination), (from, to)): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        let element = from.peek(db.list(source)?).map(Vec::from);
+        if let Some(element) = &element {
+            db.edit_list(destination, |list| to.push(list, [&element[..]]))?;
+            db.edit_list(source, |list| from.remove(list, 1))?;
+        }
+        reply::bulk_or_null(out, element.as_deref());
+        Ok(())
+    }
+}
+
+fn rpoplpush(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (source, destination) = Parser::new(args).take()?;
+    Move::encode((source, destination, (End::Right, End::Left)), space)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::kv::lists::tests::{SYNTAX, WRONG_TYPE, client, elements};
+    use crate::kv::tests::packed;
+
+    #[test]
+    fn an_element_moves_between_any_two_ends() {
+        let mut client = client();
+        client.check(&[
+            ("rpush from a b c d e", ":5|"),
+            ("lmove from to left left", "$1|a|"),
+            ("lmove from to left right", "$1|b|"),
+            ("lmove from to right right", "$1|e|"),
+            ("rpoplpush from to", "$1|d|"),
+            ("lmove to to left right", "$1|d|"),
+            ("lmove to to left left", "$1|a|"),
+        ]);
+        assert_eq!([elements(&mut client, "from"), elements(&mut client, "to")], ["c", "a b e d"]);
+    }
+
+    #[test]
+    fn the_destination_is_checked_only_if_there_is_an_element() {
+        client().check(&[
+            ("rpush k a", ":1|"),
+            ("lmove string k left up", SYNTAX),
+            ("rpoplpush string k", WRONG_TYPE),
+            ("rpoplpush none string", "_|"),
+            ("rpoplpush k string", WRONG_TYPE),
+            ("llen k", ":1|"),
+        ]);
+    }
+
+    #[test]
+    fn the_push_precedes_the_pop() {
+        let mut client = client();
+        client.check(&[("rpush k a", ":1|"), ("expire k 100", ":1|")]);
+        assert_eq!(client.events_of("lmove k k left right"), ["rpush k", "lpop k"]);
+        client.check(&[("ttl k", ":100|")]);
+        assert_eq!(client.events_of("rpoplpush k to"), ["new to", "lpush to", "rpop k", "del k"]);
+        client.check(&[("ttl to", ":-1|")]);
+    }
+
+    #[test]
+    fn the_encoding_is_fixed() {
+        assert_eq!(&packed("rpoplpush a b")[..], b"\x2e\x01a\x01b\x01\x00");
+    }
+}
