@@ -1,0 +1,366 @@
+//! LPOS, LINSERT and LREM: commands that find elements by their contents.
+//!
+//! A search begins at one end and stops at its last match, so it is quick near that end of any list.
+
+use alloc::vec::Vec;
+use core::ops::ControlFlow;
+
+use bytes::{Bytes, BytesMut};
+
+use super::end::{End, at_least, saturated};
+use crate::command::{CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, READ, WRITE, command};
+use crate::kv::collections::check_work;
+use crate::kv::encoding::meter::{copying, reading, touching, walking};
+use crate::kv::encoding::*;
+use crate::kv::limits::MAX_ELEMENTS;
+use crate::kv::reply;
+use crate::kv::store::{Db, DbMut, ListRef};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("linsert", 5, GROW, KeyPositions::ONE, linsert)
+        .with_arguments("key (BEFORE|AFTER) pivot element").using(KeyAccess::RW_INSERT)
+        .docs(Group::List, "2.2.0", "Add an element to a list, next to the first one that equals the pivot")
+        .complexity(SEARCHING)
+        .from_level(1),
+    command("lpos", -3, READ, KeyPositions::ONE, lpos)
+        .with_arguments("key element [RANK rank:int] [COUNT num-matches:int] [MAXLEN len:int]")
+        .docs(Group::List, "6.0.6", "Return the indexes at which a list has an element")
+        .complexity(SEARCHING)
+        .from_level(1),
+    command("lrem", 4, WRITE, KeyPositions::ONE, positional::<Remove>)
+        .with_arguments("key count:int element").using(KeyAccess::RW_DELETE)
+        .docs(Group::List, "1.0.0", "Remove the elements of a list that equal a given one")
+        .complexity(SEARCHING)
+        .from_level(1),
+];
+
+const SEARCHING: &str = "O(M) for M elements up to the last match.";
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::read::<Position>(), Row::growing::<Insert>(), Row::write::<Remove>()],
+    #[cfg(test)]
+    examples: &[
+        "linsert k before p v",
+        "linsert k after p v",
+        "lpos k v",
+        "lpos k v rank -2 count 0 maxlen 9",
+        "lrem k -1 v",
+    ],
+};
+
+/// The most elements that one command compares. It decides replies, so it is frozen with the opcodes.
+const MAX_SEARCHED: usize = 10_000_000;
+
+const TOO_FAR: &str = "ERR the command would search more than 10000000 elements, and nothing was done: \
+    search from the nearer end, or divide the list";
+const RANK_IS_ZERO: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
+    or use negative to start from the end of the list";
+
+/// The cost of comparing one short element.
+const COMPARE: u64 = 4;
+
+/// A search for the elements that equal one.
+#[derive(Clone, Copy)]
+struct Search<'a> {
+    element: &'a [u8],
+    from: End,
+    /// It ends after this many elements, or after this many matches.
+    elements: usize,
+    matches: usize,
+}
+
+impl<'a> Search<'a> {
+    const fn new(element: &'a [u8], from: End, matches: usize) -> Self {
+        Self { element, from, elements: usize::MAX, matches }
+    }
+
+    /// Passes the index of each match to `found`. Fails if it has not ended after `budget` elements.
+    fn run(self, list: ListRef<'_>, budget: usize, mut found: impl FnMut(usize)) -> Replied {
+        let (len, mut wanted) = (list.len(), self.matches);
+        let ended =
+            self.from.walk(list, self.elements.min(budget)).enumerate().try_for_each(|(nth, other)| {
+                if other == self.element {
+                    found(self.from.choose(nth, len - 1 - nth));
+                    wanted -= 1;
+                }
+                if wanted == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            });
+        if ended.is_continue() && self.elements.min(len) > budget {
+            return Err(CommandError::Text(TOO_FAR));
+        }
+        Ok(())
+    }
+
+    /// The index of the last match.
+    fn last(self, list: ListRef<'_>) -> Result<Option<usize>, CommandError> {
+        let mut last = None;
+        self.run(list, MAX_SEARCHED, |index| last = Some(index))?;
+        Ok(last)
+    }
+
+    /// Only an element of the same length is compared byte by byte.
+    fn cost(self, meter: &Meter<'_>, key: &[u8]) -> u64 {
+        let elements = self.elements.min(meter.elements(key)).min(MAX_SEARCHED);
+        let compared = elements.saturating_mul(self.element.len()).min(meter.size(key));
+        touching(1) + elements as u64 * COMPARE + reading(compared)
+    }
+}
+
+/// A count in which 0 means all.
+fn or_all(count: u64) -> usize {
+    if count == 0 { usize::MAX } else { saturated(count) }
+}
+
+struct Position;
+
+impl Position {
+    /// The search, and how many of its first matches are skipped.
+    fn search<'a>(
+        (_, Blob(element), rank, (_, count), maxlen): <Self as Operation>::Arguments<'a>,
+    ) -> (Search<'a>, usize) {
+        let skipped = saturated(rank.unsigned_abs() - 1);
+        // One more than the limit is enough to refuse the command.
+        let matches = skipped.saturating_add(or_all(count).min(MAX_ELEMENTS + 1));
+        let search = Search::new(element, End::of_sign(rank), matches);
+        (Search { elements: or_all(maxlen), ..search }, skipped)
+    }
+}
+
+impl Operation for Position {
+    const OPCODE: u8 = 0xaf;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "LPOS";
+    /// After the element: RANK, whether there is a COUNT and its value (otherwise 1), and MAXLEN.
+    type Arguments<'a> = (Key<'a>, Blob<'a>, i64, (bool, u64), u64);
+
+    fn cost<'a>(meter: &mut Meter<'a>, arguments @ (Key(key), ..): Self::Arguments<'a>) -> u64 {
+        let (search, skipped) = Self::search(arguments);
+        let returned = (search.matches - skipped).min(search.elements).min(meter.elements(key));
+        search.cost(meter, key) + walking(returned)
+    }
+
+    fn is_valid((_, _, rank, (has_count, count), _): Self::Arguments<'_>) -> bool {
+        rank != 0 && (has_count || count == 1)
+    }
+
+    fn words((key, element, rank, (has_count, count), maxlen): Self::Arguments<'_>) -> Words {
+        let words = (key, element).words(Words::of(Self::NAME)).and(b"RANK").signed(rank);
+        let words = if has_count { words.and(b"COUNT").unsigned(count) } else { words };
+        words.and(b"MAXLEN").unsigned(maxlen)
+    }
+}
+
+impl Read for Position {
+    fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let (Key(key), _, _, (has_count, _), _) = arguments;
+        let ((search, mut skipped), mut indexes) = (Self::search(arguments), Vec::new());
+        search.run(db.list(key)?, MAX_SEARCHED, |index| match skipped {
+            0 => indexes.push(index),
+            _ => skipped -= 1,
+        })?;
+        check_work(indexes.len(), 0)?;
+        if has_count {
+            reply::array(out, indexes.len());
+        } else if indexes.is_empty() {
+            reply::null(out);
+        }
+        indexes.into_iter().for_each(|index| reply::count(out, index));
+        Ok(())
+    }
+}
+
+struct Insert;
+
+impl Operation for Insert {
+    const OPCODE: u8 = 0x31;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "LINSERT";
+    /// The key, the side of the pivot, the pivot, and the new element.
+    type Arguments<'a> = (Key<'a>, End, Blob<'a>, Blob<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, Blob(pivot), Blob(new)): Self::Arguments<'a>) -> u64 {
+        meter.adds(key, 1, new.len());
+        Search::new(pivot, End::Left, 1).cost(meter, key) + copying(new.len())
+    }
+
+    fn words((Key(key), side, pivot, new): Self::Arguments<'_>) -> Words {
+        (pivot, new).words(Words::of(Self::NAME).and(key).and(side.choose("BEFORE", "AFTER").as_bytes()))
+    }
+}
+
+impl Write for Insert {
+    const PROLONGS: bool = false;
+
+    fn run(
+        db: &mut DbMut<'_>,
+        (Key(key), side, Blob(pivot), Blob(new)): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        db.edit_list(key, |list| {
+            match Search::new(pivot, End::Left, 1).last(list.view())? {
+                Some(index) => {
+                    list.insert(side.choose(index, index + 1), new);
+                    list.notify("linsert");
+                    reply::count(out, list.len());
+                }
+                None => reply::integer(out, if list.len() == 0 { 0 } else { -1 }),
+            }
+            Ok(())
+        })?
+    }
+}
+
+struct Remove;
+
+impl Remove {
+    fn search(count: i64, element: &[u8]) -> Search<'_> {
+        Search::new(element, End::of_sign(count), or_all(count.unsigned_abs()))
+    }
+}
+
+impl Operation for Remove {
+    const OPCODE: u8 = 0x32;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "LREM";
+    type Arguments<'a> = (Key<'a>, i64, Blob<'a>);
+
+    /// The elements between the first and the last match are read again.
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), count, Blob(element)): Self::Arguments<'a>) -> u64 {
+        let search = Self::search(count, element);
+        search.cost(meter, key) * if search.matches == 1 { 1 } else { 2 }
+    }
+}
+
+impl Write for Remove {
+    const PROLONGS: bool = false;
+
+    fn run(
+        db: &mut DbMut<'_>,
+        (Key(key), count, Blob(element)): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        db.edit_list(key, |list| {
+            let (mut start, mut end) = (usize::MAX, 0);
+            Self::search(count, element).run(list.view(), MAX_SEARCHED, |index| {
+                (start, end) = (start.min(index), end.max(index + 1))
+            })?;
+            let mut removed = 0;
+            if start < end {
+                removed = list.remove_equal(start..end, element);
+                list.notify("lrem");
+            }
+            reply::count(out, removed);
+            Ok(())
+        })?
+    }
+}
+
+/// `LINSERT key BEFORE | AFTER pivot element`
+fn linsert(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let key = args.take()?;
+    let side = args.one_of(&[("BEFORE", End::Left), ("AFTER", End::Right)]).ok_or(CommandError::Syntax)?;
+    Insert::encode((key, side, args.take()?, args.take()?), space)
+}
+
+/// `LPOS key element [RANK rank] [COUNT num-matches] [MAXLEN len]`
+fn lpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let (key, element) = args.take()?;
+    let (mut rank, mut count, mut maxlen) = (1, (false, 1), 0);
+    while !args.is_empty() {
+        if args.flag("RANK") {
+            rank = Some(args.take()?).filter(|rank| *rank != 0).ok_or(CommandError::Text(RANK_IS_ZERO))?;
+        } else if args.flag("COUNT") {
+            count = (true, at_least(&mut args, 0, "ERR COUNT can't be negative")?);
+        } else if args.flag("MAXLEN") {
+            maxlen = at_least(&mut args, 0, "ERR MAXLEN can't be negative")?;
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    Position::encode((key, element, rank, count, maxlen), space)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use super::*;
+    use crate::kv::lists::tests::{NOT_INTEGER, SYNTAX, WRONG_TYPE, client, elements};
+    use crate::kv::store::DbIndex;
+    use crate::kv::tests::packed;
+
+    #[test]
+    fn lpos_counts_indexes_from_the_left_whichever_way_it_searches() {
+        client().check(&[
+            ("rpush k a b a c a", ":5|"),
+            ("lpos k a", ":0|"),
+            ("lpos k a rank 2", ":2|"),
+            ("lpos k a rank -1", ":4|"),
+            ("lpos k a rank 4", "_|"),
+            ("lpos k a rank -9223372036854775808 count 0", "*0|"),
+            ("lpos k a count 0", "*3|:0|:2|:4|"),
+            ("lpos k a count 2 rank -2", "*2|:2|:0|"),
+            ("lpos k a count 0 maxlen 3", "*2|:0|:2|"),
+            ("lpos k b rank -1 maxlen 3", "_|"),
+            ("lpos none a", "_|"),
+            ("lpos none a count 1", "*0|"),
+        ]);
+    }
+
+    #[test]
+    fn linsert_and_lrem_have_an_event_if_they_find_an_element() {
+        let mut client = client();
+        client.check(&[("linsert k before a x", ":0|"), ("lrem k 0 a", ":0|"), ("rpush k a b a c a", ":5|")]);
+        client.check(&[("linsert k before a x", ":6|"), ("linsert k after z x", ":-1|")]);
+        assert_eq!(client.events_of("linsert k after c x"), ["linsert k"]);
+        assert!(
+            client.events_of("linsert k after z x").is_empty() && client.events_of("lrem k 0 z").is_empty()
+        );
+        assert_eq!(elements(&mut client, "k"), "x a b a c x a");
+        client.check(&[("lrem k -2 a", ":2|"), ("lrem k 1 x", ":1|")]);
+        assert_eq!(elements(&mut client, "k"), "a b c x");
+        client.check(&[("rpush one a a", ":2|"), ("lrem k -9223372036854775808 b", ":1|")]);
+        assert_eq!(client.events_of("lrem one 0 a"), ["lrem one", "del one"]);
+    }
+
+    #[test]
+    fn arguments_are_checked_before_the_type() {
+        client().check(&[
+            ("linsert string beside a b", SYNTAX),
+            ("linsert string after a b", WRONG_TYPE),
+            ("lrem string x a", NOT_INTEGER),
+            ("lrem string 1 a", WRONG_TYPE),
+            ("lpos string a rank 0 other", &format!("-{RANK_IS_ZERO}|")),
+            ("lpos string a rank x", NOT_INTEGER),
+            ("lpos string a count x", "-ERR COUNT can't be negative|"),
+            ("lpos string a maxlen -1", "-ERR MAXLEN can't be negative|"),
+            ("lpos string a count", SYNTAX),
+            ("lpos string a other 1", SYNTAX),
+            ("lpos string a", WRONG_TYPE),
+        ]);
+    }
+
+    #[test]
+    fn a_search_fails_only_if_it_needs_an_element_beyond_its_budget() {
+        let mut client = client();
+        client.say("rpush k a b c d e");
+        let list = client.store.db(DbIndex::DEFAULT).list(b"k").unwrap();
+        let ends = |search: Search<'_>, budget| search.run(list, budget, |_| ()).is_ok();
+        assert!(ends(Search::new(b"c", End::Left, 1), 3) && !ends(Search::new(b"d", End::Left, 1), 3));
+        assert!(ends(Search::new(b"d", End::Right, 1), 3) && !ends(Search::new(b"d", End::Right, 2), 3));
+        let missing = Search::new(b"z", End::Left, 1);
+        assert!(ends(missing, 5) && !ends(missing, 4) && ends(Search { elements: 4, ..missing }, 4));
+        assert!(TOO_FAR.contains(&format!(" {MAX_SEARCHED} ")));
+    }
+
+    #[test]
+    fn the_encodings_are_fixed() {
+        assert_eq!(&packed("lpos k v maxlen 9")[..], b"\xaf\x01k\x01v\x02\x00\x01\x09");
+        assert_eq!(&packed("linsert k after p v")[..], b"\x31\x01k\x01\x01p\x01v");
+        assert_eq!(&packed("lrem k -1 v")[..], b"\x32\x01k\x01\x01v");
+    }
+}
