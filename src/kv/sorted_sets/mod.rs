@@ -1,5 +1,62 @@
-//! The commands for sorted sets.
+//! Commands for sorted sets, one file a family.
+//!
+//! `interval` turns ranges of ranks, scores and names into ranks. `algebra` computes unions,
+//! intersections and differences for the commands in `combine`.
 
-use super::encoding::Family;
+mod add;
+mod members;
 
-pub(super) const FAMILIES: &[Family] = &[];
+#[cfg(test)]
+mod tests;
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use crate::command::{CommandError, KeyPositions};
+use crate::kv::collections::check_work;
+use crate::kv::encoding::Family;
+use crate::kv::reply::{self, Protocol};
+use crate::kv::store::{Element, SortedSetRef};
+
+pub(super) const FAMILIES: &[Family] = &[
+    add::FAMILY,
+    members::FAMILY,
+];
+
+/// The most members of a command that may be part of a pipeline.
+const MAX_JOINED: usize = 16;
+
+/// The score that is stored for a computed one. Redis's compact sets drop the sign of a zero.
+fn stored(score: f64) -> f64 {
+    if score == 0.0 { 0.0 } else { score }
+}
+
+/// Refuses to handle the members of these ranks in one step, if they are too many or too long.
+fn check_run(set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
+    let len = ranks.len();
+    check_work(len, 0)?;
+    // The size of the whole set usually decides, and saves the walk.
+    check_work(len, set.collection().size())
+        .or_else(|_| check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum()))
+}
+
+/// Writes the head of `len` members. With a protocol, each has its score.
+fn reply_head(out: &mut Vec<u8>, scores: Option<Protocol>, len: usize) {
+    match scores {
+        Some(protocol) => reply::pairs(out, protocol, len),
+        None => reply::array(out, len),
+    }
+}
+
+/// Writes one of the members behind [`reply_head`].
+fn reply_member(out: &mut Vec<u8>, scores: Option<Protocol>, member: Element<'_>) {
+    let Some(protocol) = scores else { return reply::bulk(out, member.name) };
+    reply::pair(out, protocol);
+    reply::bulk(out, member.name);
+    reply::double(out, member.score);
+}
+
+/// The positions of keys that start at `first`, behind their number.
+const fn counted(first: i32) -> KeyPositions {
+    KeyPositions { first, are_counted: true, ..KeyPositions::ALL }
+}
