@@ -4,6 +4,7 @@
 //! intersections and differences for the commands in `combine`.
 
 mod add;
+mod interval;
 mod members;
 
 #[cfg(test)]
