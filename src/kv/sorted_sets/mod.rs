@@ -6,6 +6,7 @@
 mod add;
 mod interval;
 mod members;
+mod ranges;
 
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use crate::kv::store::{Element, SortedSetRef};
 pub(super) const FAMILIES: &[Family] = &[
     add::FAMILY,
     members::FAMILY,
+    ranges::FAMILY,
 ];
 
 /// The most members of a command that may be part of a pipeline.
