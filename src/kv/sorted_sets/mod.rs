@@ -6,7 +6,9 @@
 mod add;
 mod interval;
 mod members;
+mod pop;
 mod ranges;
+mod remove;
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +25,9 @@ use crate::kv::store::{Element, SortedSetRef};
 pub(super) const FAMILIES: &[Family] = &[
     add::FAMILY,
     members::FAMILY,
+    pop::FAMILY,
     ranges::FAMILY,
+    remove::FAMILY,
 ];
 
 /// The most members of a command that may be part of a pipeline.

@@ -1,0 +1,254 @@
+//! ZPOPMIN, ZPOPMAX and ZMPOP.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{check_run, reply_head, reply_member};
+use crate::command::{
+    CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
+};
+use crate::kv::encoding::meter::{FIND, touching};
+use crate::kv::encoding::*;
+use crate::kv::reply::{self, Protocol};
+use crate::kv::store::{DbMut, SortedSetMut};
+
+const COMPLEXITY: &str = "O(log(N)) for each member, where N is the size of the sorted set.";
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("zmpop", -4, &["write", "movablekeys"], KeyPositions::NONE, zmpop)
+        .with_arguments("numkeys:int key... (MIN|MAX) [COUNT count:int]")
+        .with_key_specs(&[KeySpec::new(super::counted(2), KeyAccess::RW_ACCESS_DELETE)])
+        .docs(Group::SortedSet, "7.0.0", "Remove and return members of the first sorted set that exists")
+        .complexity(COMPLEXITY).by_protocol().from_level(1),
+    command("zpopmax", -2, WRITE_FAST, KeyPositions::ONE, |args, space| zpop(End::Max, args, space))
+        .with_arguments("key [count:int]").using(KeyAccess::RW_ACCESS_DELETE)
+        .docs(Group::SortedSet, "5.0.0", "Remove and return the members with the highest scores")
+        .complexity(COMPLEXITY).by_protocol().from_level(1),
+    command("zpopmin", -2, WRITE_FAST, KeyPositions::ONE, |args, space| zpop(End::Min, args, space))
+        .with_arguments("key [count:int]").using(KeyAccess::RW_ACCESS_DELETE)
+        .docs(Group::SortedSet, "5.0.0", "Remove and return the members with the lowest scores")
+        .complexity(COMPLEXITY).by_protocol().from_level(1),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<ZPop>()],
+    #[cfg(test)]
+    examples: &["zmpop 2 a b min", "zmpop 1 a max count 3", "zpopmax k", "zpopmin k 1", "zpopmin k 0"],
+};
+
+/// The end of a sorted set from which members are taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum End {
+    Min = 0,
+    Max = 1,
+}
+
+impl End {
+    const NAMES: [(&str, Self); 2] = [("MIN", Self::Min), ("MAX", Self::Max)];
+}
+
+impl Byte for End {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        Self::NAMES.get(usize::from(byte)).map(|&(_, end)| end)
+    }
+
+    fn show(self, words: Words) -> Words {
+        words.and(Self::NAMES[self as usize].0.as_bytes())
+    }
+}
+
+/// The shape of the reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Shape {
+    /// A member and its score, for ZPOPMIN without a count.
+    Single = 0,
+    /// Pairs of a member and its score.
+    Pairs = 1,
+    /// The key and such pairs, for ZMPOP.
+    Keyed = 2,
+}
+
+impl Byte for Shape {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Single, Self::Pairs, Self::Keyed].get(usize::from(byte)).copied()
+    }
+
+    fn show(self, words: Words) -> Words {
+        words
+    }
+}
+
+/// Takes members from the first of its keys that exists.
+struct ZPop;
+
+impl Operation for ZPop {
+    const OPCODE: u8 = 0x53;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "ZMPOP";
+    /// The number is the count.
+    type Arguments<'a> = (Shape, End, u64, Keys<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (.., count, keys): Self::Arguments<'a>) -> u64 {
+        let largest = keys.map(|Key(key)| meter.elements(key)).max().unwrap_or(0);
+        touching(at_most(count, largest)).saturating_add(keys.len() as u64 * FIND)
+    }
+
+    fn is_valid((shape, _, count, keys): Self::Arguments<'_>) -> bool {
+        match shape {
+            Shape::Single => keys.len() == 1 && count == 1,
+            Shape::Pairs => keys.len() == 1,
+            Shape::Keyed => count > 0,
+        }
+    }
+
+    fn words((shape, end, count, keys): Self::Arguments<'_>) -> Words {
+        let single = || keys.words(Words::of(if end == End::Max { "ZPOPMAX" } else { "ZPOPMIN" }));
+        match shape {
+            Shape::Single => single(),
+            Shape::Pairs => single().unsigned(count),
+            Shape::Keyed => {
+                (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
+            }
+        }
+    }
+}
+
+impl Write for ZPop {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (shape, end, count, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let protocol = db.protocol();
+        // Only the pairs of a count differ between the protocols.
+        let layout = match shape {
+            Shape::Single => Protocol::Resp2,
+            Shape::Pairs => protocol,
+            Shape::Keyed => Protocol::Resp3,
+        };
+        for Key(key) in keys {
+            if shape == Shape::Keyed {
+                if db.sorted_set(key)?.is_empty() {
+                    continue;
+                }
+                reply::array(out, 2);
+                reply::bulk(out, key);
+            }
+            return db.edit_sorted_set(key, |set| pop(set, end, count, layout, out))?;
+        }
+        reply::null_array(out, protocol);
+        Ok(())
+    }
+}
+
+fn at_most(count: u64, len: usize) -> usize {
+    usize::try_from(count).map_or(len, |count| count.min(len))
+}
+
+/// Removes up to `count` members, and writes them with their scores in the `layout` of a protocol.
+fn pop(set: &mut SortedSetMut<'_, '_>, end: End, count: u64, layout: Protocol, out: &mut Vec<u8>) -> Replied {
+    let (view, count) = (set.view(), at_most(count, set.len()));
+    let (ranks, event) = match end {
+        End::Min => (0..count, "zpopmin"),
+        End::Max => (view.len() - count..view.len(), "zpopmax"),
+    };
+    check_run(view, ranks.clone())?;
+    reply_head(out, Some(layout), count);
+    view.walk(ranks.clone(), end == End::Max).for_each(|member| reply_member(out, Some(layout), member));
+    if count > 0 {
+        set.remove_ranks(ranks);
+        set.notify(event);
+    }
+    Ok(())
+}
+
+/// Takes an integer of at least `least`. Any other word gives the `error`.
+fn at_least(least: u64, args: &mut Parser<'_>, error: &'static str) -> Result<u64, CommandError> {
+    let number = args.take::<i64>().ok().and_then(|number| u64::try_from(number).ok());
+    number.filter(|&number| number >= least).ok_or(CommandError::Text(error))
+}
+
+/// `ZPOPMIN key [count]`, and ZPOPMAX.
+fn zpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let key = args.split_off(1).ok_or(CommandError::Syntax)?.take()?;
+    let (shape, count) = match args.len() {
+        0 => (Shape::Single, 1),
+        1 => (Shape::Pairs, at_least(0, &mut args, "ERR value is out of range, must be positive")?),
+        _ => return Err(CommandError::Syntax),
+    };
+    ZPop::encode((shape, end, count, key), space)
+}
+
+/// `ZMPOP numkeys key [key …] MIN | MAX [COUNT count]`
+fn zmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let keys = at_least(1, &mut args, "ERR numkeys should be greater than 0")?;
+    let keys = args.split_off(at_most(keys, usize::MAX)).ok_or(CommandError::Syntax)?.take()?;
+    let end = args.one_of(&End::NAMES).ok_or(CommandError::Syntax)?;
+    let has_count = args.len() > 1 && args.flag("COUNT");
+    let count = if has_count { at_least(1, &mut args, "ERR count should be greater than 0")? } else { 1 };
+    args.end()?;
+    ZPop::encode((Shape::Keyed, end, count, keys), space)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{WRONGTYPE, client, in_resp2};
+
+    #[test]
+    fn a_count_makes_pairs_in_resp3() {
+        client().check(&[
+            ("zpopmin z 0", "*0|"),
+            ("zpopmin z", "*2|$1|a|,1|"),
+            ("zpopmax z 9", "*2|*2|$1|c|,3|*2|$1|b|,2|"),
+            ("zpopmax z", "*0|"),
+            ("zpopmin z 2", "*0|"),
+        ]);
+        let mut client = client();
+        assert_eq!(in_resp2(&mut client, "zpopmin z 2"), "*4|$1|a|,1|$1|b|,2|");
+        assert_eq!(in_resp2(&mut client, "zmpop 1 z min"), "*2|$1|z|*1|*2|$1|c|,3|");
+        assert_eq!(in_resp2(&mut client, "zmpop 1 z min"), "*-1|");
+    }
+
+    #[test]
+    fn zmpop_stops_at_the_first_key_that_exists() {
+        client().check(&[
+            ("zmpop 3 none text z min", WRONGTYPE),
+            ("zmpop 3 none z text max count 2", "*2|$1|z|*2|*2|$1|c|,3|*2|$1|b|,2|"),
+            ("zmpop 2 none other min", "_|"),
+        ]);
+    }
+
+    #[test]
+    fn errors_come_in_the_order_of_redis() {
+        client().check(&[
+            ("zpopmin text x y", "-ERR syntax error|"),
+            ("zpopmin text x", "-ERR value is out of range, must be positive|"),
+            ("zpopmax text -1", "-ERR value is out of range, must be positive|"),
+            ("zpopmax text 0", WRONGTYPE),
+            ("zmpop 0 text min", "-ERR numkeys should be greater than 0|"),
+            ("zmpop 2 text min", "-ERR syntax error|"),
+            ("zmpop 1 text min count", "-ERR syntax error|"),
+            ("zmpop 1 text min count 0 x", "-ERR count should be greater than 0|"),
+            ("zmpop 1 text min count 1 count 1", "-ERR syntax error|"),
+        ]);
+    }
+
+    #[test]
+    fn a_pop_is_one_event() {
+        let mut client = client();
+        assert!(client.events_of("zpopmin z 0").is_empty());
+        assert_eq!(client.events_of("zpopmin z 2"), ["zpopmin z"]);
+        assert_eq!(client.events_of("zmpop 2 none z max"), ["zpopmax z", "del z"]);
+    }
+}
