@@ -4,6 +4,7 @@
 //! intersections and differences for the commands in `combine`.
 
 mod add;
+mod algebra;
 mod interval;
 mod members;
 mod pop;
