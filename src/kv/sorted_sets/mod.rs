@@ -5,6 +5,7 @@
 
 mod add;
 mod algebra;
+mod combine;
 mod interval;
 mod members;
 mod pop;
@@ -25,6 +26,7 @@ use crate::kv::store::{Element, SortedSetRef};
 
 pub(super) const FAMILIES: &[Family] = &[
     add::FAMILY,
+    combine::FAMILY,
     members::FAMILY,
     pop::FAMILY,
     ranges::FAMILY,

@@ -1,0 +1,496 @@
+//! ZUNION, ZINTER and ZDIFF, their forms that store the result, and ZINTERCARD.
+
+use alloc::vec::Vec;
+use core::cmp::Ordering;
+
+use bytes::{Bytes, BytesMut};
+
+use super::algebra::{Aggregate, Source, count_up_to, difference, intersection, union};
+use super::interval::size;
+use super::{counted, reply_head, reply_member, stored};
+use crate::command::{
+    CommandError, CommandInfo, GROW_COUNTED, Group, KeyAccess, KeyPositions, KeySpec, Pack, command,
+};
+use crate::kv::collections::Score;
+use crate::kv::encoding::meter::{FIND, STORE, combining, reading};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Db, DbMut, Element, Kind};
+
+/// The row of a command that replies with its result.
+const fn replying(name: &'static str, pack: Pack) -> CommandInfo {
+    command(name, -3, &["readonly", "movablekeys"], KeyPositions::NONE, pack)
+        .with_key_specs(const { &[KeySpec::new(counted(2), KeyAccess::RO_ACCESS)] })
+        .from_level(1)
+}
+
+/// The row of a command that stores its result.
+const fn storing(name: &'static str, pack: Pack) -> CommandInfo {
+    const KEYS: &[KeySpec] =
+        &[KeySpec::at(1, KeyAccess::OW_UPDATE), KeySpec::new(counted(3), KeyAccess::RO_ACCESS)];
+    command(name, -4, GROW_COUNTED, KeyPositions::ONE, pack).with_key_specs(KEYS).from_level(1)
+}
+
+const BY_FIRST: &str = "O(K*N*log(N)) for K inputs, where N is the size of the first.";
+const BY_SMALLEST: &str = "O(K*N*log(N)) for K inputs, where N is the size of the smallest.";
+const BY_ALL: &str = "O(N*log(N)) where N is the total size of the inputs.";
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    replying("zdiff", |args, space| combine(Operator::Difference, Goal::Reply, args, space))
+        .with_arguments("numkeys:int key... [WITHSCORES]")
+        .docs(Group::SortedSet, "6.2.0", "Return the members that only the first sorted set has")
+        .complexity(BY_FIRST).by_protocol(),
+    storing("zdiffstore", |args, space| combine(Operator::Difference, Goal::Store, args, space))
+        .with_arguments("destination:key numkeys:int key...")
+        .docs(Group::SortedSet, "6.2.0", "Store the members that only the first sorted set has")
+        .complexity(BY_FIRST),
+    replying("zinter", |args, space| combine(Operator::Intersection, Goal::Reply, args, space))
+        .with_arguments("numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .docs(Group::SortedSet, "6.2.0", "Return the intersection of sorted sets")
+        .complexity(BY_SMALLEST).by_protocol(),
+    replying("zintercard", |args, space| combine(Operator::Intersection, Goal::Count, args, space))
+        .with_arguments("numkeys:int key... [LIMIT limit:int]")
+        .docs(Group::SortedSet, "7.0.0", "Count the members in the intersection of sorted sets")
+        .complexity(BY_SMALLEST),
+    storing("zinterstore", |args, space| combine(Operator::Intersection, Goal::Store, args, space))
+        .with_arguments("destination:key numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)]")
+        .docs(Group::SortedSet, "2.0.0", "Store the intersection of sorted sets")
+        .complexity(BY_SMALLEST),
+    replying("zunion", |args, space| combine(Operator::Union, Goal::Reply, args, space))
+        .with_arguments("numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .docs(Group::SortedSet, "6.2.0", "Return the union of sorted sets")
+        .complexity(BY_ALL).by_protocol(),
+    storing("zunionstore", |args, space| combine(Operator::Union, Goal::Store, args, space))
+        .with_arguments("destination:key numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)]")
+        .docs(Group::SortedSet, "2.0.0", "Store the union of sorted sets")
+        .complexity(BY_ALL),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[
+        Row::read::<Combine>(),
+        Row::growing::<CombineAndStore>(),
+        Row::read::<InterCard>(),
+        Row::read::<Refuse>(),
+    ],
+    #[cfg(test)]
+    examples: &[
+        "zdiff 2 a b withscores",
+        "zdiffstore d 2 a b",
+        "zinter 2 a b aggregate min",
+        "zintercard 2 a b limit 5",
+        "zinterstore d 1 a weights -inf",
+        "zunion 2 a b weights 0.5 2 aggregate max withscores",
+        "zunion 1 a weights x",
+        "zunionstore d 2 a b",
+    ],
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Operator {
+    Union = 0,
+    Intersection = 1,
+    Difference = 2,
+}
+
+/// What a command does with its result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Goal {
+    Reply,
+    Store,
+    Count,
+}
+
+const AGGREGATES: [(&str, Aggregate); 3] =
+    [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
+
+/// The length of a packed weight.
+const WEIGHT: usize = size_of::<f64>();
+
+/// What to compute from which keys. It ends with the keys, so it is the last argument.
+#[derive(Clone, Copy)]
+struct Formula<'a> {
+    operator: Operator,
+    aggregate: Aggregate,
+    /// One for each key, in little-endian order. Empty without WEIGHTS.
+    weights: &'a [u8],
+    keys: Keys<'a>,
+}
+
+impl Formula<'_> {
+    fn weights(self) -> impl Iterator<Item = f64> {
+        self.weights.as_chunks::<WEIGHT>().0.iter().map(|&bytes| f64::from_le_bytes(bytes))
+    }
+
+    fn evaluate(self, db: Db<'_>) -> Result<Vec<Element<'_>>, CommandError> {
+        let mut sources = open(db, self.keys, self.weights())?;
+        match self.operator {
+            Operator::Union => union(&mut sources, self.aggregate),
+            Operator::Intersection => intersection(&mut sources, self.aggregate),
+            Operator::Difference => difference(&sources),
+        }
+    }
+
+    /// Upper bounds of the members of the result, of their bytes, and of the cost.
+    fn measure(self, meter: &Meter<'_>) -> (usize, usize, u64) {
+        let bound = |of: &dyn Fn(&[u8]) -> usize| {
+            let mut each = self.keys.map(|Key(key)| of(key));
+            let result = match self.operator {
+                Operator::Union => each.fold(0, usize::saturating_add),
+                Operator::Intersection => each.min().unwrap_or(0),
+                Operator::Difference => each.next().unwrap_or(0),
+            };
+            (result, self.keys.map(|Key(key)| of(key).min(result)).fold(0, usize::saturating_add))
+        };
+        let (members, handled) = bound(&|key| meter.elements(key));
+        let (bytes, read) = bound(&|key| meter.size(key));
+        let cost = combining(handled).saturating_add(reading(read));
+        (members, bytes, cost.saturating_add(self.keys.len() as u64 * FIND))
+    }
+}
+
+/// Finds the inputs. A key without a weight has the weight 1.
+fn open<'d>(
+    db: Db<'d>,
+    keys: Keys<'_>,
+    mut weights: impl Iterator<Item = f64>,
+) -> Result<Vec<Source<'d>>, CommandError> {
+    keys.map(|Key(key)| Source::open(db, key, weights.next().unwrap_or(1.0))).collect()
+}
+
+impl<'a> Argument<'a> for Formula<'a> {
+    fn check(self) -> Result<(), CommandError> {
+        self.keys.check()
+    }
+
+    fn room(self) -> usize {
+        2 + (Blob(self.weights), self.keys).room()
+    }
+
+    fn pack(self, to: Packer<'_>) -> Packer<'_> {
+        (Blob(self.weights), self.keys).pack(to.byte(self.operator as u8).byte(self.aggregate as u8))
+    }
+
+    fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
+        let operators = [Operator::Union, Operator::Intersection, Operator::Difference];
+        let operator = *operators.get(usize::from(from.byte()?))?;
+        let (_, aggregate) = *AGGREGATES.get(usize::from(from.byte()?))?;
+        let formula = Self { operator, aggregate, weights: from.value()?, keys: Keys::unpack(from)? };
+        let has_weights = operator != Operator::Difference
+            && formula.weights.len() == WEIGHT * formula.keys.len()
+            && !formula.weights().any(f64::is_nan);
+        (has_weights || formula.weights.is_empty()).then_some(formula)
+    }
+
+    fn words(self, words: Words) -> Words {
+        let words =
+            (self.keys.len() as u64, self.keys).words(words).flag(!self.weights.is_empty(), "WEIGHTS");
+        let aggregate = (self.aggregate != Aggregate::Sum).then_some(AGGREGATES[self.aggregate as usize].0);
+        let words = self.weights().fold(words, |words, weight| Score(weight).words(words));
+        words.option("AGGREGATE", aggregate.map(str::as_bytes))
+    }
+}
+
+struct Combine;
+
+impl Operation for Combine {
+    const OPCODE: u8 = 0xd8;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "ZUNION";
+    /// The flag is WITHSCORES.
+    type Arguments<'a> = (bool, Formula<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, formula): Self::Arguments<'a>) -> u64 {
+        formula.measure(meter).2
+    }
+
+    fn words((has_scores, formula): Self::Arguments<'_>) -> Words {
+        let name = [Self::NAME, "ZINTER", "ZDIFF"][formula.operator as usize];
+        formula.words(Words::of(name)).flag(has_scores, "WITHSCORES")
+    }
+}
+
+impl Read for Combine {
+    fn run(db: Db<'_>, (has_scores, formula): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let mut members = formula.evaluate(db)?;
+        // No score is NaN, and the two zeros are equal.
+        members.sort_unstable_by(|one, other| {
+            (one.score, one.name).partial_cmp(&(other.score, other.name)).unwrap_or(Ordering::Equal)
+        });
+        let scores = has_scores.then_some(db.protocol());
+        reply_head(out, scores, members.len());
+        members.into_iter().for_each(|member| reply_member(out, scores, member));
+        Ok(())
+    }
+}
+
+struct CombineAndStore;
+
+impl Operation for CombineAndStore {
+    const OPCODE: u8 = 0x55;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "ZUNIONSTORE";
+    type Arguments<'a> = (Key<'a>, Formula<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(to), formula): Self::Arguments<'a>) -> u64 {
+        let (members, bytes, cost) = formula.measure(meter);
+        meter.adds(to, members, bytes);
+        cost.saturating_add(STORE)
+    }
+
+    fn words(arguments: Self::Arguments<'_>) -> Words {
+        arguments.words(Words::of([Self::NAME, "ZINTERSTORE", "ZDIFFSTORE"][arguments.1.operator as usize]))
+    }
+}
+
+impl Write for CombineAndStore {
+    fn run(db: &mut DbMut<'_>, (Key(to), formula): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let mut members = formula.evaluate(db.as_read())?;
+        members.iter_mut().for_each(|member| member.score = stored(member.score));
+        let built = db.build(Kind::SortedSet, members);
+        reply::count(out, built.len());
+        db.store(to, built, ["zunionstore", "zinterstore", "zdiffstore"][formula.operator as usize]);
+        Ok(())
+    }
+}
+
+struct InterCard;
+
+impl Operation for InterCard {
+    const OPCODE: u8 = 0xd9;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "ZINTERCARD";
+    /// The number is LIMIT. 0 is no limit.
+    type Arguments<'a> = (u64, Keys<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, keys): Self::Arguments<'a>) -> u64 {
+        let operator = Operator::Intersection;
+        Formula { operator, aggregate: Aggregate::Sum, weights: &[], keys }.measure(meter).2
+    }
+
+    fn words((limit, keys): Self::Arguments<'_>) -> Words {
+        (keys.len() as u64, keys).words(Words::of(Self::NAME)).and(b"LIMIT").unsigned(limit)
+    }
+}
+
+impl Read for InterCard {
+    fn run(db: Db<'_>, (limit, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let limit = usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
+        reply::count(out, count_up_to(&mut open(db, keys, core::iter::empty())?, limit)?);
+        Ok(())
+    }
+}
+
+/// What is wrong with the options behind the keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mistake {
+    Syntax = 0,
+    Weight = 1,
+    Limit = 2,
+}
+
+impl Byte for Mistake {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Syntax, Self::Weight, Self::Limit].get(usize::from(byte)).copied()
+    }
+
+    /// The shortest options that have this mistake.
+    fn show(self, words: Words) -> Words {
+        words.flag(self == Self::Weight, "WEIGHTS").flag(self == Self::Limit, "LIMIT").and(b"?")
+    }
+}
+
+/// A command with wrong options. Redis checks the types of the inputs first, so only the store
+/// knows the error.
+struct Refuse;
+
+impl Operation for Refuse {
+    const OPCODE: u8 = 0xda;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "ZUNION";
+    type Arguments<'a> = (Mistake, Keys<'a>);
+
+    fn cost<'a>(_: &mut Meter<'a>, (_, keys): Self::Arguments<'a>) -> u64 {
+        keys.len() as u64 * FIND
+    }
+
+    fn words((mistake, keys): Self::Arguments<'_>) -> Words {
+        let name = if mistake == Mistake::Limit { InterCard::NAME } else { Self::NAME };
+        (keys.len() as u64, keys, mistake).words(Words::of(name))
+    }
+}
+
+impl Read for Refuse {
+    fn run(db: Db<'_>, (mistake, keys): Self::Arguments<'_>, _: &mut Vec<u8>) -> Replied {
+        open(db, keys, core::iter::empty())?;
+        Err(match mistake {
+            Mistake::Syntax => CommandError::Syntax,
+            Mistake::Weight => CommandError::Text("ERR weight value is not a float"),
+            Mistake::Limit => CommandError::Text("ERR LIMIT can't be negative"),
+        })
+    }
+}
+
+/// The options behind the keys.
+struct Options {
+    aggregate: Aggregate,
+    weights: Vec<u8>,
+    has_scores: bool,
+    limit: u64,
+}
+
+impl Options {
+    fn parse(operator: Operator, goal: Goal, keys: usize, mut args: Parser<'_>) -> Result<Self, Mistake> {
+        let mut all = Self { aggregate: Aggregate::Sum, weights: Vec::new(), has_scores: false, limit: 0 };
+        let aggregates = operator != Operator::Difference && goal != Goal::Count;
+        while !args.is_empty() {
+            if aggregates && args.len() > keys && args.flag("WEIGHTS") {
+                all.weights.clear();
+                for _ in 0..keys {
+                    all.weights.extend(args.take::<Score>().or(Err(Mistake::Weight))?.0.to_le_bytes());
+                }
+            } else if aggregates && args.flag("AGGREGATE") {
+                all.aggregate = args.one_of(&AGGREGATES).ok_or(Mistake::Syntax)?;
+            } else if goal == Goal::Reply && args.flag("WITHSCORES") {
+                all.has_scores = true;
+            } else if goal == Goal::Count && args.len() > 1 && args.flag("LIMIT") {
+                let limit = args.take::<i64>().ok().and_then(|limit| u64::try_from(limit).ok());
+                all.limit = limit.ok_or(Mistake::Limit)?;
+            } else {
+                return Err(Mistake::Syntax);
+            }
+        }
+        Ok(all)
+    }
+}
+
+/// The error for a number of keys below 1.
+const fn no_input(operator: Operator, goal: Goal) -> CommandError {
+    macro_rules! text {
+        ($name:literal) => {
+            CommandError::Text(concat!("ERR at least 1 input key is needed for '", $name, "' command"))
+        };
+    }
+    match (operator, goal) {
+        (_, Goal::Count) => text!("zintercard"),
+        (Operator::Union, Goal::Reply) => text!("zunion"),
+        (Operator::Union, Goal::Store) => text!("zunionstore"),
+        (Operator::Intersection, Goal::Reply) => text!("zinter"),
+        (Operator::Intersection, Goal::Store) => text!("zinterstore"),
+        (Operator::Difference, Goal::Reply) => text!("zdiff"),
+        (Operator::Difference, Goal::Store) => text!("zdiffstore"),
+    }
+}
+
+/// `[destination] numkeys key [key …]`, and the options of the command.
+fn combine(operator: Operator, goal: Goal, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let to = if goal == Goal::Store { Some(args.take()?) } else { None };
+    let count = size(args.take()?);
+    if count == 0 {
+        return Err(no_input(operator, goal));
+    }
+    let keys = args.split_off(count).ok_or(CommandError::Syntax)?.take()?;
+    let options = match Options::parse(operator, goal, count, args) {
+        Ok(options) => options,
+        Err(mistake) => return Refuse::encode((mistake, keys), space),
+    };
+    let formula = Formula { operator, aggregate: options.aggregate, weights: &options.weights, keys };
+    match to {
+        Some(to) => CombineAndStore::encode((to, formula), space),
+        None if goal == Goal::Count => InterCard::encode((options.limit, keys), space),
+        None => Combine::encode((options.has_scores, formula), space),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{WRONGTYPE, client, in_resp2};
+    use super::*;
+    use crate::kv::store::DbIndex;
+    use crate::kv::tests::packed;
+
+    #[test]
+    fn sets_are_inputs_with_the_score_1() {
+        let mut client = client();
+        let mut db = client.store.db_mut(DbIndex::DEFAULT, 1);
+        assert_eq!(db.edit_set(b"s", |set| set.insert(b"c") && set.insert(b"d")), Ok(true));
+        client.check(&[
+            ("zunion 3 z s none", "*4|$1|a|$1|d|$1|b|$1|c|"),
+            ("zinter 2 z s weights 2 -0.5 withscores", "*1|*2|$1|c|,5.5|"),
+            ("zinter 2 z s aggregate min withscores", "*1|*2|$1|c|,1|"),
+            ("zinter 2 z none", "*0|"),
+            ("zdiff 2 s z withscores", "*1|*2|$1|d|,1|"),
+            ("zdiff 2 z z", "*0|"),
+            ("zintercard 2 z z", ":3|"),
+            ("zintercard 2 z z limit 2", ":2|"),
+            ("zintercard 2 z s limit 0", ":1|"),
+        ]);
+        assert_eq!(in_resp2(&mut client, "zdiff 2 z s withscores"), "*4|$1|a|,1|$1|b|,2|");
+    }
+
+    #[test]
+    fn scores_are_computed_as_in_redis() {
+        client().check(&[
+            ("zadd up inf a", ":1|"),
+            ("zadd down -inf a 0 b", ":2|"),
+            ("zinter 2 up down withscores", "*1|*2|$1|a|,0|"),
+            ("zunion 1 up weights 0 withscores", "*1|*2|$1|a|,0|"),
+            // In an intersection, a later product that is NaN resets a sum, and loses a comparison.
+            ("zadd five 5 a", ":1|"),
+            ("zunion 2 five up weights 1 0 withscores", "*1|*2|$1|a|,5|"),
+            ("zinter 2 five up weights 1 0 withscores", "*1|*2|$1|a|,0|"),
+            ("zinter 2 five up weights 1 0 aggregate min withscores", "*1|*2|$1|a|,5|"),
+            // The smaller inputs are added first: 1e17 - 1e17 + 1.
+            ("zinter 3 z five five weights 1 2e16 -2e16 withscores", "*1|*2|$1|a|,1|"),
+            ("zunion 1 down weights -1 withscores", "*2|*2|$1|b|,-0|*2|$1|a|,inf|"),
+            ("zunionstore d 1 down weights -1", ":2|"),
+            ("zscore d b", ",0|"),
+        ]);
+    }
+
+    #[test]
+    fn the_types_of_the_inputs_are_checked_before_the_options() {
+        client().check(&[
+            ("zunion x text", "-ERR value is not an integer or out of range|"),
+            ("zinterstore d -1 text", "-ERR at least 1 input key is needed for 'zinterstore' command|"),
+            ("zdiff 2 text", "-ERR syntax error|"),
+            ("zinter 2 none text", WRONGTYPE),
+            ("zunionstore d 2 z text weights 1 x", WRONGTYPE),
+            ("zunionstore d 2 z z weights 1 nan", "-ERR weight value is not a float|"),
+            ("zunionstore d 2 z z weights x", "-ERR syntax error|"),
+            ("zunionstore d 1 z withscores", "-ERR syntax error|"),
+            ("zunion 1 z aggregate avg", "-ERR syntax error|"),
+            ("zdiff 1 z weights 1", "-ERR syntax error|"),
+            ("zintercard 1 z aggregate sum", "-ERR syntax error|"),
+            ("zintercard 1 z limit", "-ERR syntax error|"),
+            ("zintercard 1 z limit x", "-ERR LIMIT can't be negative|"),
+            ("exists d", ":0|"),
+        ]);
+    }
+
+    #[test]
+    fn a_stored_result_replaces_or_deletes_the_destination() {
+        let mut client = client();
+        assert_eq!(client.events_of("zunionstore d 1 z"), ["new d", "zunionstore d"]);
+        assert_eq!(client.events_of("zinterstore d 2 d z"), ["zinterstore d"]);
+        assert_eq!(client.events_of("zdiffstore text 1 d"), ["zdiffstore text"]);
+        assert_eq!(client.events_of("zdiffstore d 2 d z"), ["del d"]);
+        assert!(client.events_of("zinterstore d 2 z none").is_empty());
+        client.check(&[("zmscore text a c", "*2|,2|,6|")]);
+    }
+
+    #[test]
+    fn the_encoding_is_fixed_and_has_no_weight_that_is_nan() {
+        assert_eq!(&packed("zinterstore d 2 a b aggregate max")[..], b"\x55\x01d\x01\x02\x00\x01a\x01b");
+        let with = |weight: f64| [b"\x00\x00\x00\x08", &weight.to_le_bytes()[..], b"\x01a"].concat();
+        assert!(whole::<Combine>(&with(2.0)).is_ok());
+        assert!(whole::<Combine>(&with(f64::NAN)).is_err());
+    }
+}
