@@ -11,6 +11,7 @@ mod members;
 mod pop;
 mod ranges;
 mod remove;
+mod sample;
 
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ pub(super) const FAMILIES: &[Family] = &[
     pop::FAMILY,
     ranges::FAMILY,
     remove::FAMILY,
+    sample::FAMILY,
 ];
 
 /// The most members of a command that may be part of a pipeline.
