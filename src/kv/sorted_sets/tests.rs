@@ -1,5 +1,7 @@
 //! What the tests of all families share, and tests that span several families.
 
+mod model;
+
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,6 +13,7 @@ use crate::kv::reply::Protocol;
 use crate::kv::store::DbIndex;
 use crate::kv::table;
 use crate::kv::tests::{Client, packed};
+use crate::replica::StateMachine;
 
 pub(super) const WRONGTYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 
@@ -41,4 +44,28 @@ pub(super) fn in_resp2(client: &mut Client, line: &str) -> String {
 
 pub(super) fn is_too_much_work(reply: &str) -> bool {
     check_work(usize::MAX, 0).is_err_and(|error| reply == format!("-{error}|"))
+}
+
+#[test]
+fn a_combination_is_refused_by_the_members_that_it_must_handle() {
+    let mut client = client();
+    fill(&mut client, "large", 0..1000);
+    let (digest, many) = (client.store.digest(), " large".repeat(1001));
+    for command in ["zunionstore z", "zinterstore z", "zdiffstore z", "zunion", "zintercard"] {
+        assert!(is_too_much_work(&client.say(&format!("{command} 1001{many}"))), "{command}");
+    }
+    assert_eq!(client.store.digest(), digest);
+    client.check(&[
+        (&format!("zinterstore d 1002{many} z"), ":0|"),
+        (&format!("zdiffstore d 1002 z{many}"), ":3|"),
+        (&format!("zintercard 1001{many} limit 2"), ":2|"),
+    ]);
+}
+
+#[test]
+fn a_change_keeps_the_deadline_and_an_expired_set_is_empty() {
+    let mut client = client();
+    client.check(&[("expire z 10", ":1|"), ("zadd z 4 d", ":1|"), ("zrem z a", ":1|"), ("ttl z", ":10|")]);
+    client.tick(20_000, 0);
+    client.check(&[("zunion 1 z", "*0|"), ("zpopmin z", "*0|"), ("zincrby z 1 b", ",1|"), ("ttl z", ":-1|")]);
 }
