@@ -7,7 +7,7 @@ use core::fmt;
 
 use super::Users;
 use super::redact::before_password;
-use super::rule::{Rule, RuleError, is_word, words};
+use super::rule::{BY_DATABASE, Rule, RuleError, is_word, words};
 use super::user::User;
 use crate::gateway::table::Commands;
 
@@ -62,6 +62,7 @@ fn user(line: &str, commands: &Commands) -> Result<User, String> {
     let user = Rule::parse_all(words, Some(commands)).and_then(|rules| User::new(name).with(&rules));
     user.map_err(|RuleError { shown, why }| match (shown.first(), why) {
         (_, None) => "a selector has no closing parenthesis".into(),
+        (_, Some(BY_DATABASE)) => format!("'db=' and 'resetdbs': {BY_DATABASE}"),
         (Some(sign), Some(why)) if b"+-~%&(<#!".contains(sign) => {
             format!("'{}': {why}", shown.escape_ascii())
         }

@@ -11,8 +11,9 @@ use crate::gateway::table::Commands;
 
 const SYNTAX: &str = "Syntax error";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
+pub(super) const BY_DATABASE: &str = "Rights cannot be limited to databases";
 
-/// Commands of Redis that rules may name even if this server lacks them, as in `+@all -debug`.
+/// Commands of Redis and Valkey that rules may name even if this server lacks them, as in `+@all -debug`.
 const OF_REDIS: &str = include_str!("redis_commands.txt");
 
 /// The SHA-256 of a password.
@@ -169,10 +170,17 @@ pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty())
 }
 
+/// Whether a rule of a later Redis or Valkey changes nothing here: every user has all databases, and there are
+/// no commands for arrays.
+fn is_always_so(rule: &[u8]) -> bool {
+    ["alldbs", "+@array", "-@array"].iter().any(|known| rule.eq_ignore_ascii_case(known.as_bytes()))
+}
+
 impl Change {
     fn parse(text: &[u8], commands: Option<&Commands>) -> Result<Self, &'static str> {
         Ok(match (&text.to_ascii_lowercase()[..], text) {
             (b"" | b"sanitize-payload" | b"skip-sanitize-payload", _) => Self::Nothing,
+            _ if is_always_so(text) => Self::Nothing,
             (b"on", _) => Self::Enable(true),
             (b"off", _) => Self::Enable(false),
             (b"nopass", _) => Self::ClearPasswords { accepts_any: true },
@@ -188,7 +196,7 @@ impl Change {
                 let grant = |word: &[u8]| {
                     if word.ends_with(b")") { Err(SYNTAX) } else { Grant::parse(word, commands) }
                 };
-                Self::AddSelector(words(inner).map(grant).collect::<Result<_, _>>()?)
+                Self::AddSelector(words(inner).filter(|word| !is_always_so(word)).map(grant).collect::<Result<_, _>>()?)
             }
             _ => Self::Grant(Grant::parse(text, commands)?),
         })
@@ -205,6 +213,7 @@ impl Grant {
             (b"resetchannels", _) => Self::AllChannels(false),
             (b"allcommands" | b"+@all", _) => Self::AllCommands(true),
             (b"nocommands" | b"-@all", _) => Self::AllCommands(false),
+            (b"resetdbs" | [b'd', b'b', b'=', ..], _) => return Err(BY_DATABASE),
             (_, [b'&', pattern @ ..]) => Self::Channels(pattern.into()),
             (_, [b'~', pattern @ ..]) => Self::Keys(Rights::ALL, pattern.into()),
             (_, [b'%', rest @ ..]) => {

@@ -241,6 +241,18 @@ fn a_wrong_file_is_refused_by_line_and_without_passwords() {
 }
 
 #[test]
+fn files_of_later_servers_are_read_unless_they_limit_databases() {
+    let mut h = Harness::raised(
+        "user default on nopass sanitize-payload ~a &* alldbs +@all -@array -waitaof (~b alldbs -@all +get)",
+    );
+    assert_eq!(h.run("get a;get b;set b 1"), format!("$-1|$-1|-{NO_KEY}"));
+    for rule in ["db=1,2", "resetdbs", "(+get db=0)"] {
+        let said = UserFile::parse(&format!("user u {rule}"), &Commands::KEY_VALUE).unwrap_err().to_string();
+        assert_eq!(said, "line 1: 'db=' and 'resetdbs': Rights cannot be limited to databases");
+    }
+}
+
+#[test]
 fn a_change_waits_for_the_raise_of_a_new_cluster() {
     let mut h = Harness::new();
     h.feed(b"acl setuser u\r\n");
