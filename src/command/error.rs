@@ -65,6 +65,12 @@ pub enum CommandError {
 const SHOWN: usize = 128;
 
 impl CommandError {
+    /// [`TooNew`](Self::TooNew) for a command that exists, but names or uses another database than 0.
+    pub(crate) const NEW_DATABASE: Self = Self::Text(
+        "ERR a database other than 0 is new, and other nodes may not know it: start this build on all nodes, then \
+         send UPGRADE",
+    );
+
     /// The error for a command that is not in the table.
     pub fn unknown(args: &[Bytes]) -> Self {
         let Some((name, rest)) = args.split_first() else { return Self::Empty };

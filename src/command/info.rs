@@ -39,6 +39,8 @@ pub struct CommandInfo {
     /// The time complexity.
     pub complexity: &'static str,
     pub(crate) pack: Pack,
+    /// It replaces `pack` while the cluster has level 0.
+    pub(crate) old_pack: Option<Pack>,
     /// How it uses `keys`. By default it reveals their values, and a write changes them.
     access: Option<KeyAccess>,
     /// If there are any, they replace `keys` and `access`.
@@ -70,6 +72,8 @@ pub(crate) enum Needs {
     Pieces,
     /// It is HELP, which the gateway answers from the rows.
     Help,
+    /// It is SELECT, which changes the database of its connection, transaction or script.
+    Selection,
 }
 
 /// The row of a command of the store. [`docs`](CommandInfo::docs) adds its description.
@@ -102,6 +106,7 @@ pub(crate) const fn describe(
         complexity: "O(1)",
         // The error would repeat further arguments, which may be passwords.
         pack: |args, _| Err(CommandError::unknown(args.get(..1).unwrap_or_default())),
+        old_pack: None,
         access: None,
         key_specs: &[],
         channels: None,
@@ -185,6 +190,11 @@ impl CommandInfo {
         Self { pack, ..self }
     }
 
+    /// For a command of level 0 that level 1 encodes in another way.
+    pub(crate) const fn at_level_0(self, pack: Pack) -> Self {
+        Self { old_pack: Some(pack), ..self }
+    }
+
     pub(crate) const fn using(self, access: KeyAccess) -> Self {
         Self { access: Some(access), ..self }
     }
@@ -222,7 +232,18 @@ impl CommandInfo {
         space: &mut BytesMut,
     ) -> Result<Call, CommandError> {
         self.check_level(level)?;
-        if self.takes(args.len()) { (self.pack)(args, space) } else { Err(CommandError::Arity(self.name)) }
+        let pack = self.old_pack.filter(|_| level == 0).unwrap_or(self.pack);
+        if self.takes(args.len()) { pack(args, space) } else { Err(CommandError::Arity(self.name)) }
+    }
+
+    /// Encodes a command for a cluster of unknown level, in the oldest form that it has.
+    pub(crate) fn encode_oldest(&self, args: &[Bytes]) -> Result<Call, CommandError> {
+        match self.encode(args, self.level, &mut BytesMut::new()) {
+            Err(error) if error == CommandError::NEW_DATABASE => {
+                self.encode(args, u64::MAX, &mut BytesMut::new())
+            }
+            encoded => encoded,
+        }
     }
 
     /// The level to which a cluster must be raised before the command may be used.

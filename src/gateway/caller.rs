@@ -40,8 +40,8 @@ impl Caller {
         Some(self.user.as_ref().is_none_or(|(_, user)| user.authorize(row.info(), words).is_ok()))
     }
 
-    /// Returns the row of a command that the script may encode and run. For an error or a server command,
-    /// appends the reply instead. `unix_ms` is the script's time.
+    /// Returns the row of SELECT, or of a command that the script may encode and run. For an error or another
+    /// server command, appends the reply instead. `unix_ms` is the script's time.
     pub(crate) fn admit(
         &self,
         words: &[Bytes],
@@ -50,6 +50,7 @@ impl Caller {
     ) -> Option<&'static CommandInfo> {
         let reply = match self.check(words) {
             Ok(Row::Data(info)) => return Some(info),
+            Ok(row) if row.needs == Needs::Selection => return Some(row.info()),
             Ok(Row::Server(command)) => command.in_script?(words, unix_ms),
             Err(error) => error,
         };
@@ -66,7 +67,7 @@ impl Caller {
         }
         let is_callable = match row {
             Row::Data(info) => !info.has(Flag::NoScript) && info.needs != Needs::Help,
-            Row::Server(command) => command.in_script.is_some(),
+            Row::Server(command) => command.in_script.is_some() || row.needs == Needs::Selection,
         };
         if !is_callable {
             return Err(Reply::error("ERR This Redis command is not allowed from script"));

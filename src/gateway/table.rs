@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::server::{RUNNER_COMMANDS, Requires, SERVER_COMMANDS, ServerCommand};
 use crate::command::{Call, CommandError, CommandInfo, Needs, is_same, position_by_name};
-use crate::kv::{self, KvStore};
+use crate::kv::{self, KvStore, Prefix};
 use crate::replica::StateMachine;
 
 /// A state machine that a server can offer to clients.
@@ -36,6 +36,8 @@ pub struct Commands {
     rows: Rows,
     /// The commands for the runner of scripts, sorted by name. Only the key-value store has any.
     scripts: &'static [CommandInfo],
+    /// Only the key-value store has more than one.
+    pub(super) databases: usize,
     pub(super) joining: Option<&'static Joining>,
     pub(super) transactions: Option<&'static Transactions>,
 }
@@ -78,6 +80,7 @@ impl Commands {
     pub const KEY_VALUE: Self = Self {
         rows: Rows::Sorted(kv::COMMANDS),
         scripts: RUNNER_COMMANDS,
+        databases: Prefix::DATABASES,
         joining: Some(&Joining { may_join: kv::may_join, join: kv::pipeline, unanswered: kv::unanswered }),
         transactions: Some(&Transactions { join: kv::transaction, versions: kv::versions }),
     };
@@ -99,12 +102,12 @@ impl Commands {
             }
             at += 1;
         }
-        Self { rows: Rows::Any(rows), scripts: &[], joining: None, transactions: None }
+        Self { rows: Rows::Any(rows), scripts: &[], databases: 1, joining: None, transactions: None }
     }
 
     /// `len` commands, each found by its position. Their names were checked.
     pub(crate) const fn each(len: usize, row: fn(usize) -> Option<&'static CommandInfo>) -> Self {
-        Self { rows: Rows::Each { len, row }, scripts: &[], joining: None, transactions: None }
+        Self { rows: Rows::Each { len, row }, scripts: &[], databases: 1, joining: None, transactions: None }
     }
 
     /// The number of commands.
@@ -150,7 +153,7 @@ impl Commands {
     }
 
     /// Checks a command as a client would send it, and encodes it. `draw` is asked for a random number if
-    /// the command has to choose something.
+    /// the command has to choose something. For the key-value store, see [`kv::parse`].
     ///
     /// # Errors
     ///
@@ -159,7 +162,7 @@ impl Commands {
         let Some(Row::Data(info)) = self.resolve(arguments) else {
             return Err(CommandError::unknown(arguments));
         };
-        let call = info.encode(arguments, u64::MAX, &mut BytesMut::new())?;
+        let call = info.encode_oldest(arguments)?;
         Ok(if info.needs == Needs::RandomNumber { call.drawing(draw) } else { call })
     }
 }
@@ -221,6 +224,12 @@ impl Commands {
 
     pub(super) fn has_scripts(&self) -> bool {
         !self.scripts.is_empty()
+    }
+
+    /// The database that the arguments of SELECT name.
+    pub(super) fn database_in(&self, arguments: &[Bytes]) -> Result<Prefix, CommandError> {
+        let prefix = Prefix::select(arguments)?;
+        if usize::from(prefix.number()) < self.databases { Ok(prefix) } else { Err(CommandError::Database) }
     }
 
     pub(super) fn row_of(&self, name: &[u8]) -> Option<Row> {

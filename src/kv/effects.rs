@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! effects = 0x42 · effect* · reply                 each with its length
-//! effect  = an encoded write
+//! effect  = an encoded write, with its prefix if it has one
 //!         | 0x70 · scope u8 · channel · payload    PUBLISH
 //!         | 0x71 · stays u8 · text                 the text of a script
 //!         | 0x72                                   SCRIPT FLUSH
@@ -15,7 +15,7 @@ use core::mem;
 use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Malformed, Packer, Unpacker, fields};
-use super::store::{DbIndex, KvStore, Sources};
+use super::store::{KvStore, Sources};
 use super::table;
 use crate::command::Call;
 use crate::pubsub::Scope;
@@ -62,9 +62,7 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
 
 /// About how many nanoseconds effects take.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
-    let writes = fields(packed).filter_map(table::split);
-    writes.map(|(operation, arguments)| (operation.work)(store.db(DbIndex::DEFAULT), arguments)).sum::<u64>()
-        + packed.len() as u64
+    fields(packed).map(|effect| table::work(store, effect)).sum::<u64>() + packed.len() as u64
 }
 
 /// Effects that are being collected. One is reused, so that many entries share an allocation.

@@ -9,6 +9,7 @@ use core::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::encoding::{Operation, READ_BIT, Words, fields, whole};
+use super::prefix::Prefix;
 use super::store::{Classes, DbIndex, KeyHasher, KvRestorer, KvStore, KvView};
 use super::strings::get::Get;
 use super::{effects, pipeline, scripted, table, transaction};
@@ -59,8 +60,8 @@ impl StateMachine for KvStore {
         match command.split_first() {
             None => false,
             Some((&pipeline::WRITES, commands)) => fields(commands).any(Self::prolongs),
-            Some((&opcode, arguments)) => {
-                table::operation(opcode).is_none_or(|operation| (operation.prolongs)(arguments))
+            Some(_) => {
+                table::find(command).is_none_or(|(_, operation, arguments)| (operation.prolongs)(arguments))
             }
         }
     }
@@ -102,6 +103,12 @@ impl StateMachine for KvStore {
         {
             return Get::run_or_share(self.db(DbIndex::DEFAULT), key, out);
         }
+        if let Some((prefix, [Get::OPCODE, arguments @ ..])) = Prefix::split(query)
+            && prefix.level() <= self.level
+            && let Ok(key) = whole::<Get>(arguments)
+        {
+            return Get::run_or_share(prefix.db(self), key, out);
+        }
         self.query(context, query, out);
         None
     }
@@ -113,9 +120,11 @@ impl StateMachine for KvStore {
         }
     }
 
-    /// Prefetches the first key of each command.
+    /// Prefetches the first key of each command, in the database of the first one.
     fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
-        self.db(DbIndex::DEFAULT).prefetch(commands.filter_map(table::first_key));
+        let mut commands = commands.peekable();
+        let prefix = commands.peek().map_or(Prefix::NONE, |first| Prefix::strip(first).0);
+        prefix.db(self).prefetch(commands.filter_map(table::first_key));
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {
@@ -182,8 +191,8 @@ impl StateMachine for KvStore {
     }
 }
 
-/// The work of a transaction, a pipeline or a script's effects. Inlined, its loops would make every single
-/// command save their registers.
+/// The work of a transaction, a pipeline, a script's effects or a command with a prefix. Inlined, its loops
+/// would make every single command save their registers.
 #[inline(never)]
 fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
     match command.split_first() {
@@ -191,7 +200,7 @@ fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
         Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
         Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
         Some((&effects::OPCODE, all)) => effects::work(store, all),
-        _ => 0,
+        _ => table::work(store, command),
     }
 }
 
@@ -208,7 +217,7 @@ pub fn words(packed: &[u8]) -> Vec<Bytes> {
         }
         Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
         _ if scripted::is_script(packed) => return scripted::shown(packed),
-        _ => table::split(packed).and_then(|(operation, arguments)| (operation.words)(arguments)),
+        _ => table::find(packed).and_then(|(_, operation, arguments)| (operation.words)(arguments)),
     };
     words.map(|words| words.0).unwrap_or_default()
 }

@@ -62,6 +62,7 @@ mod machine;
 mod maxmemory;
 mod number;
 mod pipeline;
+mod prefix;
 mod reply;
 pub(crate) mod scripted;
 mod sets;
@@ -85,6 +86,7 @@ pub use machine::words;
 #[cfg(feature = "sim")]
 pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
+pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;
 pub(crate) use store::{Classes, Sha, sha_of};
 pub use store::{Item, KvRestorer, KvStore, KvView, Scanner};

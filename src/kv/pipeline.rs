@@ -12,7 +12,8 @@ use bytes::{Bytes, BytesMut};
 use super::encoding::meter::{STORE, copying};
 use super::encoding::{Done, Fields, Malformed, Packer, READ_BIT, Unpacker};
 use super::limits::MAX_PIPELINE;
-use super::store::{DbIndex, KvStore, Placed};
+use super::prefix::Prefix;
+use super::store::{KvStore, Placed};
 use super::table;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};
 
@@ -20,7 +21,7 @@ use crate::replica::{Context, EXPIRED_BY_ENTRY};
 pub(super) const WRITES: u8 = 0x41;
 pub(super) const READS: u8 = WRITES | READ_BIT;
 
-/// The number of keys that are prefetched together.
+/// The number of keys that are prefetched together, in the database of the first one.
 const AHEAD: usize = 32;
 
 /// Once the replies of a pipeline of reads have this many bytes, the remaining reads are left unanswered.
@@ -29,7 +30,7 @@ const ENOUGH: usize = 1 << 20;
 /// Whether an encoded command can be part of a pipeline. It must be cheap, apart from copying
 /// values, and a write must have a short reply.
 pub fn may_join(packed: &[u8]) -> bool {
-    table::split(packed).is_some_and(|(operation, arguments)| (operation.admits)(arguments, true))
+    table::find(packed).is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, true))
 }
 
 /// Joins commands into one. If the first one is a write, all must be writes, and the result is a
@@ -74,7 +75,10 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     let (mut ahead, mut places) = (commands, [Placed::default(); AHEAD]);
     for (n, packed) in commands.enumerate() {
         if n % AHEAD == 0 {
-            store.db(DbIndex::DEFAULT).prefetch_into(&mut places, ahead.by_ref().map(table::first_key));
+            Prefix::strip(packed)
+                .0
+                .db(store)
+                .prefetch_into(&mut places, ahead.by_ref().map(table::first_key));
         }
         store.placed = places[n % AHEAD];
         // As before each entry, so that expired keys do not pile up when commands are joined.
@@ -97,7 +101,10 @@ pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<
             break;
         }
         if n % AHEAD == 0 {
-            store.db(DbIndex::DEFAULT).prefetch(ahead.by_ref().take(AHEAD).filter_map(table::first_key));
+            Prefix::strip(packed)
+                .0
+                .db(store)
+                .prefetch(ahead.by_ref().take(AHEAD).filter_map(table::first_key));
         }
         table::read(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
     }

@@ -7,7 +7,7 @@
 //! 0x46 · rules · command    either of them, for a user with these ACL rules
 //! ```
 //!
-//! The highest bit is set in those that only read.
+//! The highest bit is set in those that only read. The first form may have a [`Prefix`], for its database.
 
 use alloc::vec::Vec;
 
@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::encoding::{Packer, READ_BIT, Unpacker, fields};
+use super::prefix::Prefix;
 use crate::command::Call;
 
 const WORDS: u8 = 0x44;
@@ -23,7 +24,11 @@ const RESTRICTED: u8 = 0x46;
 
 #[inline]
 pub(crate) fn is_script(packed: &[u8]) -> bool {
-    packed.first().is_some_and(|opcode| (WORDS..=RESTRICTED).contains(&(opcode & !READ_BIT)))
+    match packed.first().map(|opcode| opcode & !READ_BIT) {
+        Some(WORDS..=RESTRICTED) => true,
+        Some(Prefix::OPCODE) => behind(WORDS, Prefix::strip(packed).1).is_some(),
+        _ => false,
+    }
 }
 
 /// An encoded command as a write or a read.
@@ -40,9 +45,11 @@ pub(crate) fn pack(words: &[Bytes], writes: bool, space: &mut BytesMut) -> Call 
     call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ_BIT }, room).all(words).finish())
 }
 
-/// The words of [`pack`].
-pub(crate) fn words(packed: &Bytes) -> Option<SmallVec<[Bytes; 8]>> {
-    Some(fields(behind(WORDS, packed)?).map(|word| packed.slice_ref(word)).collect())
+/// The prefix and the words of [`pack`], if a store at `level` knows that prefix.
+pub(crate) fn words(packed: &Bytes, level: u64) -> Option<(Prefix, SmallVec<[Bytes; 8]>)> {
+    let (prefix, command) = Prefix::strip(packed);
+    let words = behind(WORDS, command).filter(|_| prefix.level() <= level)?;
+    Some((prefix, fields(words).map(|word| packed.slice_ref(word)).collect()))
 }
 
 pub(crate) fn restrict(script: &[u8], rules: &[u8]) -> Bytes {
@@ -63,8 +70,8 @@ pub(crate) fn unrestrict(packed: &Bytes) -> (Option<&[u8]>, Bytes) {
 
 /// For the slow log.
 pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
-    words(&unrestrict(&Bytes::copy_from_slice(packed)).1)
-        .map_or_else(|| alloc::vec!["EXEC".into()], SmallVec::into_vec)
+    words(&unrestrict(&Bytes::copy_from_slice(packed)).1, u64::MAX)
+        .map_or_else(|| alloc::vec!["EXEC".into()], |(_, words)| words.into_vec())
 }
 
 pub(super) fn behind(opcode: u8, packed: &[u8]) -> Option<&[u8]> {

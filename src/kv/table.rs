@@ -2,13 +2,15 @@
 
 use alloc::vec::Vec;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
+use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
 use super::{generic, hashes, keys, lists, sets, sorted_sets, strings};
 use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
+use crate::time::Millis;
 
 /// The families of each folder.
 const FOLDERS: &[&[Family]] = &[
@@ -21,6 +23,7 @@ const FOLDERS: &[&[Family]] = &[
 ];
 
 const KEYS_AND_STRINGS: &[Family] = &[
+    keys::databases::FAMILY,
     keys::expiry::FAMILY,
     keys::keyspace::FAMILY,
     keys::presence::FAMILY,
@@ -117,20 +120,37 @@ pub(super) fn operation(opcode: u8) -> Option<&'static Row> {
     BY_OPCODE.get(usize::from(opcode)).copied().flatten()
 }
 
-/// The operation of encoded bytes, and its arguments.
+/// The operation of encoded bytes without a prefix, and its arguments.
+#[inline]
 pub(super) fn split(packed: &[u8]) -> Option<(&'static Row, &[u8])> {
     let (&opcode, arguments) = packed.split_first()?;
     Some((operation(opcode)?, arguments))
 }
 
+/// The same for bytes that may have a prefix. Only a command that has one pays for it.
+#[inline]
+pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static Row, &[u8])> {
+    if let Some((operation, arguments)) = split(packed) {
+        return Some((Prefix::NONE, operation, arguments));
+    }
+    let (prefix, command) = Prefix::split(packed)?;
+    split(command).map(|(operation, arguments)| (prefix, operation, arguments))
+}
+
+/// The same, if the operation and its prefix exist at `level`.
+#[inline]
+pub(super) fn find_at(packed: &[u8], level: u64) -> Option<(Prefix, &'static Row, &[u8])> {
+    find(packed).filter(|(prefix, operation, _)| operation.level.max(prefix.level()) <= level)
+}
+
 /// Whether an encoded command exists at `level`, and may add data.
 pub(super) fn grows(packed: &[u8], level: u64) -> bool {
-    split(packed).is_some_and(|(operation, _)| operation.grows && operation.level <= level)
+    find_at(packed, level).is_some_and(|(_, operation, _)| operation.grows)
 }
 
 /// The first key of an encoded command, if that is quickly found.
 pub(super) fn first_key(packed: &[u8]) -> Option<&[u8]> {
-    let (operation, arguments) = split(packed)?;
+    let (_, operation, arguments) = find(packed)?;
     Unpacker::new(arguments.get(operation.key_at?..)?).key()
 }
 
@@ -148,8 +168,25 @@ pub(super) fn write(
         Some(Row { run: Run::Write(run), level, .. }) if *level <= store.level => {
             run(&mut store.db_mut(DbIndex::DEFAULT, at.index), arguments, is_joined, out)
         }
-        _ => Err(Malformed::Opcode(opcode)),
+        None => {
+            write_prefixed(store, at.index, packed, is_joined, out).unwrap_or(Err(Malformed::Opcode(opcode)))
+        }
+        Some(_) => Err(Malformed::Opcode(opcode)),
     }
+}
+
+#[inline(never)]
+fn write_prefixed(
+    store: &mut KvStore,
+    version: u64,
+    packed: &[u8],
+    is_joined: bool,
+    out: &mut Vec<u8>,
+) -> Option<Done> {
+    let (prefix, Row { run: Run::Write(run), .. }, arguments) = find_at(packed, store.level)? else {
+        return None;
+    };
+    Some(run(&mut prefix.db_mut(store, version), arguments, is_joined, out))
 }
 
 /// Answers an encoded read, as [`write`] runs a write.
@@ -159,13 +196,38 @@ pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool,
         Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
             run(store.db(DbIndex::DEFAULT).at(at.now_ms), arguments, is_joined, out)
         }
-        _ => Err(Malformed::Opcode(opcode)),
+        None => {
+            read_prefixed(store, at.now_ms, packed, is_joined, out).unwrap_or(Err(Malformed::Opcode(opcode)))
+        }
+        Some(_) => Err(Malformed::Opcode(opcode)),
     }
+}
+
+#[inline(never)]
+fn read_prefixed(
+    store: &KvStore,
+    now_ms: Millis,
+    packed: &[u8],
+    is_joined: bool,
+    out: &mut Vec<u8>,
+) -> Option<Done> {
+    let (prefix, Row { run: Run::Read(run), .. }, arguments) = find_at(packed, store.level)? else {
+        return None;
+    };
+    Some(run(prefix.db(store).at(now_ms), arguments, is_joined, out))
+}
+
+/// About how many nanoseconds an encoded command takes. 0 if it is not in the table.
+pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
+    find(packed).map_or(0, |(prefix, operation, arguments)| (operation.work)(prefix.db(store), arguments))
 }
 
 /// What an encoded command costs at most, as far as the meter knows the data.
 pub(super) fn cost<'a>(meter: &mut Meter<'a>, packed: &'a [u8]) -> u64 {
-    split(packed).map_or(0, |(row, arguments)| (row.cost)(meter, arguments))
+    find(packed).map_or(0, |(prefix, operation, arguments)| {
+        meter.select(prefix.index());
+        (operation.cost)(meter, arguments)
+    })
 }
 
 impl CommandInfo {
@@ -175,7 +237,10 @@ impl CommandInfo {
     }
 }
 
-/// Checks the arguments of a command, whose first is its name, and encodes it.
+/// Checks the arguments of a command, whose first is its name, and encodes it for database 0.
+///
+/// The cluster's level is not known here, so a command gets the oldest encoding that it has. That of FLUSHDB
+/// is FLUSHALL, which empties all databases.
 ///
 /// ```
 /// use bytes::Bytes;
@@ -187,11 +252,7 @@ impl CommandInfo {
 /// ```
 pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
     let name = args.first().ok_or(CommandError::Empty)?;
-    CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode(
-        args,
-        u64::MAX,
-        &mut BytesMut::new(),
-    )
+    CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode_oldest(args)
 }
 
 #[cfg(test)]
@@ -200,6 +261,7 @@ mod tests {
     use crate::kv::encoding::Packer;
     use crate::kv::limits::{MAX_KEY, MAX_VALUE};
     use alloc::string::String;
+    use bytes::BytesMut;
 
     /// What running packed bytes as a write comes to.
     fn write(packed: &[u8]) -> Done {

@@ -111,9 +111,9 @@ fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> 
     let commands = from.all_bytes()?;
     // The table contains no transaction, so nesting cannot overflow the stack.
     let is_command = |packed| {
-        table::split(packed).is_some_and(|(operation, arguments)| {
-            operation.level <= level && (operation.admits)(arguments, false)
-        }) || is_script(packed)
+        table::find_at(packed, level)
+            .is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, false))
+            || is_script(packed)
     };
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
@@ -150,7 +150,7 @@ impl Transaction<'_> {
     /// Whether it runs. If not, the reply says why.
     fn may_run(self, store: &KvStore, out: &mut Vec<u8>) -> bool {
         let (db, mut watched) = (store.db(DbIndex::DEFAULT), self.watched);
-        let is_as_watched = watched.all(|(key, version)| db.version(key) == version);
+        let is_as_watched = watched.all(|(key, version)| Versions::is_current(store, key, version));
         if !is_as_watched && !planted!("exec-ignores-watch") {
             reply::null(out);
             return false;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
-use crate::command::{Call, CommandInfo, Flag};
+use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
 use crate::gateway::Caller;
-use crate::kv::{Draft, OOM};
+use crate::kv::{Draft, OOM, Prefix};
 use crate::pubsub::Audience;
 use crate::replica::Context;
 use crate::rng::Rng;
@@ -20,6 +20,8 @@ pub(super) struct Calls<'a> {
     pub(super) audience: &'a Audience,
     caller: &'a Caller,
     rng: Rng,
+    /// It starts as the caller's. A script's SELECT ends with the script.
+    pub(super) database: Prefix,
     pub(super) may_write: bool,
     /// Whether `maxmemory` is ignored. As in Redis, a script that has begun to write may finish.
     pub(super) may_grow: bool,
@@ -32,12 +34,37 @@ impl<'a> Calls<'a> {
             audience,
             caller,
             rng: Rng::stream(at.unix_ms, at.index),
+            database: Prefix::NONE,
             may_write: false,
             may_grow: false,
         }
     }
 
-    fn data(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) {
+    fn run(&mut self, words: &[Bytes], is_resp2: bool, out: &mut Vec<u8>) -> Result<(), Abort> {
+        match self.caller.admit(words, self.draft.unix_ms(), out) {
+            Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out),
+            Some(info) if info.needs == Needs::Selection => match self.select(words) {
+                Ok(()) => write::simple(out, "OK"),
+                Err(error) => error.reply(out),
+            },
+            Some(info) => {
+                self.data(info, words, self.database.with_resp2(is_resp2 && info.is_by_protocol), out)
+            }
+            None => {}
+        }
+        if self.draft.effects.len() > MAX_EFFECTS { Err(Abort::Size) } else { Ok(()) }
+    }
+
+    fn select(&mut self, words: &[Bytes]) -> Result<(), CommandError> {
+        let database = Prefix::select(words)?;
+        if database.level() > self.draft.level() {
+            return Err(CommandError::NEW_DATABASE);
+        }
+        self.database = database;
+        Ok(())
+    }
+
+    fn data(&mut self, info: &CommandInfo, words: &[Bytes], prefix: Prefix, out: &mut Vec<u8>) {
         let call = info.encode(words, self.draft.level(), self.draft.effects.space());
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
@@ -49,7 +76,10 @@ impl<'a> Calls<'a> {
             self.may_grow = true;
         }
         match call {
-            Ok(call) => self.draft.run(call.drawing(|| self.rng.next_u64()), out),
+            Ok(call) => {
+                let call = prefix.wrap(call.drawing(|| self.rng.next_u64()), self.draft.effects.space());
+                self.draft.run(call, out);
+            }
             Err(error) => error.reply(out),
         }
     }
@@ -69,12 +99,11 @@ impl<'a> Calls<'a> {
 
 impl Host for Calls<'_> {
     fn call(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        match self.caller.admit(words, self.draft.unix_ms(), out) {
-            Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out),
-            Some(info) => self.data(info, words, out),
-            None => {}
-        }
-        if self.draft.effects.len() > MAX_EFFECTS { Err(Abort::Size) } else { Ok(()) }
+        self.run(words, false, out)
+    }
+
+    fn call_for_resp2(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.run(words, true, out)
     }
 
     fn may_call(&self, words: &[Bytes]) -> Option<bool> {

@@ -10,7 +10,7 @@ use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, flags, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
-use crate::kv::{Draft, OOM, Sha, sha_of};
+use crate::kv::{Draft, OOM, Prefix, Sha, sha_of};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -26,13 +26,15 @@ impl<T: ToString> From<T> for Failure {
     }
 }
 
-/// Runs a command that a client has sent, and appends its reply.
+/// Runs a command that a client has sent in `database`, and appends its reply.
 pub(super) fn command(
     interpreter: &mut dyn Interpreter,
     calls: &mut Calls<'_>,
+    database: Prefix,
     words: &[Bytes],
     out: &mut Vec<u8>,
 ) -> Result<(), Abort> {
+    calls.database = database;
     let is = |name: &str| words.first().is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()));
     let (by_sha, only_reads) = (is("evalsha") || is("evalsha_ro"), is("eval_ro") || is("evalsha_ro"));
     let done = match words {

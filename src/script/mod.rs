@@ -120,6 +120,16 @@ pub trait Host {
     /// The script must end.
     fn call(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort>;
 
+    /// Like [`call`](Self::call), for a script that reads replies as RESP2. The reply is still RESP3, but has
+    /// the shape of RESP2 where no conversion could give it: pairs are flat, and a null array is `*-1`.
+    ///
+    /// # Errors
+    ///
+    /// The script must end.
+    fn call_for_resp2(&mut self, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.call(words, out)
+    }
+
     /// Whether the user has the rights for a command. `None` if there is no such command.
     fn may_call(&self, words: &[Bytes]) -> Option<bool>;
 }
@@ -156,8 +166,10 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         if !scripted::is_read(&script) && !planted!("script-evicts-at-its-first-write") {
             calls.draft.make_room();
         }
-        let ended = match scripted::words(&script) {
-            Some(words) => eval::command(&mut self.interpreter, &mut calls, &words, out),
+        let ended = match scripted::words(&script, calls.draft.level()) {
+            Some((database, words)) => {
+                eval::command(&mut self.interpreter, &mut calls, database, &words, out)
+            }
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
         let abort =
@@ -183,7 +195,9 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
     }
 
     fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
-        let (words, mut reply) = (scripted::words(&scripted::unrestrict(script).1)?, Vec::new());
+        // A message belongs to no database, and its effect exists at every level.
+        let ((_, words), mut reply) =
+            (scripted::words(&scripted::unrestrict(script).1, u64::MAX)?, Vec::new());
         messages::publish(&words, audience, &mut self.effects, &mut reply)?;
         let matching = 20 * audience.topics(crate::pubsub::Scope::Pattern) as u64;
         Some(Ran { effects: self.effects.finish(&reply), is_aborted: false, work: LEAST_WORK + matching })
@@ -202,8 +216,8 @@ fn transaction(
     write::array(out, commands.len());
     for command in commands {
         let last = out.len();
-        match scripted::words(&command) {
-            Some(words) => eval::command(interpreter, calls, &words, out)?,
+        match scripted::words(&command, calls.draft.level()) {
+            Some((database, words)) => eval::command(interpreter, calls, database, &words, out)?,
             None => calls.draft.run(scripted::call_of(command), out),
         }
         kv::limit_reply(out, start, last);

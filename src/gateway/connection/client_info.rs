@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use super::Connection;
 use crate::codec::resp::{parse_integer, write};
 use crate::gateway::table::{CommandId, Commands};
+use crate::kv::Prefix;
 use crate::time::{Micros, Now};
 
 /// How many bytes of a command's name are shown.
@@ -20,6 +21,8 @@ pub(crate) struct ClientInfo {
     pub(crate) name: Vec<u8>,
     pub(crate) library: Vec<u8>,
     pub(crate) library_version: Vec<u8>,
+    /// The selected database.
+    pub(crate) database: Prefix,
     created: Micros,
     pub(super) last_activity: Micros,
     last_command: LastCommand,
@@ -43,6 +46,7 @@ impl ClientInfo {
             name: Vec::new(),
             library: Vec::new(),
             library_version: Vec::new(),
+            database: Prefix::NONE,
             created: now.mono,
             last_activity: now.mono,
             last_command: LastCommand::default(),
@@ -131,10 +135,11 @@ impl Connection {
         write::text(
             out,
             format_args!(
-                " age={} idle={} flags={flags} db=0 sub={sub} psub={psub} ssub={ssub} multi={} qbuf={} \
+                " age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={} qbuf={} \
                  qbuf-free={} obl={} oll={} omem={} events=rw cmd=",
                 seconds(client.created),
                 seconds(client.last_activity),
+                client.database.number(),
                 self.transaction.as_ref().map_or(-1, |transaction| transaction.len() as i64),
                 self.input.filled().len(),
                 self.input.capacity().saturating_sub(self.input.filled().len()),

@@ -14,7 +14,8 @@ use crate::command::{Call, CommandError, CommandInfo, Needs};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help};
 use crate::gateway::table::Row;
-use crate::kv::scripted;
+use crate::gateway::topology;
+use crate::kv::{Prefix, scripted};
 use crate::replica::Request;
 use crate::rng::Rng;
 use crate::time::Now;
@@ -42,7 +43,8 @@ impl Connection {
     fn is_plain(&self, info: &CommandInfo, step: &Step<'_>) -> bool {
         self.login.passes(info)
             && info.subcommands.is_empty()
-            && info.level <= step.context.process.version.machine
+            && info.old_pack.is_none()
+            && info.level.max(self.client.database.level()) <= step.context.process.version.machine
             && self.transaction.is_none()
             && self.subscriber.is_none()
     }
@@ -58,17 +60,17 @@ impl Connection {
                 (row, self.client.subcommand) = (subcommand, Some(subcommand.name));
             }
         }
-        let innermost = self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner);
+        let (innermost, its_arguments) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
         let in_multi = |row: Row| row.server().map_or(InMulti::Queued, |command| command.in_multi);
         if let Err(error) = self.admit(row, arguments, step) {
             let ends = in_multi(innermost) == InMulti::Executes && self.commands.transactions.is_some();
             let reply = if ends { self.abort_transaction(&error) } else { Reply::error(&error) };
             return self.reject(reply);
         }
-        match innermost.check_level(step.context.process.version.machine) {
-            Ok(()) => {}
+        match self.check_level(innermost, its_arguments, step) {
+            Ok(()) if is_caught_up || !takes_old_form(&innermost, its_arguments, step) => {}
             Err(error) if is_caught_up => return self.reject(error.into()),
-            Err(_) => return self.catch_up(arguments, step),
+            Ok(()) | Err(_) => return self.catch_up(arguments, step),
         }
         let runs_now = in_multi(row) == InMulti::Runs || in_multi(innermost) == InMulti::Executes;
         if self.transaction.is_some() && !runs_now {
@@ -102,6 +104,26 @@ impl Connection {
                  this context",
                 row.name
             ));
+        }
+        Ok(())
+    }
+
+    /// Checks that the cluster has the level for a command, as far as this node knows it.
+    fn check_level(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> Result<(), CommandError> {
+        let level = step.context.process.version.machine;
+        row.check_level(level)?;
+        if row.needs == Needs::Selection {
+            // Clients send SELECT once, as they connect, and some go on after its error. A node that cannot
+            // learn the level yet accepts it, because each command for that database is checked again.
+            let can_learn = || !step.context.process.loading && topology::leader(step.context.node).is_some();
+            if self.commands.database_in(arguments).is_ok_and(|database| database.level() > level)
+                && can_learn()
+            {
+                self.has_missing_database |= self.transaction.is_none();
+                return Err(CommandError::NEW_DATABASE);
+            }
+        } else if self.database().level() > level && (row.server().is_none() || row.keys.first != 0) {
+            return Err(CommandError::NEW_DATABASE);
         }
         Ok(())
     }
@@ -152,10 +174,10 @@ impl Connection {
         let (call, slot) = self.encode(info, arguments, step)?;
         let is_local = self.reads_local && self.watched.is_empty();
         Ok(match info.needs {
-            Needs::Nothing | Needs::Help => NodeRequest::of(call, slot, is_local),
+            Needs::Nothing | Needs::Help | Needs::Selection => NodeRequest::of(call, slot, is_local),
             Needs::RandomNumber => NodeRequest::of(call.drawing(|| self.draw(step.now)), slot, is_local),
             Needs::Pieces => {
-                let listing = Box::new(Listing::of(arguments, is_local));
+                let listing = Box::new(Listing::of(arguments, self.database(), is_local));
                 NodeRequest::of(call, slot, is_local).then(Continuation::List(listing))
             }
         })
@@ -173,7 +195,17 @@ impl Connection {
         // A queued command may wait for long, and must not keep the memory of others alive.
         let shared = if self.transaction.is_none() { step.out.space_for(arguments) } else { None };
         let level = step.context.process.version.machine;
-        Ok((info.encode(arguments, level, shared.unwrap_or(&mut BytesMut::new()))?, slot))
+        let mut own = BytesMut::new();
+        let space = shared.unwrap_or(&mut own);
+        let call = info.encode(arguments, level, space)?;
+        Ok((self.prefix(info).wrap(call, space), slot))
+    }
+
+    /// The prefix of the next command.
+    #[inline]
+    fn prefix(&self, info: &CommandInfo) -> Prefix {
+        let database = self.database();
+        if info.is_by_protocol { database.with_resp2(self.protocol == Protocol::Resp2) } else { database }
     }
 
     /// A random number that differs for each command of each connection.
@@ -195,6 +227,13 @@ impl Connection {
                 scripted::restrict(command, &self.login.user().map(|user| user.grants()).unwrap_or_default());
         }
     }
+}
+
+/// Whether a command would be encoded for level 0, and otherwise for a higher one. The old form is right only
+/// while there is one database: FLUSHDB has the opcode of FLUSHALL then.
+pub(super) fn takes_old_form(info: &CommandInfo, arguments: &[Bytes], step: &Step<'_>) -> bool {
+    let encoded = |level| info.encode(arguments, level, &mut BytesMut::new());
+    info.old_pack.is_some() && step.context.process.version.machine == 0 && encoded(0) != encoded(1)
 }
 
 fn unknown_subcommand(container: &CommandInfo, name: &[u8]) -> Reply {

@@ -7,17 +7,18 @@
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::codec::resp::{reply_length, write};
 use crate::command::Call;
-use crate::kv::{self, MAX_REPLY, MAX_SCAN_KEYS};
+use crate::kv::{self, MAX_REPLY, MAX_SCAN_KEYS, Prefix};
 use crate::replica::{Outcome, Request};
 
 /// A pending KEYS.
 #[derive(Debug)]
 pub(crate) struct Listing {
     pattern: Bytes,
+    database: Prefix,
     is_local: bool,
     /// The number of keys found so far, and the keys as part of a reply. `None` until it is known
     /// that one piece is not enough.
@@ -26,17 +27,17 @@ pub(crate) struct Listing {
 
 impl Listing {
     /// The state for a KEYS with these arguments.
-    pub(super) fn of(arguments: &[Bytes], is_local: bool) -> Self {
+    pub(super) fn of(arguments: &[Bytes], database: Prefix, is_local: bool) -> Self {
         let pattern = arguments.get(1).map_or_else(Bytes::new, |pattern| Bytes::copy_from_slice(pattern));
-        Self { pattern, is_local, found: None }
+        Self { pattern, database, is_local, found: None }
     }
 
     /// Handles a reply. `Ok` is the request for the next piece, `Err` the result.
     pub(super) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
         let (cursor, count) = (self.take(reply)?, MAX_SCAN_KEYS.to_string().into());
         let words = ["SCAN".into(), cursor, "MATCH".into(), self.pattern.clone(), "COUNT".into(), count];
-        let (Call::Read(query) | Call::Write(query)) =
-            kv::parse(&words).map_err(|_| Outcome::Undetermined)?;
+        let scan = kv::parse(&words).map_err(|_| Outcome::Undetermined)?;
+        let (Call::Read(query) | Call::Write(query)) = self.database.wrap(scan, &mut BytesMut::new());
         Ok(if self.is_local { Request::ReadLocal(query) } else { Request::Read(query) })
     }
 

@@ -45,6 +45,7 @@ use super::topology::Look;
 use crate::codec::input::Input;
 use crate::codec::resp::RequestParser;
 use crate::command::Call;
+use crate::kv::Prefix;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 use output::Output;
@@ -190,7 +191,8 @@ impl Continuation {
             | Self::OpenBackup
             | Self::Subscribe(_)
             | Self::CatchUp(_) => true,
-            Self::Pass | Self::Exec(_) | Self::List(_) => false,
+            Self::Exec(assembly) => assembly.selects.is_some(),
+            Self::Pass | Self::List(_) => false,
         }
     }
 }
@@ -209,8 +211,8 @@ pub struct Connection {
     pub(super) protocol: Protocol,
     /// Set by READONLY: reads are answered from this node's own state.
     pub(super) reads_local: bool,
-    /// SELECT of a missing database was refused. Later writes are meant for that database, so they
-    /// are refused too.
+    /// SELECT of a missing database was refused, or its outcome is unknown. Later writes are meant for that
+    /// database, so they are refused too.
     pub(super) has_missing_database: bool,
     input: Input,
     parser: RequestParser,
@@ -224,8 +226,8 @@ pub struct Connection {
     subscriber: Option<Box<subscriber::Subscriber>>,
     /// The transaction since MULTI.
     transaction: Option<transaction::Transaction>,
-    /// The watched keys, with their versions at the time of WATCH.
-    watched: BTreeMap<Bytes, u64>,
+    /// The watched keys of all databases, with their versions at the time of WATCH.
+    watched: BTreeMap<(Prefix, Bytes), u64>,
     /// What to do with replies that are not passed on unchanged, by request number.
     continuations: BTreeMap<u64, Continuation>,
     /// Whether later commands wait for the reply to a pending one, such as WATCH.
@@ -312,6 +314,9 @@ impl Connection {
 
     /// Handles one event. Actions are appended to `out`, and replies to [`output`](Self::output).
     pub fn step(&mut self, now: Now, event: Event, context: &Context<'_>, out: &mut Actions) {
+        if self.is_blocked {
+            self.select_after_exec(&event);
+        }
         self.on_event(event, &mut Step { now, context, out });
     }
 

@@ -9,6 +9,9 @@
 //! answer. While keys are watched, reads are linearizable even after READONLY, so that the client
 //! never reads a state older than the watched one.
 //!
+//! SELECT within MULTI applies to the commands that are queued after it. It outlasts EXEC only if the
+//! transaction runs, so later commands wait for that reply.
+//!
 //! `ONCE session seq ack EXEC` runs the transaction exactly once, however often it is sent.
 
 use alloc::collections::BTreeMap;
@@ -16,17 +19,19 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
-use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
+use super::dispatch::takes_old_form;
+use super::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
 use crate::codec::resp::{Value, parse_integer, reply_length, write};
-use crate::command::Call;
+use crate::command::{Call, CommandError, Needs};
 use crate::gateway::acl::User;
 use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
 use crate::gateway::server::{InMulti, ServerCommand};
 use crate::gateway::table::{Row, Transactions};
 use crate::gateway::topology;
-use crate::replica::Request;
+use crate::kv::Prefix;
+use crate::replica::{Outcome, Request};
 
 /// The most commands of a transaction. It runs as one entry, and all others wait for it.
 const MAX_COMMANDS: usize = 16 << 10;
@@ -49,6 +54,10 @@ pub(super) struct Transaction {
     /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
     user: Option<Arc<User>>,
     words: Vec<u8>,
+    /// The database of the next command.
+    database: Prefix,
+    /// Whether a command was encoded in a form that is right only at level 0.
+    has_old_form: bool,
 }
 
 /// A command that waits for EXEC.
@@ -56,6 +65,8 @@ pub(super) struct Transaction {
 enum Queued {
     /// A command for the node, with the hash slot of its first key.
     Call(Call, u16),
+    /// SELECT, with the database that it names.
+    Select(Result<Prefix, CommandError>),
     /// A server command, which is answered here.
     Server(&'static ServerCommand, Vec<Bytes>),
     /// A reply that is known already: mostly an error that Redis reports only when the command
@@ -69,6 +80,8 @@ pub(crate) struct Assembly {
     /// `None` stands for a reply of the node.
     parts: Vec<Option<Reply>>,
     protocol: Protocol,
+    /// The database after the transaction, if that is another one.
+    pub(super) selects: Option<Prefix>,
 }
 
 /// The numbers of a ONCE that contains EXEC.
@@ -90,6 +103,9 @@ impl Transaction {
         let together = self.bytes.saturating_add(bytes);
         if self.queued.len() >= MAX_COMMANDS || together > most {
             return Err(too_long(most));
+        }
+        if let Queued::Select(Ok(database)) = queued {
+            self.database = database;
         }
         if self.len() != 2 || !planted!("multi-forgets-a-command") {
             self.queued.push(queued);
@@ -147,8 +163,15 @@ impl Connection {
         self.transaction.is_some()
     }
 
+    /// The database of the next command. After MULTI, that is the one of the last queued SELECT.
+    #[inline]
+    pub(super) fn database(&self) -> Prefix {
+        self.transaction.as_ref().map_or(self.client.database, |transaction| transaction.database)
+    }
+
     pub(in crate::gateway) fn begin_transaction(&mut self) {
-        self.transaction = Some(Transaction { user: self.login.user().cloned(), ..Transaction::default() });
+        let (user, database) = (self.login.user().cloned(), self.client.database);
+        self.transaction = Some(Transaction { user, database, ..Transaction::default() });
     }
 
     /// Drops the queued commands. The keys stay watched.
@@ -203,7 +226,7 @@ impl Connection {
             return Err(Reply::error("ERR too many keys are watched: at most 1024 by one connection"));
         }
         let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
-        let query = (self.transactions()?.versions)(&keys)?;
+        let query = self.database().wrap((self.transactions()?.versions)(&keys)?, &mut BytesMut::new());
         let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
         Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(keys)))
     }
@@ -216,6 +239,7 @@ impl Connection {
     pub(super) fn enqueue(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
         let queued = self.queued(row, arguments, step);
         let Some(transaction) = &mut self.transaction else { return };
+        transaction.has_old_form |= takes_old_form(&row, arguments, step);
         let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
         match queued.and_then(|queued| transaction.push(queued, bytes, self.settings.max_command)) {
             Ok(()) => {
@@ -227,6 +251,9 @@ impl Connection {
     }
 
     fn queued(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) -> Result<Queued, Reply> {
+        if row.needs == Needs::Selection {
+            return Ok(Queued::Select(self.commands.database_in(arguments)));
+        }
         if let Row::Server(command) = row {
             if command.in_multi != InMulti::Queued {
                 return Err(Reply::error(NOT_IN_TRANSACTION));
@@ -268,18 +295,27 @@ impl Connection {
             return Err(self.abort_transaction(&error));
         }
         let transaction = self.transaction.take().ok_or_else(|| Reply::error("ERR EXEC without MULTI"))?;
-        let watched: Vec<_> = core::mem::take(&mut self.watched).into_iter().collect();
+        let watched: Vec<_> = core::mem::take(&mut self.watched)
+            .into_iter()
+            .map(|((_, key), version)| (key, version))
+            .collect();
         if transaction.failed && !planted!("exec-runs-after-a-failed-queue") {
             return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
+        if transaction.has_old_form && step.context.process.version.machine > 0 {
+            return Err(self.abort_transaction("the cluster was upgraded since MULTI; send it again"));
+        }
+        let (database_before, mut has_stray_write) = (self.client.database, false);
         let (mut calls, mut parts, mut slot, mut reply_bytes) = (Vec::new(), Vec::new(), None, 0);
         for queued in transaction.queued {
             parts.push(match queued {
                 Queued::Call(call, of_first_key) => {
                     slot.get_or_insert(of_first_key);
+                    has_stray_write |= self.has_missing_database && matches!(call, Call::Write(_));
                     calls.push(call);
                     None
                 }
+                Queued::Select(database) => Some(self.select(database)),
                 Queued::Server(..) if reply_bytes > MAX_SERVER_REPLIES => Some(Reply::error(
                     "ERR the replies before this one are too long together, and the command was not done",
                 )),
@@ -291,10 +327,14 @@ impl Connection {
                 Queued::Answer(reply) => Some(reply),
             });
         }
-        let assembly = Assembly { parts, protocol: self.protocol };
+        // With this, the whole transaction is refused when it is submitted.
+        self.has_missing_database |= has_stray_write;
+        let selects = Some(self.client.database).filter(|database| *database != database_before);
+        let assembly = Assembly { parts, protocol: self.protocol, selects };
         if calls.is_empty() && watched.is_empty() && once.is_none() {
             return Ok(Response::Reply(assembly.interleave(b"")));
         }
+        self.client.database = database_before;
         let (call, slot) = ((self.transactions()?.join)(&watched, &calls), slot.unwrap_or_default());
         let request = match (call, once) {
             (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
@@ -303,6 +343,22 @@ impl Connection {
         Ok(Response::Request(
             NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly)),
         ))
+    }
+
+    /// A SELECT within a transaction lasts only if the transaction has run.
+    #[cold]
+    pub(super) fn select_after_exec(&mut self, event: &Event) {
+        if let Event::Reply { number, outcome } = event
+            && let Some(Continuation::Exec(assembly)) = self.continuations.get(number)
+            && let Some(database) = assembly.selects
+        {
+            match outcome {
+                Outcome::Reply(reply) if reply.starts_with(b"*") => self.client.database = database,
+                // The client cannot know its database either.
+                Outcome::Undetermined => self.has_missing_database = true,
+                _ => {}
+            }
+        }
     }
 
     /// The reply to a queued server command. Nothing may be waited for within EXEC.
@@ -341,7 +397,7 @@ impl Connection {
         });
         for (key, version) in keys.into_iter().zip(versions) {
             // A key that is watched twice keeps its first version.
-            self.watched.entry(key).or_insert(version);
+            self.watched.entry((self.client.database, key)).or_insert(version);
         }
         Reply::ok()
     }

@@ -14,7 +14,7 @@ use crate::gateway::acl::{DEFAULT, REDACTED, Rule, before_password};
 use crate::gateway::connection::{Connection, Context, Edit, Order, Response, Step};
 use crate::gateway::process::{Process, SlowLog};
 use crate::gateway::reply::{Reply, fields};
-use crate::gateway::settings::{Settings, parse_size};
+use crate::gateway::settings::parse_size;
 use crate::replica::Catalog;
 
 #[rustfmt::skip]
@@ -35,7 +35,7 @@ const REQUIREPASS: &str = "requirepass";
 type Setting = (&'static str, String);
 
 fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let mut table = table(&connection.settings, step.context);
+    let mut table = table(connection, step.context);
     retain_matching(&mut table, rest(arguments, 2), |(name, _)| name.to_string())?;
     answer(Reply::of(|out| {
         write::map(out, table.len());
@@ -50,7 +50,7 @@ fn resetstat(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
 
 fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let (pairs, []) = rest(arguments, 2).as_chunks() else { return Err(CommandError::Syntax.into()) };
-    let (table, process) = (table(&connection.settings, step.context), step.context.process);
+    let (table, process) = (table(connection, step.context), step.context.process);
     let (mut seen, mut edits, mut own) = (Vec::new(), Vec::new(), Vec::new());
     for [given, value] in pairs {
         let unknown =
@@ -104,7 +104,7 @@ fn redact_get(_: &Connection, shown: &[Bytes], _: &Step<'_>) -> Vec<String> {
 
 /// Shows only known settings: a mistyped command may have a password anywhere.
 fn redact_set(connection: &Connection, shown: &[Bytes], step: &Step<'_>) -> Vec<String> {
-    let table = table(&connection.settings, step.context);
+    let table = table(connection, step.context);
     let pair = |pair: &[Bytes]| match (pair.first().and_then(|name| find(&table, name)), pair.get(1)) {
         (Some((REQUIREPASS, _)), _) => format!("{REQUIREPASS} {REDACTED}"),
         (Some((name, _)), Some(value)) => format!("{name} {}", before_password(value)),
@@ -143,7 +143,7 @@ pub(super) fn find<'a>(table: &'a [Setting], name: &[u8]) -> Option<&'a Setting>
 
 /// All settings. `appendonly yes` and `appendfsync always` tell clients that every acknowledged
 /// write is synced.
-fn table(settings: &Settings, context: &Context<'_>) -> Vec<Setting> {
+fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
     let catalog = context.process.access.catalog();
     let limit = catalog.memory_limit();
     let text = |value: &str| String::from(value);
@@ -153,12 +153,12 @@ fn table(settings: &Settings, context: &Context<'_>) -> Vec<Setting> {
         ("appendonly", text("yes")),
         ("bind", text("")),
         ("cluster-enabled", text("yes")),
-        ("databases", text("1")),
+        ("databases", connection.commands.databases.to_string()),
         ("maxmemory", limit.bytes.to_string()),
         ("maxmemory-policy", text(limit.policy())),
         ("notify-keyspace-events", String::from_utf8_lossy(catalog.get(Catalog::KEYSPACE_EVENTS)).into()),
         ("port", context.process.port.to_string()),
-        ("proto-max-bulk-len", settings.max_value.to_string()),
+        ("proto-max-bulk-len", connection.settings.max_value.to_string()),
         // Only its hash is kept.
         (REQUIREPASS, text("")),
         ("save", text("")),

@@ -9,11 +9,12 @@ use super::client::checked_name;
 use super::info::REDIS_VERSION;
 use super::{ANY_TIME_FAST, Answer, InMulti, ServerCommand, answer, argument, ok, rest};
 use crate::codec::resp::{parse_integer, write};
-use crate::command::{CommandError, Group, describe};
+use crate::command::{CommandError, Group, Needs, describe};
 use crate::gateway::acl::DEFAULT;
 use crate::gateway::connection::{Connection, Context, Step};
 use crate::gateway::reply::{LOADING, Protocol, Reply, fields, number};
 use crate::gateway::topology;
+use crate::kv::Prefix;
 use crate::time::Millis;
 
 const NO_AUTH: &[&str] = &["noscript", "loading", "stale", "fast", "no_auth", "allow_busy"];
@@ -58,11 +59,8 @@ pub(super) const RESET: ServerCommand = describe("reset", 1, NO_AUTH, "", "Reset
 pub(super) const SELECT: ServerCommand =
     describe("select", 2, ANY_TIME_FAST, "index:int", "Changes the selected database.")
         .of_connection("1.0.0")
-        .runs(select)
-        .in_script(|arguments, _| match argument(arguments, 1) {
-            b"0" => Reply::ok(),
-            _ => CommandError::Database.into(),
-        });
+        .needing(Needs::Selection)
+        .runs(select);
 
 pub(super) const TIME: ServerCommand = describe("time", 1, ANY_TIME_FAST, "", "Returns the server time.")
     .since(Group::Server, "2.6.0")
@@ -170,15 +168,30 @@ fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answe
     connection.discard_transaction();
     connection.unwatch();
     connection.client.name.clear();
+    connection.client.database = Prefix::NONE;
     (connection.protocol, connection.reads_local, connection.has_missing_database) =
         (Protocol::Resp2, false, false);
     answer(Reply::of(|out| write::simple(out, "RESET")))
 }
 
 fn select(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
-    let number = parse_integer(argument(arguments, 1)).ok_or(CommandError::NotInteger)?;
-    connection.has_missing_database = i32::try_from(number).or(Err(CommandError::NotInt32))? != 0;
-    if connection.has_missing_database { Err(CommandError::Database.into()) } else { ok() }
+    answer(connection.select(connection.commands.database_in(arguments)))
+}
+
+impl Connection {
+    /// Runs SELECT.
+    pub(in crate::gateway) fn select(&mut self, database: Result<Prefix, CommandError>) -> Reply {
+        match database {
+            Ok(database) => {
+                (self.client.database, self.has_missing_database) = (database, false);
+                Reply::ok()
+            }
+            Err(error) => {
+                self.has_missing_database |= error == CommandError::Database;
+                error.into()
+            }
+        }
+    }
 }
 
 /// Seconds and microseconds, with a precision of a millisecond.

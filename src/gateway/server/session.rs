@@ -13,7 +13,7 @@
 use bytes::Bytes;
 
 use super::{Answer, InMulti, ServerCommand, argument, help, only_subcommands, rest, unsigned};
-use crate::command::{self, Call, Categories, CommandError, CommandInfo, Group, describe};
+use crate::command::{self, Call, Categories, CommandError, CommandInfo, Group, Needs, describe};
 use crate::gateway::connection::{Connection, Kind, NodeRequest, OnceNumbers, Response, Step};
 use crate::gateway::reply::Reply;
 use crate::replica::{MAX_NONCE, Request};
@@ -73,9 +73,14 @@ fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     if row.server().is_some_and(|command| command.in_multi == InMulti::Executes) && inner.len() == 1 {
         return connection.exec(Some(numbers), step);
     }
-    match connection.encode(&row, inner, step).inspect_err(|_| connection.fail_transaction())? {
-        (Call::Write(command), slot) => Ok(Response::Request(connection.once(numbers, command, slot, step))),
-        (Call::Read(_), _) => Err(Reply::error(
+    let (mut call, slot) =
+        connection.encode(&row, inner, step).inspect_err(|_| connection.fail_transaction())?;
+    if row.needs == Needs::RandomNumber {
+        call = call.drawing(|| connection.draw(step.now));
+    }
+    match call {
+        Call::Write(command) => Ok(Response::Request(connection.once(numbers, command, slot, step))),
+        Call::Read(_) => Err(Reply::error(
             "ERR a command that changes nothing may be sent again as it is: send it without ONCE",
         )),
     }

@@ -58,7 +58,7 @@ fn words_are_those_of_redis() {
         ("auth default b", "+OK\r\n"),
         ("auth a b c", "-ERR syntax error\r\n"),
         ("select 0", "+OK\r\n"),
-        ("select 1", "-ERR DB index is out of range\r\n"),
+        ("select 16", "-ERR DB index is out of range\r\n"),
         (
             "select 2147483648",
             "-ERR value is out of range, value must between -2147483648 and 2147483647\r\n",
@@ -244,7 +244,7 @@ fn followers_that_are_far_behind_are_not_offered_to_clients() {
 #[test]
 fn writes_are_refused_after_a_missing_database_was_selected() {
     let mut h = Harness::new();
-    assert_eq!(h.say("SET a 1\r\nSELECT 3\r\n"), "+OK\r\n-ERR DB index is out of range\r\n");
+    assert_eq!(h.say("SET a 1\r\nSELECT 16\r\n"), "+OK\r\n-ERR DB index is out of range\r\n");
     let refused = h.say("SET a 2\r\n");
     assert!(
         refused.starts_with("-ERR this connection has selected a database that is not there"),
@@ -253,7 +253,7 @@ fn writes_are_refused_after_a_missing_database_was_selected() {
     assert!(h.say("MULTI\r\nSET a 3\r\nEXEC\r\n").starts_with("+OK\r\n+QUEUED\r\n-ERR this connection"));
     assert_eq!(h.say("GET a\r\n"), "$1\r\n1\r\n");
     assert_eq!(h.say("SELECT 0\r\nSET a 4\r\nGET a\r\n"), "+OK\r\n+OK\r\n$1\r\n4\r\n");
-    let within = h.say("MULTI\r\nSELECT 1\r\nSET a 5\r\nEXEC\r\nGET a\r\n");
+    let within = h.say("MULTI\r\nSELECT 16\r\nSET a 5\r\nEXEC\r\nGET a\r\n");
     assert!(within.ends_with("EXEC\r\n$1\r\n4\r\n") || within.ends_with("$1\r\n4\r\n"), "{within}");
     assert_eq!(h.say("RESET\r\nSET a 6\r\n"), "+RESET\r\n+OK\r\n");
 }

@@ -5,11 +5,12 @@
 //! these numbers are frozen with cluster version 1, like the opcodes.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use super::Pairs;
 use super::argument::{Argument, Blob, Key};
 use crate::kv::limits::{MAX_LISTED_KEYS, MAX_VALUE};
-use crate::kv::store::{Collection, Db, Entry};
+use crate::kv::store::{Collection, Db, DbIndex, Entry};
 
 /// The most work of a transaction. No client is served while it runs.
 pub(crate) const MOST: u64 = 50_000_000;
@@ -58,8 +59,10 @@ pub(crate) fn matching(keys: usize, pattern: Option<Blob<'_>>) -> u64 {
 pub(crate) struct Meter<'a> {
     /// With `None`, every bound is the largest possible.
     db: Option<Db<'a>>,
-    /// In a transaction: what earlier commands may have written to each key.
+    /// In a transaction: what earlier commands may have written to each key, in any database.
     written: Option<BTreeMap<&'a [u8], Written>>,
+    /// After a SWAPDB: for each database, the one that has its keys before the transaction.
+    origins: Option<Vec<DbIndex>>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -74,17 +77,28 @@ struct Written {
 impl<'a> Meter<'a> {
     /// For the worst case, without reading the data.
     pub(crate) const fn worst() -> Self {
-        Self { db: None, written: None }
+        Self { db: None, written: None, origins: None }
     }
 
     /// For the next command.
     pub(crate) const fn of(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: None }
+        Self { db: Some(db), written: None, origins: None }
     }
 
     /// For the commands of a transaction, one after the other.
     pub(crate) const fn of_transaction(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: Some(BTreeMap::new()) }
+        Self { db: Some(db), written: Some(BTreeMap::new()), origins: None }
+    }
+
+    /// Follows the next command to its database.
+    pub(crate) fn select(&mut self, index: DbIndex) {
+        let origin = self.origins.as_ref().map_or(index, |origins| origins[index.get()]);
+        self.db = self.db.map(|db| db.select(origin));
+    }
+
+    /// Notes that a command exchanges two databases.
+    pub(crate) fn swaps(&mut self, one: DbIndex, other: DbIndex) {
+        self.origins.get_or_insert_with(|| DbIndex::all().collect()).swap(one.get(), other.get());
     }
 
     fn written(&self, key: &[u8]) -> Written {

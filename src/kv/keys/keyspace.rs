@@ -12,22 +12,18 @@ use crate::glob;
 use crate::kv::encoding::meter::{FIND, NEXT, STORE, matching};
 use crate::kv::encoding::*;
 use crate::kv::limits::{MAX_LISTED_KEYS, MAX_SCAN_KEYS};
-use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Entry};
+use crate::kv::{Prefix, reply, scripted, table};
 use crate::rng::Rng;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("dbsize", 1, READ_FAST, KeyPositions::NONE, positional::<DbSize>)
         .docs(Group::Server, "1.0.0", "Return the number of keys in the selected database"),
-    command("flushall", -1, WRITE, KeyPositions::NONE, flush)
+    command("flushall", -1, WRITE, KeyPositions::NONE, flush_all)
         .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
         .docs(Group::Server, "1.0.0", "Remove all keys from all databases")
         .complexity("O(N) where N is the total number of keys in all databases"),
-    command("flushdb", -1, WRITE, KeyPositions::NONE, flush)
-        .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
-        .docs(Group::Server, "1.0.0", "Remove all keys from the current database")
-        .complexity("O(N) where N is the number of keys in the selected database"),
     command("keys", 2, READ, KeyPositions::NONE, positional::<ListKeys>)
         .with_arguments("pattern:pattern").also_in(Categories::DANGEROUS)
         .docs(Group::Generic, "1.0.0", "Find all keys matching the given pattern")
@@ -47,7 +43,7 @@ pub(crate) const FAMILY: Family = Family {
         Row::write::<FlushAll>(),
     ],
     #[cfg(test)]
-    examples: &["dbsize", "flushall", "flushdb async", "keys a*", "randomkey"],
+    examples: &["dbsize", "flushall", "keys a*", "randomkey"],
 };
 
 /// The most steps of pattern matching in one KEYS: some milliseconds.
@@ -145,24 +141,21 @@ impl Read for RandomKey {
 }
 
 impl Call {
-    /// Gives a command that chooses at random, such as RANDOMKEY or SPOP, its random number. Every other command stays unchanged.
+    /// Gives a command that chooses at random, such as RANDOMKEY or SPOP, its random number. Every other
+    /// command stays unchanged.
     ///
     /// The state machine has no random numbers of its own, because the same query of the same state
     /// must give the same reply. So the sender of the command draws one each time.
     pub fn drawing(self, draw: impl FnOnce() -> u64) -> Self {
-        match &self {
-            Self::Read(packed) if packed.first() == Some(&RandomKey::OPCODE) => {
-                RandomKey::encode(draw(), &mut BytesMut::new()).unwrap_or(self)
+        Prefix::within(self, |command| match table::split(command)? {
+            (operation, _) if operation.opcode == RandomKey::OPCODE => {
+                RandomKey::encode(draw(), &mut BytesMut::new()).ok()
             }
-            Self::Read(packed) | Self::Write(packed) => match crate::kv::table::split(packed) {
-                Some((operation, [_, _, _, _, _, _, _, _, rest @ ..])) if operation.draws => {
-                    crate::kv::scripted::call_of(
-                        [&[operation.opcode][..], &draw().to_le_bytes(), rest].concat().into(),
-                    )
-                }
-                _ => self,
-            },
-        }
+            (operation, [_, _, _, _, _, _, _, _, rest @ ..]) if operation.draws => Some(scripted::call_of(
+                [&[operation.opcode][..], &draw().to_le_bytes(), rest].concat().into(),
+            )),
+            _ => None,
+        })
     }
 }
 
@@ -186,7 +179,7 @@ impl Read for DbSize {
     }
 }
 
-/// FLUSHDB has this opcode too, because there is one database.
+/// At level 0 there is one database, and FLUSHDB has this opcode too.
 struct FlushAll;
 
 impl Operation for FlushAll {
@@ -209,10 +202,13 @@ impl Write for FlushAll {
     }
 }
 
-/// `FLUSHALL [ASYNC | SYNC]`. Both modes free the keys in the background.
-fn flush(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+pub(super) fn flush_all(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    flush_mode(args).and_then(|()| FlushAll::encode((), space))
+}
+
+/// Checks `[ASYNC | SYNC]`. Both modes free the keys in the background.
+pub(super) fn flush_mode(args: &[Bytes]) -> Result<(), CommandError> {
     let mut args = Parser::new(args);
     args.one_of(&[("ASYNC", ()), ("SYNC", ())]);
-    args.end()?;
-    FlushAll::encode((), space)
+    args.end()
 }

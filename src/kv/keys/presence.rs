@@ -6,7 +6,7 @@ use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRI
 use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::reply;
-use crate::kv::store::{Db, DbMut};
+use crate::kv::store::{Db, DbIndex, DbMut, KvStore};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -104,8 +104,26 @@ impl Read for Type {
     }
 }
 
-/// The versions of keys, with 0 for a key that does not exist. The gateway sends it for WATCH.
+/// The versions of keys, with 0 for a missing key of database 0. The gateway sends it for WATCH.
+///
+/// The high bits of a version name its database, so one transaction can watch keys of several.
 pub(crate) struct Versions;
+
+impl Versions {
+    /// The database stands in the four bits below the sign. No index of the log reaches them, and the version
+    /// of a hash, which is drawn, does without them.
+    const SHIFT: u32 = 59;
+
+    fn of(db: Db<'_>, key: &[u8]) -> u64 {
+        (db.index().get() as u64) << Self::SHIFT | db.version(key) & ((1 << Self::SHIFT) - 1)
+    }
+
+    /// Whether `key` still has a version that this query has returned.
+    pub(in crate::kv) fn is_current(store: &KvStore, key: &[u8], version: u64) -> bool {
+        let index = DbIndex::new(version >> Self::SHIFT).filter(|_| store.level >= 1);
+        Self::of(store.db(index.unwrap_or(DbIndex::DEFAULT)), key) == version
+    }
+}
 
 impl Operation for Versions {
     const OPCODE: u8 = 0x89;
@@ -120,7 +138,7 @@ impl Operation for Versions {
 impl Read for Versions {
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
         reply::array(out, keys.len());
-        keys.for_each(|Key(key)| reply::integer(out, i64::try_from(db.version(key)).unwrap_or(i64::MAX)));
+        keys.for_each(|Key(key)| reply::integer(out, i64::try_from(Self::of(db, key)).unwrap_or(i64::MAX)));
         Ok(())
     }
 }

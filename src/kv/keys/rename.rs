@@ -10,15 +10,16 @@ use crate::command::{
 use crate::kv::encoding::meter::{STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::reply;
-use crate::kv::store::{Classes, DbMut};
+use crate::kv::store::{Classes, DbIndex, DbMut};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    command("copy", -3, GROW, KeyPositions::TWO, copy)
+    command("copy", -3, GROW, KeyPositions::TWO, |args, space| copy(true, args, space))
         .with_arguments("source:key destination:key [DB destination-db:int] [REPLACE]")
         .with_key_specs(&[KeySpec::at(1, KeyAccess::RO_ACCESS), KeySpec::at(2, KeyAccess::OW_UPDATE)])
         .docs(Group::Generic, "6.2.0", "Copy a key")
-        .complexity("O(N) where N is the length of the value."),
+        .complexity("O(N) where N is the length of the value.")
+        .at_level_0(|args, space| copy(false, args, space)),
     command("rename", 3, WRITE, KeyPositions::TWO, |args, space| rename(false, args, space))
         .with_arguments("key newkey:key")
         .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::OW_UPDATE)])
@@ -31,7 +32,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Rename>(), Row::growing::<CopyKey>()],
+    operations: &[Row::write::<Rename>(), Row::growing::<CopyKey>(), Row::growing::<CopyAcross>()],
     #[cfg(test)]
     examples: &["copy a b", "copy a b replace db 0", "rename a b", "renamenx a b"],
 };
@@ -44,11 +45,8 @@ impl Operation for Rename {
     /// Whether the new name must be free, the old name, and the new one.
     type Arguments<'a> = (bool, Key<'a>, Key<'a>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (_, Key(from), Key(to)): Self::Arguments<'a>) -> u64 {
-        let len = meter.len(from);
-        meter.writes(to, len);
-        meter.adds(to, meter.elements(from), meter.size(from));
-        2 * STORE + 2 * copying(len)
+    fn cost<'a>(meter: &mut Meter<'a>, (_, from, to): Self::Arguments<'a>) -> u64 {
+        cost_of_copy(meter, from, to)
     }
 
     fn words((only_new, from, to): Self::Arguments<'_>) -> Words {
@@ -96,18 +94,60 @@ impl Operation for CopyKey {
 }
 
 impl Write for CopyKey {
-    fn run(
-        db: &mut DbMut<'_>,
-        (replace, Key(from), Key(to)): Self::Arguments<'_>,
-        out: &mut Vec<u8>,
-    ) -> Replied {
-        let is_copied = (replace || db.get(to).is_none()) && db.copy(from, db.index(), to);
-        if is_copied {
-            db.notify(Classes::GENERIC, "copy_to", to);
-        }
-        reply::count(out, usize::from(is_copied));
+    fn run(db: &mut DbMut<'_>, (replace, from, to): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        copy_key(db, (replace, from, to, db.index()), out);
         Ok(())
     }
+}
+
+/// COPY with the option DB.
+struct CopyAcross;
+
+impl Operation for CopyAcross {
+    const OPCODE: u8 = 0x1c;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "COPY";
+    /// Those of [`CopyKey`], and the database of the destination.
+    type Arguments<'a> = (bool, Key<'a>, Key<'a>, DbIndex);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, from, to, _): Self::Arguments<'a>) -> u64 {
+        cost_of_copy(meter, from, to)
+    }
+
+    fn words((replace, from, to, index): Self::Arguments<'_>) -> Words {
+        index.words((from, to).words(Words::of(Self::NAME)).and(b"DB")).flag(replace, "REPLACE")
+    }
+}
+
+impl Write for CopyAcross {
+    fn run(
+        db: &mut DbMut<'_>,
+        arguments @ (_, from, to, index): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        if from == to && index == db.index() {
+            return Err(CommandError::SameKey);
+        }
+        copy_key(db, arguments, out);
+        Ok(())
+    }
+}
+
+fn copy_key(db: &mut DbMut<'_>, arguments: (bool, Key<'_>, Key<'_>, DbIndex), out: &mut Vec<u8>) {
+    let (replace, Key(from), Key(to), index) = arguments;
+    let is_copied = (replace || db.select(index).get(to).is_none()) && db.copy(from, index, to);
+    if is_copied {
+        db.select(index).notify(Classes::GENERIC, "copy_to", to);
+    }
+    reply::count(out, usize::from(is_copied));
+}
+
+/// The cost of giving the value of one key to another, in any database.
+pub(super) fn cost_of_copy<'a>(meter: &mut Meter<'a>, Key(from): Key<'a>, Key(to): Key<'a>) -> u64 {
+    let len = meter.len(from);
+    meter.writes(to, len);
+    meter.adds(to, meter.elements(from), meter.size(from));
+    2 * STORE + 2 * copying(len)
 }
 
 fn rename(only_new: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
@@ -115,25 +155,24 @@ fn rename(only_new: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     Rename::encode((only_new, from, to), space)
 }
 
-/// `COPY source destination [DB destination-db] [REPLACE]`
-fn copy(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let (mut args, mut replace) = (Parser::new(args), false);
+/// `COPY source destination [DB destination-db] [REPLACE]`. At level 0 every command runs in database 0, so
+/// `DB 0` changes nothing.
+fn copy(has_databases: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (mut args, mut replace, mut index) = (Parser::new(args), false, None);
     let (from, to) = args.take()?;
     while !args.is_empty() {
         if args.flag("REPLACE") {
             replace = true;
         } else if args.flag("DB") {
-            let number = i32::try_from(args.take::<i64>()?).map_err(|_| CommandError::NotInt32)?;
-            // The opcode has no destination database.
-            if number != 0 {
-                return Err(CommandError::Database);
-            }
+            index = Some(args.take()?);
         } else {
             return Err(CommandError::Syntax);
         }
     }
-    if from == to {
-        return Err(CommandError::SameKey);
+    match index {
+        Some(index) if has_databases => CopyAcross::encode((replace, from, to, index), space),
+        Some(index) if index != DbIndex::DEFAULT => Err(CommandError::NEW_DATABASE),
+        _ if from == to => Err(CommandError::SameKey),
+        _ => CopyKey::encode((replace, from, to), space),
     }
-    CopyKey::encode((replace, from, to), space)
 }

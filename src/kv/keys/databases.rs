@@ -1,0 +1,149 @@
+//! MOVE, SWAPDB and FLUSHDB, and the number of a database as an argument.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::keyspace::{flush_all, flush_mode};
+use crate::command::{
+    Categories, CommandError, CommandInfo, Group, KeyPositions, WRITE, WRITE_FAST, command,
+};
+use crate::kv::encoding::meter::STORE;
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Classes, DbIndex, DbMut};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("flushdb", -1, WRITE, KeyPositions::NONE, flushdb)
+        .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
+        .docs(Group::Server, "1.0.0", "Remove all keys from the current database")
+        .complexity("O(N) where N is the number of keys in the selected database")
+        .at_level_0(flush_all),
+    command("move", 3, WRITE_FAST, KeyPositions::ONE, positional::<Move>)
+        .with_arguments("key db:int")
+        .docs(Group::Generic, "1.0.0", "Move a key to another database").from_level(1),
+    command("swapdb", 3, WRITE_FAST, KeyPositions::NONE, swapdb)
+        .with_arguments("index1:int index2:int").also_in(Categories::DANGEROUS)
+        .docs(Group::Server, "4.0.0", "Exchange the keys of two databases").from_level(1),
+];
+
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<FlushDb>(), Row::write::<Move>(), Row::write::<SwapDb>()],
+    #[cfg(test)]
+    examples: &["flushdb async", "move k 15", "swapdb 0 1"],
+};
+
+impl Byte for DbIndex {
+    fn to_byte(self) -> u8 {
+        self.get() as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        Self::new(byte)
+    }
+
+    fn show(self, words: Words) -> Words {
+        words.unsigned(self.get() as u64)
+    }
+}
+
+impl Parse<'_> for DbIndex {
+    fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
+        existing(int32(args)?)
+    }
+}
+
+fn int32(args: &mut Parser<'_>) -> Result<i32, CommandError> {
+    i32::try_from(args.take::<i64>()?).or(Err(CommandError::NotInt32))
+}
+
+fn existing(number: i32) -> Result<DbIndex, CommandError> {
+    DbIndex::new(number).ok_or(CommandError::Database)
+}
+
+struct FlushDb;
+
+impl Operation for FlushDb {
+    const OPCODE: u8 = 0x19;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "FLUSHDB";
+    type Arguments<'a> = ();
+
+    fn cost(_: &mut Meter<'_>, (): ()) -> u64 {
+        STORE
+    }
+}
+
+impl Write for FlushDb {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (): (), out: &mut Vec<u8>) -> Replied {
+        db.flush();
+        reply::ok(out);
+        Ok(())
+    }
+}
+
+struct Move;
+
+impl Operation for Move {
+    const OPCODE: u8 = 0x1a;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "MOVE";
+    type Arguments<'a> = (Key<'a>, DbIndex);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (key, _): Self::Arguments<'a>) -> u64 {
+        super::rename::cost_of_copy(meter, key, key)
+    }
+}
+
+impl Write for Move {
+    fn run(db: &mut DbMut<'_>, (Key(key), to): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        if to == db.index() {
+            return Err(CommandError::SameKey);
+        }
+        let is_moved = db.move_to(key, to);
+        if is_moved {
+            db.notify(Classes::GENERIC, "move_from", key);
+            db.select(to).notify(Classes::GENERIC, "move_to", key);
+        }
+        reply::count(out, usize::from(is_moved));
+        Ok(())
+    }
+}
+
+struct SwapDb;
+
+impl Operation for SwapDb {
+    const OPCODE: u8 = 0x1b;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "SWAPDB";
+    type Arguments<'a> = (DbIndex, DbIndex);
+
+    fn cost(meter: &mut Meter<'_>, (one, other): (DbIndex, DbIndex)) -> u64 {
+        meter.swaps(one, other);
+        STORE
+    }
+}
+
+impl Write for SwapDb {
+    fn run(db: &mut DbMut<'_>, (one, other): (DbIndex, DbIndex), out: &mut Vec<u8>) -> Replied {
+        db.swap(one, other);
+        reply::ok(out);
+        Ok(())
+    }
+}
+
+fn flushdb(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    flush_mode(args).and_then(|()| FlushDb::encode((), space))
+}
+
+/// `SWAPDB index1 index2`. Both must be numbers before either is looked up.
+fn swapdb(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let one = int32(&mut args).or(Err(CommandError::Text("ERR invalid first DB index")))?;
+    let other = int32(&mut args).or(Err(CommandError::Text("ERR invalid second DB index")))?;
+    SwapDb::encode((existing(one)?, existing(other)?), space)
+}
