@@ -5,6 +5,7 @@ mod audit;
 mod clerk;
 mod control;
 mod course;
+mod databases;
 mod fuzz;
 mod membership;
 mod pieces;

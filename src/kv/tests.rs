@@ -1,6 +1,7 @@
 //! The room as a whole: commands in, exact replies out.
 
 mod commands;
+mod databases;
 mod dates;
 mod events;
 mod expiry;

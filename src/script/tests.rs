@@ -1,4 +1,4 @@
-//! The engine with an interpreter that only passes its arguments on as one command.
+//! The engine with an interpreter that only passes its arguments on as commands, separated by `/`.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::*;
 use crate::command::{Call, CommandInfo};
+use crate::kv::Prefix;
 use crate::replica::StateMachine;
 
 struct CallsItsArguments;
@@ -30,7 +31,11 @@ impl Interpreter for CallsItsArguments {
         host: &mut dyn Host,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
-        host.call(arguments, out)
+        let start = out.len();
+        arguments.split(|word| word == "/").try_for_each(|command| {
+            out.truncate(start);
+            host.call_for_resp2(command, out)
+        })
     }
 }
 
@@ -57,4 +62,53 @@ fn a_script_cannot_call_a_command_above_the_level_of_its_cluster() {
     let (reply, keys) = run_at(0);
     assert!(reply.starts_with("-ERR NEWSET is new") && keys == 0, "{reply}");
     assert_eq!(run_at(1), ("+OK\r\n".into(), 1));
+}
+
+fn words(line: &str) -> Vec<Bytes> {
+    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}
+
+/// A script of these commands, sent in a database.
+fn script(database: u8, commands: &str) -> Call {
+    let prefix = Prefix::select(&words(&alloc::format!("SELECT {database}"))).unwrap();
+    let space = &mut BytesMut::new();
+    prefix.wrap(scripted::pack(&words(&alloc::format!("EVAL text 0 {commands}")), true, space), space)
+}
+
+fn store_at(level: u64) -> KvStore {
+    let mut store = KvStore::empty(1);
+    store.cluster_raised(5, 1);
+    store.raised(level);
+    store
+}
+
+/// Runs a script on a fork, applies its effects, and returns its reply.
+fn run(store: &mut KvStore, call: Call) -> String {
+    let (Call::Write(script) | Call::Read(script)) = call;
+    assert!(KvStore::is_script(&script));
+    let (mut fork, at, mut reply) = (store.fork_state().unwrap(), Context::at(9, 1_000), Vec::new());
+    let mut engine = Engine::new(CallsItsArguments, Settings::default());
+    let ran = engine.run(&mut fork, at, &Audience::default(), &script, &mut Vec::new());
+    store.apply(at, &ran.effects, &mut reply);
+    assert_eq!(store.digest(), fork.digest());
+    String::from_utf8(reply).unwrap().replace("\r\n", "|")
+}
+
+#[test]
+fn a_script_starts_in_the_database_of_its_caller_and_may_select_another() {
+    let store = &mut store_at(1);
+    assert_eq!(run(store, script(3, "SET a 3 / SELECT 4 / SET b 4 / MOVE b 5")), ":1|");
+    assert_eq!(run(store, script(0, "SELECT 16")), "-ERR DB index is out of range|");
+    assert_eq!(run(store, script(4, "FLUSHDB / SELECT 5 / GET b")), "$1|4|");
+    let all = [script(3, "SELECT 5 / DBSIZE"), script(0, "DBSIZE"), script(3, "GET a")];
+    assert_eq!(run(store, kv::transaction(&[], &all)), "*3|:1|:0|$1|3|");
+}
+
+#[test]
+fn below_level_1_a_script_has_database_0_only() {
+    let store = &mut store_at(0);
+    assert!(run(store, script(0, "SELECT 1")).starts_with("-ERR a database other than 0 is new"));
+    assert!(run(store, script(1, "SET a 1")).starts_with("-ERR malformed"));
+    assert_eq!(run(store, script(0, "SELECT 0 / SET a 1 / COPY a b DB 0")), ":1|");
+    assert_eq!(run(store, script(0, "FLUSHDB / DBSIZE")), ":0|");
 }

@@ -196,7 +196,9 @@ impl Change {
                 let grant = |word: &[u8]| {
                     if word.ends_with(b")") { Err(SYNTAX) } else { Grant::parse(word, commands) }
                 };
-                Self::AddSelector(words(inner).filter(|word| !is_always_so(word)).map(grant).collect::<Result<_, _>>()?)
+                Self::AddSelector(
+                    words(inner).filter(|word| !is_always_so(word)).map(grant).collect::<Result<_, _>>()?,
+                )
             }
             _ => Self::Grant(Grant::parse(text, commands)?),
         })

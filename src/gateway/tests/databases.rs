@@ -1,0 +1,175 @@
+//! SELECT, and the database of each route to the node.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::Harness;
+use crate::command::CommandInfo;
+use crate::gateway::{Commands, Connection, Event, Settings};
+use crate::kv;
+use crate::raft::Version;
+use crate::replica::{Outcome, Refused, Request, StateMachine};
+
+const NEW: &str = "-ERR a database other than 0 is new, and other nodes may not know it: start this build on all \
+    nodes, then send UPGRADE|";
+const STRAY: &str = "-ERR this connection has selected a database";
+
+fn at_level(level: u64) -> Harness {
+    let mut h = Harness::new();
+    raise(&mut h, level);
+    h
+}
+
+fn raise(h: &mut Harness, level: u64) {
+    h.process.version = Version::new(5, level);
+    h.store.raised(level);
+}
+
+/// Sends commands in one piece. `;` separates them, and `|` the lines of the replies.
+fn run(h: &mut Harness, commands: &str) -> String {
+    h.say(commands.replace(';', "\r\n") + "\r\n").replace("\r\n", "|")
+}
+
+fn selected(h: &mut Harness) -> String {
+    run(h, "client info").split(' ').find_map(|field| field.strip_prefix("db=")).unwrap().into()
+}
+
+#[test]
+fn select_applies_to_the_commands_after_it_until_reset() {
+    let mut h = at_level(1);
+    h.feed(b"set k 0\r\nselect 1\r\nset k 1\r\nselect 15\r\nset k 15\r\n");
+    assert_eq!(h.waiting(), "W", "writes to several databases are joined");
+    assert_eq!(run(&mut h, "get k;select 1;get k"), "+OK|+OK|+OK|+OK|+OK|$2|15|+OK|$1|1|");
+    assert_eq!(run(&mut h, "once 100 1 0 incr k;flushdb;dbsize"), ":2|+OK|:0|");
+    assert_eq!(selected(&mut h), "1");
+    assert_eq!(run(&mut h, "reset;get k;config get databases"), "+RESET|$1|0|*2|$9|databases|$2|16|");
+}
+
+#[test]
+fn select_within_a_transaction_lasts_only_if_it_runs() {
+    let mut h = at_level(1);
+    let replies = run(&mut h, "multi;set k 0;select 2;set k 2;exec;get k");
+    assert!(replies.ends_with("*3|+OK|+OK|+OK|$1|2|"), "{replies}");
+    for (failing, end) in [
+        ("multi;select 0;discard", "+OK|"),
+        ("multi;select 0;nonsense;exec", "errors.|"),
+        ("watch k;set k 2;multi;select 0;exec", "*-1|"),
+    ] {
+        let replies = run(&mut h, &format!("{failing};get k"));
+        assert!(replies.ends_with(&format!("{end}$1|2|")), "{replies}");
+    }
+    assert!(run(&mut h, "multi;select 0;exec;get k").ends_with("*1|+OK|$1|0|"));
+    assert!(run(&mut h, "multi;select 3;incr n;once 100 1 0 exec;get n").ends_with("*2|+OK|:1|$1|1|"));
+
+    h.feed(b"multi\r\nselect 4\r\nincr n\r\nexec\r\n");
+    h.answer(Outcome::Refused(Refused::NoLeader));
+    assert_eq!(selected(&mut h), "3");
+    h.feed(b"multi\r\nselect 4\r\nincr n\r\nexec\r\n");
+    h.answer(Outcome::Undetermined);
+    h.text();
+    assert!(run(&mut h, "incr n").starts_with(STRAY));
+}
+
+#[test]
+fn no_write_behind_a_refused_select_runs_in_another_database() {
+    let mut h = at_level(1);
+    assert!(run(&mut h, "select 16;set k v").contains(STRAY));
+    assert!(run(&mut h, "select 0;multi;select 16;set k v;select 0;exec").contains(STRAY));
+    assert!(h.store.is_empty());
+    let replies = run(&mut h, "select 0;multi;select 16;select 1;set k v;exec;dbsize");
+    assert!(replies.ends_with("*3|-ERR DB index is out of range|+OK|+OK|:1|"), "{replies}");
+}
+
+#[test]
+fn a_watched_key_stays_in_the_database_of_its_watch() {
+    let mut h = at_level(1);
+    for (changed, end) in [(0, "*-1|"), (1, "*-1|"), (2, "*1|+OK|")] {
+        let replies = run(
+            &mut h,
+            &format!("select 0;watch k;select 1;watch k;select {changed};incr k;multi;set x 1;exec"),
+        );
+        assert!(replies.ends_with(end), "{changed}: {replies}");
+    }
+}
+
+#[test]
+fn the_pieces_of_keys_come_from_the_selected_database() {
+    let mut h = at_level(1);
+    (0..=kv::MAX_LISTED_KEYS).for_each(|n| h.store_runs(&format!("set k{n} v")));
+    assert_eq!(run(&mut h, "swapdb 0 7;select 7;keys k77"), "+OK|+OK|*1|$3|k77|");
+}
+
+#[test]
+fn below_level_1_only_database_0_works() {
+    let mut h = at_level(0);
+    assert_eq!(run(&mut h, "set a 1;copy a b db 0;copy a b db 1"), format!("+OK|:1|{NEW}"));
+    assert_eq!(run(&mut h, "once 100 1 0 copy a b db 1"), NEW);
+    assert!(run(&mut h, "move a 1").starts_with("-ERR MOVE is new"));
+    assert!(run(&mut h, "multi;select 1;del a;exec").starts_with(&format!("+OK|{NEW}+QUEUED|-EXECABORT")));
+    assert!(run(&mut h, "select 1;del a").starts_with(&format!("{NEW}{STRAY}")));
+    assert_eq!(run(&mut h, "select 0;dbsize;flushdb;dbsize"), "+OK|:2|+OK|:0|");
+}
+
+#[test]
+fn a_node_that_lags_learns_the_level_before_select_copy_and_flushdb() {
+    for (command, reply) in [("select 1", "+OK|"), ("copy k k db 2", ":1|"), ("flushdb", "+OK|")] {
+        let mut h = at_level(1);
+        run(&mut h, "set k v;copy k k db 1");
+        h.process.version = Version::new(5, 0);
+        h.feed(format!("{command}\r\n").as_bytes());
+        assert_eq!(h.waiting(), "A", "{command}");
+        raise(&mut h, 1);
+        assert_eq!(run(&mut h, "select 1;dbsize"), format!("{reply}+OK|:1|"), "{command}");
+    }
+}
+
+#[test]
+fn flushdb_that_was_queued_before_the_upgrade_does_not_empty_other_databases() {
+    let mut h = at_level(0);
+    assert_eq!(run(&mut h, "multi;flushdb"), "+OK|+QUEUED|");
+    raise(&mut h, 1);
+    assert!(run(&mut h, "exec").starts_with("-EXECABORT Transaction discarded because of: the cluster was"));
+}
+
+#[test]
+fn a_loading_node_accepts_select_and_checks_the_commands_after_it() {
+    let mut h = at_level(0);
+    h.process.loading = true;
+    assert_eq!(run(&mut h, "select 1"), "+OK|");
+    h.process.loading = false;
+    assert_eq!(run(&mut h, "set k v;get k;watch k;once 100 1 0 incr k;ping"), NEW.repeat(4) + "+PONG|");
+    raise(&mut h, 1);
+    assert_eq!(run(&mut h, "set k v;select 0;dbsize"), "+OK|+OK|:0|");
+}
+
+#[test]
+fn another_service_has_one_database() {
+    static NONE: Commands = Commands::new(&[]);
+    let mut h = at_level(1);
+    h.connection = Connection::serving(5, "10.9.9.9:4711", h.now, &Settings::default(), &NONE);
+    let replies = run(&mut h, "select 1;select 0;config get databases");
+    assert_eq!(replies, "-ERR DB index is out of range|+OK|*2|$9|databases|$1|1|");
+}
+
+#[test]
+fn a_row_by_protocol_tells_the_store_of_resp2_on_every_route() {
+    static SHAPED: Commands =
+        Commands::new(&[
+            CommandInfo::write("shaped", 1, |_, _| kv::parse(&["DEL".into(), "k".into()])).by_protocol()
+        ]);
+    let mut h = at_level(1);
+    h.connection = Connection::serving(5, "10.9.9.9:4711", h.now, &Settings::default(), &SHAPED);
+    for (line, start) in [
+        ("shaped", &b"\x47\x10\x05"[..]),
+        ("once 100 1 0 shaped", b"\x47\x10\x05"),
+        ("hello 3\r\nshaped", b"\x05"),
+    ] {
+        h.feed(format!("{line}\r\n").as_bytes());
+        let (number, _, request) = h.requests.pop_front().unwrap();
+        let (Request::Write(command) | Request::Once { command, .. }) = request.unowned() else {
+            panic!("{line}")
+        };
+        assert!(command.starts_with(start), "{line}: {command:?}");
+        h.step(Event::Reply { number, outcome: Outcome::Reply(":0\r\n".into()) });
+    }
+}
