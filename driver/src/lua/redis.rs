@@ -59,7 +59,12 @@ impl Space {
         self.reply.shrink_to(64 << 10);
         match self.take(&arguments)? {
             Some(error) => write::error(&mut self.reply, error),
-            None => HOST.with(|host| host.call(&self.words, &mut self.reply)).or_else(budget::abort)?,
+            None if RESP3.get() => {
+                HOST.with(|host| host.call(&self.words, &mut self.reply)).or_else(budget::abort)?
+            }
+            None => {
+                HOST.with(|host| host.call_for_resp2(&self.words, &mut self.reply)).or_else(budget::abort)?
+            }
         }
         budget::note_string(lua, self.reply.len())?;
         Ok((values::of_reply(lua, &mut &self.reply[..])?, self.reply.starts_with(b"-")))

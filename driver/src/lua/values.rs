@@ -45,6 +45,8 @@ pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
     let Some([kind, line @ .., b'\r', b'\n']) = head else { return fail("a reply is cut short") };
     let len = || parse_integer(line).unwrap_or(0).max(0) as usize;
     let named = |name: &str, value: Value| lua.create_table_from([(name, value)]).map(Value::Table);
+    // A null array reads as any other null.
+    let kind = if *kind == b'*' && line == b"-1" { b'_' } else { *kind };
     match (kind, RESP3.get()) {
         (b':', _) => Ok(Value::Number(parse_integer(line).unwrap_or(0) as f64)),
         (b'$', _) => lua
@@ -56,14 +58,24 @@ pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
         (b'-', _) => named("err", Value::String(lua.create_string(line)?)),
         (b'_', false) => Ok(Value::Boolean(false)),
         (b'_', true) => Ok(Value::Nil),
+        (b',', false) => lua.create_string(line).map(Value::String),
+        (b',', true) => {
+            let number = std::str::from_utf8(line).ok().and_then(|text| text.parse().ok());
+            named("double", Value::Number(number.unwrap_or(f64::NAN)))
+        }
+        (b'~', true) => {
+            let set = lua.create_table()?;
+            (0..len()).try_for_each(|_| set.raw_set(of_reply(lua, rest)?, true))?;
+            named("set", Value::Table(set))
+        }
         (b'%', true) => {
             let map = lua.create_table()?;
             (0..len()).try_for_each(|_| map.raw_set(of_reply(lua, rest)?, of_reply(lua, rest)?))?;
             named("map", Value::Table(map))
         }
-        (b'*' | b'%', _) => {
+        (b'*' | b'%' | b'~', _) => {
             let list = lua.create_table_with_capacity(len(), 0)?;
-            (1..=if *kind == b'%' { 2 * len() } else { len() })
+            (1..=if kind == b'%' { 2 * len() } else { len() })
                 .try_for_each(|at| list.raw_set(at, of_reply(lua, rest)?))?;
             Ok(Value::Table(list))
         }
