@@ -63,23 +63,31 @@ fn wanted(count: i64, len: usize) -> usize {
 }
 
 /// Draws `count` live fields. Unless they `may_repeat`, the hash must have that many.
-fn choose(hash: HashRef<'_>, draw: Draw, count: usize, may_repeat: bool) -> Vec<Field<'_>> {
+fn choose(
+    hash: HashRef<'_>,
+    draw: Draw,
+    count: usize,
+    may_repeat: bool,
+) -> Result<Vec<Field<'_>>, CommandError> {
     let (len, slots) = (hash.len(), hash.slots());
-    if 2 * len >= slots && (may_repeat || 2 * count <= len) {
+    if 2 * len >= slots && 2 * count <= len {
         // At least one draw in four finds a field that lives and was not drawn before.
         let mut drawn = BTreeSet::new();
         let ranks = sample::repeated(draw, slots).filter(|&rank| may_repeat || drawn.insert(rank));
-        return ranks.filter_map(|rank| hash.slot(rank)).take(count).collect();
+        return Ok(ranks.filter_map(|rank| hash.slot(rank)).take(count).collect());
     }
-    let pool: Vec<_> = hash.iter().take(POOL.max(2 * count)).collect();
+    // The order of fields is that of a keyed hash, so the expired ones are spread evenly among the others.
+    let size = POOL.max(2 * count).min(len);
+    check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
+    let pool: Vec<_> = hash.iter().take(size).collect();
     let field = |rank: usize| pool.get(rank).copied();
-    if may_repeat {
+    Ok(if may_repeat {
         sample::repeated(draw, pool.len()).take(count).filter_map(field).collect()
     } else if count < pool.len() {
         sample::distinct(draw, pool.len(), count).into_iter().filter_map(field).collect()
     } else {
         pool
-    }
+    })
 }
 
 struct HRandField;
@@ -111,7 +119,7 @@ impl Read for HRandField {
         let hash = db.hash(key)?;
         let wanted = wanted(count, hash.len());
         check_work(wanted, 0)?;
-        let (fields, start) = (choose(hash, draw, wanted, count < 0), out.len());
+        let (fields, start) = (choose(hash, draw, wanted, count < 0)?, out.len());
         match shape {
             Shape::Name if fields.is_empty() => reply::null(out),
             Shape::Name => {}
@@ -198,10 +206,10 @@ mod tests {
             client.tick(1, 0);
             let hash = client.store.db(DbIndex::DEFAULT).hash(b"k").unwrap();
             assert_eq!((hash.len(), hash.slots()), (10, 10 + expired));
-            for (count, may_repeat) in [(1, false), (5, false), (8, false), (20, true)] {
+            for (count, may_repeat) in [(1, false), (5, false), (8, false), (5, true), (20, true)] {
                 let mut times = [0; 10];
                 for draw in 0..1_000 / count {
-                    let fields = choose(hash, Draw(draw as u64), count, may_repeat);
+                    let fields = choose(hash, Draw(draw as u64), count, may_repeat).unwrap();
                     let names: BTreeSet<_> = fields.iter().map(|field| field.name).collect();
                     assert!(fields.len() == count && (may_repeat || names.len() == count));
                     assert!(names.iter().all(|name| name.starts_with(b"live")));
