@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+use super::refusal::refuse;
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
 use crate::kv::collections::scan::Page;
 use crate::kv::collections::{Form, Listing, Lists};
@@ -135,8 +136,11 @@ impl Read for HScan {
 fn hscan(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
-    let (page, omits_values) = Page::parse(&mut args, Some("NOVALUES"))?;
-    HScan::encode((key, page, omits_values), space)
+    match Page::parse(&mut args, Some("NOVALUES")) {
+        Ok((page, omits_values)) => HScan::encode((key, page, omits_values), space),
+        Err(error @ (CommandError::Syntax | CommandError::NotInteger)) => refuse(key, &error, true, space),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Commands for hashes, one file a family. `options` and `refusal` parse the commands that have the
-//! word `FIELDS`.
+//! Commands for hashes, one file a family. `options` parses the commands that have the word `FIELDS`, and
+//! `refusal` puts errors in Redis's order.
 //!
 //! A field has a deadline of the same kind as a key. The store hides expired fields, and removes them.
 

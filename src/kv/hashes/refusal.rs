@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::codec::resp::write;
 use crate::command::CommandError;
 use crate::kv::encoding::meter::{FIND, copying};
 use crate::kv::encoding::*;
@@ -27,41 +28,45 @@ pub(super) fn type_first<'a, T: Operation>(
     let key = args.take()?;
     match parse(key, args) {
         Ok(arguments) => T::encode(arguments, space),
-        Err(error) => refuse(key, &error, space),
+        Err(error) => refuse(key, &error, false, space),
     }
 }
 
-/// Encodes a read that fails with `WRONGTYPE`, or else with `error`.
-pub(super) fn refuse(key: Key<'_>, error: &CommandError, space: &mut BytesMut) -> Parsed {
+/// Encodes a read that fails with `WRONGTYPE`, or else with `error`. If it `is_scan`, a missing key gives an
+/// empty page.
+pub(super) fn refuse(key: Key<'_>, error: &CommandError, is_scan: bool, space: &mut BytesMut) -> Parsed {
     let mut line = Vec::new();
     error.reply(&mut line);
     let text = line.strip_prefix(b"-").and_then(|line| line.strip_suffix(b"\r\n"));
-    Refusal::encode((key, Blob(text.unwrap_or_default())), space)
+    Refusal::encode((key, Blob(text.unwrap_or_default()), is_scan), space)
 }
 
 struct Refusal;
 
 impl Operation for Refusal {
-    const OPCODE: u8 = 0xa9;
+    const OPCODE: u8 = 0xa8;
     const LEVEL: u64 = 1;
     /// The command that checks the type in the same way.
     const NAME: &'static str = "HLEN";
-    /// The key, and the text of the error.
-    type Arguments<'a> = (Key<'a>, Blob<'a>);
+    /// The key, the text of the error, and whether the command is HSCAN.
+    type Arguments<'a> = (Key<'a>, Blob<'a>, bool);
 
-    fn cost<'a>(_: &mut Meter<'a>, (_, Blob(text)): Self::Arguments<'a>) -> u64 {
+    fn cost<'a>(_: &mut Meter<'a>, (_, Blob(text), _): Self::Arguments<'a>) -> u64 {
         FIND + copying(text.len())
     }
 
-    fn words((key, _): Self::Arguments<'_>) -> Words {
+    fn words((key, ..): Self::Arguments<'_>) -> Words {
         key.words(Words::of(Self::NAME))
     }
 }
 
 impl Read for Refusal {
-    fn run(db: Db<'_>, (Key(key), Blob(text)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        db.hash(key)?;
-        crate::codec::resp::write::error_bytes(out, &[text]);
+    fn run(db: Db<'_>, (Key(key), Blob(text), is_scan): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        if db.hash(key)?.is_empty() && is_scan {
+            out.extend_from_slice(b"*2\r\n$1\r\n0\r\n*0\r\n");
+        } else {
+            write::error_bytes(out, &[text]);
+        }
         Ok(())
     }
 }
@@ -85,6 +90,10 @@ mod tests {
             assert_eq!(client.say(&format!("{name} string {rest}")), WRONG_TYPE);
             assert!(client.say(&format!("{name} none {rest}")).starts_with("-ERR "), "{name}");
         }
-        assert_eq!(client.say("hsetex string x 1 a b"), "-ERR unknown argument: x|");
+        client.check(&[
+            ("hsetex string x 1 a b", "-ERR unknown argument: x|"),
+            ("hscan string 0 x", WRONG_TYPE),
+            ("hscan none 0 x", "*2|$1|0|*0|"),
+        ]);
     }
 }

@@ -143,7 +143,7 @@ fn hgetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     match options::of_hgetex(args) {
         Ok((Some(lifetime), names)) => HGetEx::encode((key, lifetime, names), space),
         Ok((None, names)) => HMGet::encode((key, names), space),
-        Err(error) => refuse(key, &error, space),
+        Err(error) => refuse(key, &error, false, space),
     }
 }
 
