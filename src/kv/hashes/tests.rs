@@ -3,9 +3,12 @@
 mod model;
 
 use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 
-use crate::kv::tests::Client;
-use crate::replica::{MemoryLimit, StateMachine};
+use crate::kv::tests::{Client, packed};
+use crate::kv::{Call, transaction};
+use crate::replica::{Context, MemoryLimit, StateMachine};
 
 pub(super) const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value|";
 
@@ -55,4 +58,44 @@ fn maxmemory_refuses_new_values_but_not_deadlines_or_removals() {
         ("hgetdel h fields 1 a", "*1|$1|1|"),
         ("hdel h b", ":1|"),
     ]);
+}
+
+#[test]
+fn the_store_removes_expired_fields_with_an_event() {
+    let mut client = client();
+    client.store.keep_published(Some(b"AE"));
+    client.tick(100_000, 8);
+    let messages = client.store.take_published();
+    assert!(messages.iter().map(|it| &it.channel.name[..]).eq([b"__keyevent@0__:hexpired"]));
+    assert_eq!(client.store.next_deadline(), None);
+}
+
+#[test]
+fn a_transaction_reads_many_fields_of_a_large_hash_but_not_many_long_values() {
+    let mut client = plain();
+    client.say(&format!("hset many{}", (0..1_000).map(|n| format!(" {n} {n:1>999}")).collect::<String>()));
+    client.say(&format!("hset long 7 {}", "x".repeat(1 << 20)));
+    for (key, begins) in [("many", "*1000\r\n$999"), ("long", "-ERR the transaction is too much work")] {
+        let calls = alloc::vec![Call::Read(packed(&format!("hget {key} 7"))); 1_000];
+        let (Call::Read(all) | Call::Write(all)) = transaction(&[], &calls);
+        let mut out = Vec::new();
+        client.store.query(Context::at(9, client.ms), &all, &mut out);
+        assert!(out.starts_with(begins.as_bytes()), "{key}");
+    }
+}
+
+#[test]
+fn no_damaged_command_panics() {
+    for line in examples() {
+        let whole = packed(line);
+        for at in 1..whole.len() {
+            for byte in [0, 1, 3, 6, 0x7f, 0xff] {
+                let (mut client, mut damaged, mut out) = (client(), whole.to_vec(), Vec::new());
+                client.say("rename h k");
+                damaged[at] = byte;
+                client.store.apply(Context::at(9, client.ms), &damaged, &mut out);
+                assert!(out.ends_with(b"\r\n"), "{line}: {damaged:?}");
+            }
+        }
+    }
 }
