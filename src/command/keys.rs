@@ -113,12 +113,25 @@ pub struct KeySpec {
     pub(crate) limit: u16,
     pub(crate) access: KeyAccess,
     pub(crate) variable: Option<fn(&[Bytes]) -> KeyAccess>,
+    /// It replaces the positions. Redis calls such a specification `unknown`.
+    pub(crate) search: Option<Search>,
 }
+
+/// Finds an argument whose position only the command's own parser knows.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Search {
+    Key(fn(&[Bytes]) -> Option<&Bytes>),
+    /// A pattern from which the command makes keys as it runs. So a user needs the rights for all keys.
+    Pattern(fn(&[Bytes]) -> Option<KeyPattern<'_>>),
+}
+
+/// An argument that stands for any keys, and the error for a user who lacks some.
+pub(crate) type KeyPattern<'a> = (&'a Bytes, &'static str);
 
 impl KeySpec {
     /// The keys at these positions.
     pub const fn new(positions: KeyPositions, access: KeyAccess) -> Self {
-        Self { positions, keyword: None, limit: 0, access, variable: None }
+        Self { positions, keyword: None, limit: 0, access, variable: None, search: None }
     }
 
     /// The one key at this position.
@@ -137,15 +150,26 @@ impl KeySpec {
         Self { variable: Some(access), ..self }
     }
 
+    /// A key or a pattern that `search` finds.
+    pub(crate) const fn searched(search: Search, access: KeyAccess) -> Self {
+        Self { search: Some(search), ..Self::new(KeyPositions::NONE, access) }
+    }
+
+    /// The pattern among `args`, if it describes one.
+    pub(crate) fn pattern_among(self, args: &[Bytes]) -> Option<KeyPattern<'_>> {
+        if let Some(Search::Pattern(find)) = self.search { find(args) } else { None }
+    }
+
     /// The keys among `args`, each with its use.
     pub(super) fn among(self, args: &[Bytes]) -> impl Iterator<Item = (&Bytes, KeyAccess)> {
         let access = self.variable.map_or(self.access, |access| access(args));
+        let searched = if let Some(Search::Key(find)) = self.search { find(args) } else { None };
         let start = self.keyword.map_or(Some(0), |(keyword, from)| {
             (from.into()..args.len()).find(|&at| args[at].eq_ignore_ascii_case(keyword.as_bytes()))
         });
         let args = start.and_then(|start| args.get(start..)).unwrap_or_default();
         let most = args.len().saturating_sub(1).checked_div(self.limit.into()).unwrap_or(usize::MAX);
-        self.positions.among(args).take(most).map(move |key| (key, access))
+        self.positions.among(args).take(most).chain(searched).map(move |key| (key, access))
     }
 }
 

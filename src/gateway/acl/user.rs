@@ -43,8 +43,17 @@ struct Selector {
 #[derive(Debug)]
 pub(crate) struct Denial<'a> {
     pub(crate) command: &'static CommandInfo,
-    /// A key or a channel. `None` if it is the command itself.
+    /// A key, a pattern of keys or a channel. `None` if it is the command itself.
     pub(crate) key: Option<&'a Bytes>,
+}
+
+impl Denial<'_> {
+    /// The command's own error, if what was denied is a pattern among these `arguments`.
+    pub(crate) fn error_of_pattern(&self, arguments: &[Bytes]) -> Option<&'static str> {
+        let (pattern, error) = self.command.key_specs().find_map(|spec| spec.pattern_among(arguments))?;
+        // A key may be spelled as the pattern is.
+        core::ptr::eq(self.key?, pattern).then_some(error)
+    }
 }
 
 impl User {
@@ -159,7 +168,8 @@ impl User {
                     .filter(|(_, access)| *access != KeyAccess::NOT_KEY)
                     .enumerate()
                     .find(|(_, (key, access))| !selector.allows_key(key, access.rights, &mut steps))
-                    .map(|(nth, (key, _))| (nth, key)),
+                    .map(|(nth, (key, _))| (nth, key))
+                    .or_else(|| Some((usize::MAX, selector.refused_pattern(command, arguments)?))),
             };
             match refused {
                 None => return Ok(()),
@@ -248,6 +258,16 @@ impl Selector {
             rights.cover(needed) && glob::matches(pattern, key, steps) == Some(true)
         };
         self.all_keys || self.keys.iter().any(grants)
+    }
+
+    /// A pattern among `arguments`, unless its rights hold for all keys. As in Redis, only `*` grants that.
+    fn refused_pattern<'a>(&self, command: &CommandInfo, arguments: &'a [Bytes]) -> Option<&'a Bytes> {
+        command.key_specs().find_map(|spec| {
+            let (pattern, _) = spec.pattern_among(arguments)?;
+            let grants =
+                |(rights, keys): &(Rights, Vec<u8>)| rights.cover(spec.access.rights) && keys == b"*";
+            (!self.all_keys && !self.keys.iter().any(grants)).then_some(pattern)
+        })
     }
 
     /// As in Redis, a client's pattern must be one of the user's, letter by letter.

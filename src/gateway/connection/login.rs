@@ -163,6 +163,7 @@ impl Connection {
             return Ok(());
         }
         let process = step.context.process;
+        let (audited, words) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
         let verdict = match &self.login.user {
             None if self.login.is_in_reserve => return Err(self.close_over_limit().into()),
             None => return Err("NOAUTH Authentication required.".into()),
@@ -176,10 +177,9 @@ impl Connection {
             }
             Some(_) if self.login.is_unrestricted => Ok(()),
             Some(user) => {
-                self.check_rights(user, row, arguments).map_err(|denial| self.denied(&denial, step))
+                self.check_rights(user, row, arguments).map_err(|denial| self.denied(&denial, words, step))
             }
         };
-        let (audited, words) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
         self.audit_command(audited, words, verdict.is_ok(), step);
         verdict
     }
@@ -200,12 +200,12 @@ impl Connection {
     pub(super) fn check_rights_again(&self, arguments: &[Bytes], step: &Step<'_>) -> Option<String> {
         let denial =
             self.check_rights(self.login.user()?, self.commands.resolve(arguments)?, arguments).err()?;
-        Some(self.denied(&denial, step))
+        Some(self.denied(&denial, arguments, step))
     }
 
     /// Records a denial, and returns its error.
     #[cold]
-    fn denied(&self, denial: &Denial<'_>, step: &Step<'_>) -> String {
+    fn denied(&self, denial: &Denial<'_>, arguments: &[Bytes], step: &Step<'_>) -> String {
         let name = denial.command.name.to_ascii_lowercase();
         let (reason, object, what) = match denial.key {
             Some(name) if denial.command.channels.is_some() => {
@@ -215,7 +215,8 @@ impl Connection {
             None => (Reason::Command, name.as_bytes(), format!("run the '{name}' command")),
         };
         self.record(reason, object, self.login.name(), step);
-        format!("NOPERM this user has no permissions to {what}")
+        let own = denial.error_of_pattern(arguments);
+        own.map_or_else(|| format!("NOPERM this user has no permissions to {what}"), String::from)
     }
 
     fn record(&self, reason: Reason, object: &[u8], user: &[u8], step: &Step<'_>) {
