@@ -7,6 +7,7 @@ mod control;
 mod course;
 mod databases;
 mod fuzz;
+mod generic;
 mod membership;
 mod pieces;
 mod pipelines;

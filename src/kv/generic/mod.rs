@@ -1,5 +1,10 @@
-//! SORT, OBJECT and MEMORY: commands that look into values of any type.
+//! Commands that look into values of several types.
+
+mod object;
+mod pattern;
+mod sort;
+mod sorting;
 
 use super::encoding::Family;
 
-pub(super) const FAMILIES: &[Family] = &[];
+pub(super) const FAMILIES: &[Family] = &[object::FAMILY, sort::FAMILY];

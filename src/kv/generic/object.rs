@@ -1,0 +1,278 @@
+//! OBJECT and MEMORY USAGE: facts about a value, in the terms of Redis.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::{
+    Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, Pack, READ, command, help,
+};
+use crate::kv::encoding::meter::{FIND, walking};
+use crate::kv::encoding::*;
+use crate::kv::number::parse_i64;
+use crate::kv::reply;
+use crate::kv::store::{Collection, Db, Kind, Value};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("memory", -2, &[], KeyPositions::NONE, |args, space| subcommand(MEMORY, args, space))
+        .docs(Group::Server, "4.0.0", "A container for commands about memory.")
+        .containing(MEMORY).from_level(1),
+    command("object", -2, &[], KeyPositions::NONE, |args, space| subcommand(OBJECT, args, space))
+        .docs(Group::Generic, "2.2.3", "A container for commands that describe a value.")
+        .containing(OBJECT).from_level(1),
+];
+
+#[rustfmt::skip]
+const MEMORY: &[CommandInfo] = &[
+    // Clients see the group of the container. This one only keeps the row out of `@keyspace`, as in Redis.
+    row("memory|usage", -3, usage, "Return the bytes that maxmemory counts for a key.")
+        .with_arguments("key [SAMPLES count:int]").since(Group::Connection, ""),
+    help("memory|help"),
+];
+
+#[rustfmt::skip]
+const OBJECT: &[CommandInfo] = &[
+    row("object|encoding", 3, |args, space| ask(Fact::Encoding, args, space),
+        "Return the encoding that Redis would choose for the value."),
+    row("object|freq", 3, |args, space| ask(Fact::Frequency, args, space),
+        "Fail if the key exists: this server does not count accesses."),
+    row("object|idletime", 3, |args, space| ask(Fact::IdleTime, args, space),
+        "Fail if the key exists: this server does not record the times of accesses."),
+    row("object|refcount", 3, |args, space| ask(Fact::References, args, space), "Return 1 if the key exists."),
+    help("object|help").also_in(Categories::of("keyspace")),
+];
+
+const fn row(name: &'static str, arity: i32, pack: Pack, summary: &'static str) -> CommandInfo {
+    command(name, arity, READ, KeyPositions { first: 2, ..KeyPositions::TWO }, pack)
+        .with_arguments("key")
+        .using(KeyAccess::RO)
+        .docs(Group::Generic, "", summary)
+        .from_level(1)
+}
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::read::<Inspect>()],
+    #[cfg(test)]
+    examples: &[
+        "memory usage k samples 0",
+        "object encoding k",
+        "object freq k",
+        "object idletime k",
+        "object refcount k",
+    ],
+};
+
+/// A read leaves no trace in the replicated state, so no node knows when or how often a key was read.
+/// Redis answers with errors too, under a policy for `maxmemory` that lacks these numbers.
+const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
+    note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
+const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads leave no trace on this server";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fact {
+    Encoding = 0,
+    Frequency = 1,
+    IdleTime = 2,
+    References = 3,
+    Usage = 4,
+}
+
+impl Fact {
+    const NAMES: [(&str, Self); 5] = [
+        ("ENCODING", Self::Encoding),
+        ("FREQ", Self::Frequency),
+        ("IDLETIME", Self::IdleTime),
+        ("REFCOUNT", Self::References),
+        ("USAGE", Self::Usage),
+    ];
+}
+
+impl Byte for Fact {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        Self::NAMES.get(usize::from(byte)).map(|&(_, fact)| fact)
+    }
+
+    fn show(self, words: Words) -> Words {
+        words.and(Self::NAMES[self as usize].0.as_bytes())
+    }
+}
+
+struct Inspect;
+
+impl Operation for Inspect {
+    const OPCODE: u8 = 0x9d;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "OBJECT";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (Fact, Key<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (fact, Key(key)): Self::Arguments<'a>) -> u64 {
+        FIND + if fact == Fact::Encoding { walking(meter.elements(key).min(LIST_BYTES / 2)) } else { 0 }
+    }
+
+    fn words(arguments @ (fact, _): Self::Arguments<'_>) -> Words {
+        arguments.words(Words::of(if fact == Fact::Usage { "MEMORY" } else { Self::NAME }))
+    }
+}
+
+impl Read for Inspect {
+    fn run(db: Db<'_>, (fact, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        // As in Redis, only OBJECT counts a hit or a miss.
+        let Some(entry) = (if fact == Fact::Usage { db.peek(key) } else { db.get(key) }) else {
+            reply::null(out);
+            return Ok(());
+        };
+        match fact {
+            Fact::Encoding => reply::bulk(out, encoding(entry.value()).as_bytes()),
+            Fact::Frequency => return Err(CommandError::Text(NO_FREQUENCY)),
+            Fact::IdleTime => return Err(CommandError::Text(NO_IDLE_TIME)),
+            Fact::References => reply::count(out, 1),
+            Fact::Usage => reply::integer(out, entry.counted().try_into().unwrap_or(i64::MAX)),
+        }
+        Ok(())
+    }
+}
+
+/// The most bytes of a list that Redis keeps in one listpack. An element takes at least two.
+const LIST_BYTES: usize = 8 << 10;
+
+/// The encoding that Redis 7.4 with default settings gives a new key with this value. There it also depends on
+/// the key's history: most values keep an encoding for large ones when they shrink.
+fn encoding(value: Value<'_>) -> &'static str {
+    let all = match value {
+        Value::String(text) if parse_i64(text).is_some() => return "int",
+        Value::String(text) => return if text.len() <= 44 { "embstr" } else { "raw" },
+        Value::Collection(all) => all,
+    };
+    let is_short = |most| all.slots() <= most && all.iter().all(|it| it.name.len().max(it.value.len()) <= 64);
+    match all.kind() {
+        Kind::List if fits_listpack(all) => "listpack",
+        Kind::List => "quicklist",
+        Kind::Set if all.len() <= 512 && all.iter().all(|it| parse_i64(it.name).is_some()) => "intset",
+        Kind::Set | Kind::SortedSet if is_short(128) => "listpack",
+        Kind::SortedSet => "skiplist",
+        // The score of a field is its deadline.
+        Kind::Hash if is_short(512) && all.iter().any(|it| it.score != 0.0) => "listpackex",
+        Kind::Hash if is_short(512) => "listpack",
+        Kind::Set | Kind::Hash => "hashtable",
+    }
+}
+
+/// A listpack has 7 bytes of its own, and stores each element between a head and its length.
+fn fits_listpack(list: Collection<'_>) -> bool {
+    let packed = |element: &[u8]| match (parse_i64(element), element.len()) {
+        (Some(0..128), _) => 2,
+        (Some(-4096..4096), _) => 3,
+        (Some(-0x8000..0x8000), _) => 4,
+        (Some(-0x80_0000..0x80_0000), _) => 5,
+        (Some(-0x8000_0000..0x8000_0000), _) => 6,
+        (Some(_), _) => 10,
+        (None, len @ 0..64) => len + 2,
+        (None, len @ 64..126) => len + 3,
+        (None, len @ 126..4096) => len + 4,
+        (None, len) => len + 7,
+    };
+    list.iter().try_fold(LIST_BYTES - 7, |room, element| room.checked_sub(packed(element.name))).is_some()
+}
+
+/// The parser of a container, for [`parse`](crate::kv::parse). The gateway finds subcommands by itself.
+fn subcommand(rows: &[CommandInfo], args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let is_called = |row: &&CommandInfo| row.names().1.is_some_and(|name| Parser::new(args).flag(name));
+    rows.iter().find(is_called).ok_or_else(|| CommandError::unknown(args))?.encode(args, u64::MAX, space)
+}
+
+/// `OBJECT subcommand key`
+fn ask(fact: Fact, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (_subcommand, key): (Blob<'_>, _) = Parser::new(args).take()?;
+    Inspect::encode((fact, key), space)
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`. The size is known exactly, so the count changes nothing.
+fn usage(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut options = Parser::over(args.get(3..).unwrap_or_default());
+    while options.flag("SAMPLES") {
+        if options.take::<i64>()? < 0 {
+            return Err(CommandError::Syntax);
+        }
+    }
+    options.end()?;
+    ask(Fact::Usage, args, space)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+    use alloc::string::String;
+
+    use super::*;
+    use crate::kv::tests::{Client, packed};
+    use crate::replica::StateMachine;
+
+    #[test]
+    fn encodings_change_at_the_default_limits_of_redis() {
+        let each = |len: usize, before: &str| (0..len).map(|n| format!(" {before}{n}")).collect::<String>();
+        let long = |len| "x".repeat(len);
+        for (line, expected) in [
+            ("set k -12".into(), "int"),
+            ("set k 012".into(), "embstr"),
+            (format!("set k {}", long(44)), "embstr"),
+            (format!("set k {}", long(45)), "raw"),
+            (format!("rpush k{}", " abc".repeat(1_637)), "listpack"),
+            (format!("rpush k{}", " abc".repeat(1_638)), "quicklist"),
+            (format!("sadd k{}", each(512, "")), "intset"),
+            (format!("sadd k{}", each(513, "")), "hashtable"),
+            (format!("sadd k{}", each(128, "m")), "listpack"),
+            (format!("sadd k{}", each(129, "m")), "hashtable"),
+            (format!("zadd k 1 {}", long(64)), "listpack"),
+            (format!("zadd k 1 {}", long(65)), "skiplist"),
+            (format!("hset k{}", each(1_024, "")), "listpack"),
+            (format!("hset k{}", each(1_026, "")), "hashtable"),
+            (format!("hset k f {}", long(65)), "hashtable"),
+            ("hsetex k ex 9 fields 1 f v".into(), "listpackex"),
+        ] {
+            let mut client = Client::at_level(1);
+            client.say(&line);
+            assert_eq!(client.say("object encoding k"), format!("${}|{expected}|", expected.len()), "{line}");
+        }
+    }
+
+    #[test]
+    fn what_is_not_recorded_is_an_error_and_a_missing_key_is_null() {
+        let mut client = Client::at_level(1);
+        for command in
+            ["object encoding", "object freq", "object idletime", "object refcount", "memory usage"]
+        {
+            assert_eq!(client.say(&format!("{command} k")), "_|");
+        }
+        client.check(&[
+            ("set k 1", "+OK|"),
+            ("object refcount k", ":1|"),
+            ("object freq k", &format!("-{NO_FREQUENCY}|")),
+            ("object idletime k", &format!("-{NO_IDLE_TIME}|")),
+        ]);
+        assert_eq!(&packed("memory usage k")[..], b"\x9d\x04\x01k");
+    }
+
+    #[test]
+    fn memory_usage_is_what_maxmemory_counts() {
+        for line in ["set k value".into(), format!("rpush k{}", " element".repeat(1_000))] {
+            let mut client = Client::at_level(1);
+            client.say(&line);
+            let counted = format!(":{}|", client.store.usage().bytes.unwrap());
+            client.check(&[
+                ("memory usage k", &counted),
+                ("memory usage k samples 0 samples 5", &counted),
+                ("memory usage k samples -1", "-ERR syntax error|"),
+                ("memory usage k samples", "-ERR syntax error|"),
+                ("memory usage k other", "-ERR syntax error|"),
+                ("memory usage k samples x", "-ERR value is not an integer or out of range|"),
+            ]);
+        }
+    }
+}
