@@ -4,6 +4,7 @@ use core::ops::Range;
 
 use crate::command::CommandError;
 use crate::kv::collections::{Score, ranks};
+use crate::kv::encoding::meter::{reading, touching};
 use crate::kv::encoding::*;
 use crate::kv::number::parse_double;
 use crate::kv::store::SortedSetRef;
@@ -162,6 +163,11 @@ impl<'a> Interval<'a> {
             Self::Names(min, max) => (min.rank(set, false), max.rank(set, true)),
         };
         start..end.max(start)
+    }
+
+    /// The cost of [`ranks`](Self::ranks). A search by rank descends the tree many times.
+    pub(super) fn cost(self) -> u64 {
+        touching(if self.by() == By::Name { 16 } else { 2 }) + reading(self.room())
     }
 
     /// The most members that it has in any set.

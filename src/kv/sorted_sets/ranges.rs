@@ -189,8 +189,8 @@ impl Operation for ZCount {
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Interval<'a>);
 
-    fn cost<'a>(_: &mut Meter<'a>, _: Self::Arguments<'a>) -> u64 {
-        touching(2)
+    fn cost<'a>(_: &mut Meter<'a>, (_, interval): Self::Arguments<'a>) -> u64 {
+        interval.cost()
     }
 
     fn is_valid((_, interval): Self::Arguments<'_>) -> bool {
@@ -219,7 +219,7 @@ impl Operation for ZRange {
     type Arguments<'a> = (Key<'a>, Selection<'a>, bool);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), selection, _): Self::Arguments<'a>) -> u64 {
-        walking(selection.most_in(meter, key)).saturating_add(touching(1))
+        walking(selection.most_in(meter, key)).saturating_add(selection.interval.cost())
     }
 
     fn work(_: Db<'_>, _: &[u8]) -> u64 {
@@ -256,7 +256,7 @@ impl Operation for ZRangeStore {
     fn cost<'a>(meter: &mut Meter<'a>, (Key(to), Key(from), selection): Self::Arguments<'a>) -> u64 {
         let members = selection.most_in(meter, from);
         meter.adds(to, members, meter.size(from));
-        combining(members).saturating_add(touching(2))
+        combining(members).saturating_add(selection.interval.cost())
     }
 }
 

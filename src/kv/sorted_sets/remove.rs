@@ -94,7 +94,7 @@ impl Operation for ZRemRange {
 
     /// The store removes the range, or keeps the rest if that is less work.
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), interval): Self::Arguments<'a>) -> u64 {
-        touching(2 + interval.most_in(meter, key).min(meter.elements(key) / 2))
+        touching(interval.most_in(meter, key).min(meter.elements(key) / 2)).saturating_add(interval.cost())
     }
 
     fn words(arguments: Self::Arguments<'_>) -> Words {
