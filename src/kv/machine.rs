@@ -15,7 +15,7 @@ use super::strings::get::Get;
 use super::{effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
-use crate::replica::{Context, MemoryLimit, StateMachine, StateSize, Usage};
+use crate::replica::{Answer, Context, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
 impl StateMachine for KvStore {
@@ -91,7 +91,10 @@ impl StateMachine for KvStore {
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         let done = match query.split_first() {
             Some((&transaction::READS, all)) => transaction::answer(self, context, all, out),
-            Some((&pipeline::READS, all)) => pipeline::answer(self, context, all, out),
+            Some((&pipeline::READS, all)) => match pipeline::answer(self, context, all, out) {
+                Ok(Some(long)) => table::read(self, context, long, false, out),
+                answered => answered.map(drop),
+            },
             _ => table::read(self, context, query, false, out),
         };
         done.unwrap_or_else(|malformed| malformed.reply(out));
@@ -111,6 +114,16 @@ impl StateMachine for KvStore {
         }
         self.query(context, query, out);
         None
+    }
+
+    #[inline]
+    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
+        if query.first() != Some(&Get::OPCODE)
+            && let Some(answer) = answer_listings(self, context, query, out)
+        {
+            return answer;
+        }
+        self.query_or_share(context, query, out).into()
     }
 
     fn work(&self, command: &[u8]) -> u64 {
@@ -189,6 +202,25 @@ impl StateMachine for KvStore {
     fn size(&self) -> StateSize {
         StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
     }
+}
+
+/// Answers a query that may have a long reply: a listing or a pipeline. `None` for any other.
+#[inline(never)]
+fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Answer> {
+    let answer = match query.split_first()? {
+        (&pipeline::READS, all) => match pipeline::answer(store, at, all, out) {
+            Ok(Some(long)) => return answer_listings(store, at, long, out),
+            answered => answered.map(|_| Answer::Appended),
+        },
+        _ => {
+            let (prefix, operation, arguments) = table::find_at(query, store.level)?;
+            operation.in_pieces?(prefix.db(store).at(at.now_ms), arguments, out)
+        }
+    };
+    Some(answer.unwrap_or_else(|malformed| {
+        malformed.reply(out);
+        Answer::Appended
+    }))
 }
 
 /// The work of a transaction, a pipeline, a script's effects or a command with a prefix. Inlined, its loops

@@ -38,6 +38,7 @@ pub fn may_join(packed: &[u8]) -> bool {
 ///
 /// The reply to writes contains one reply for each. The reply to reads may contain only the first
 /// ones, at least one, if all together would be too long. [`unanswered`] returns the others.
+/// A reply in [pieces](crate::replica::Answer::Pieces) is that of the first read alone.
 pub fn pipeline(commands: &[Bytes], space: &mut BytesMut) -> Bytes {
     let is_read = commands.first().and_then(|packed| packed.first()).is_some_and(|op| op & READ_BIT != 0);
     let op = if is_read { READS } else { WRITES };
@@ -91,9 +92,15 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     Ok(())
 }
 
-/// Answers a pipeline of reads, or its first ones.
+/// Answers a pipeline of reads, or its first ones. A long listing ends the answer. If that is the first read,
+/// it is returned, and the caller answers it alone.
 #[inline(never)]
-pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
+pub(super) fn answer<'a>(
+    store: &KvStore,
+    at: Context,
+    packed: &'a [u8],
+    out: &mut Vec<u8>,
+) -> Result<Option<&'a [u8]>, Malformed> {
     let commands = unpack(packed).ok_or(Malformed::Arguments(READS))?;
     let (mut ahead, start) = (commands, out.len());
     for (n, packed) in commands.enumerate() {
@@ -106,9 +113,19 @@ pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<
                 .db(store)
                 .prefetch(ahead.by_ref().take(AHEAD).filter_map(table::first_key));
         }
-        table::read(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
+        match table::read(store, at, packed, true, out) {
+            Ok(()) => {}
+            Err(_) if is_joinable_listing(store, packed) => return Ok((n == 0).then_some(packed)),
+            Err(malformed) => malformed.reply(out),
+        }
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Such a read refuses to run in a pipeline only if its reply is long.
+#[cold]
+fn is_joinable_listing(store: &KvStore, packed: &[u8]) -> bool {
+    table::find_at(packed, store.level).is_some_and(|(_, row, _)| row.in_pieces.is_some()) && may_join(packed)
 }
 
 /// About how many nanoseconds a pipeline of writes takes.

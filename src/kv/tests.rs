@@ -6,6 +6,7 @@ mod dates;
 mod events;
 mod expiry;
 mod keyspace;
+mod listings;
 mod memory;
 mod pipelines;
 mod scripts;

@@ -1,30 +1,63 @@
 //! Replies that are a run of one collection, such as those of LRANGE and HGETALL.
+//!
+//! A short one is written at once. A long one becomes a [`View`], which shares the collection's leaves and
+//! is read in pieces. Where a reply is part of another one or is stored, it has to be written at once, and
+//! [`MAX_REPLY`] limits it.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::command::CommandError;
-use crate::kv::encoding::{Operation, Read, Replied, Row};
+use crate::kv::encoding::{Done, Malformed, Operation, Replied, Row, Run, admitted, whole};
+use crate::kv::limits::MAX_REPLY;
 use crate::kv::reply::{self, Protocol};
-use crate::kv::store::{Collection, Db};
+use crate::kv::store::{Collection, Db, Element, Shared};
+use crate::replica::{Answer, View};
+
+/// A reply of up to this many bytes is short. A client may have a thousand pending, and the driver closes
+/// one for which 64 MiB wait.
+const SHORT: usize = 48 << 10;
+
+/// The bytes around the shortest string of a reply.
+const FRAME: usize = "$0\r\n\r\n".len();
+
+/// The most ranks in a piece of a hash with expired fields. These take time and give no bytes.
+const SPARSE_RANKS: usize = 1024;
+
+const TOO_LONG: CommandError = CommandError::Text(
+    "ERR reply exceeds maximum allowed size, which is 16 MiB in a transaction, a script or ONCE: \
+     send the command by itself, or read a part",
+);
 
 /// A read whose reply is a [`Listing`].
 pub(crate) trait Lists: Operation {
     fn list<'d>(db: Db<'d>, arguments: Self::Arguments<'_>) -> Result<Listing<'d>, CommandError>;
 }
 
-impl<T: Lists> Read for T {
-    fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        T::list(db, arguments)?.write(out);
-        Ok(())
-    }
-}
-
 impl Row {
     /// The row of a read whose reply is a listing.
     pub(crate) const fn listing<T: Lists>() -> Self {
-        Self::read::<T>()
+        Self { in_pieces: Some(in_pieces::<T>), ..Self::reading::<T>(Run::Read(at_once::<T>)) }
     }
+}
+
+/// A long listing refuses to be part of a pipeline, as a command that may not be joined does.
+fn at_once<T: Lists>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    match T::list(db, admitted::<T>(packed, is_joined)?) {
+        Ok(listing) if !is_joined => listing.write(out).unwrap_or_else(|error| error.reply(out)),
+        Ok(listing) => return listing.write_within(SHORT, out).map_err(|_| Malformed::Opcode(T::OPCODE)),
+        Err(error) => error.reply(out),
+    }
+    Ok(())
+}
+
+fn in_pieces<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Malformed> {
+    let answer = T::list(db, whole::<T>(packed)?).and_then(|listing| listing.answer(out));
+    Ok(answer.unwrap_or_else(|error| {
+        error.reply(out);
+        Answer::Appended
+    }))
 }
 
 /// What a reply shows of each element.
@@ -42,6 +75,36 @@ pub(crate) enum Form {
     Scored(Protocol),
 }
 
+impl Form {
+    /// The bytes of the strings that it shows of an element.
+    #[inline(always)]
+    const fn bytes(self, element: Element<'_>) -> usize {
+        match self {
+            Self::Names | Self::Set | Self::Scored(_) => element.name.len(),
+            Self::Values => element.value.len(),
+            Self::Map => element.name.len() + element.value.len(),
+        }
+    }
+
+    #[inline(always)]
+    fn write(self, element: Element<'_>, out: &mut Vec<u8>) {
+        match self {
+            Self::Names | Self::Set => reply::bulk(out, element.name),
+            Self::Values => reply::bulk(out, element.value),
+            Self::Map => {
+                reply::bulk(out, element.name);
+                reply::bulk(out, element.value);
+            }
+            Self::Scored(protocol) => {
+                reply::pair(out, protocol);
+                reply::bulk(out, element.name);
+                reply::double(out, element.score);
+            }
+        }
+    }
+}
+
+/// Some ranks of a collection, and how to show them.
 pub(crate) struct Listing<'a> {
     collection: Collection<'a>,
     form: Form,
@@ -64,8 +127,50 @@ impl<'a> Listing<'a> {
         Self { is_reversed, ..self }
     }
 
-    /// Appends the whole reply.
-    pub(crate) fn write(self, out: &mut Vec<u8>) {
+    /// Appends the whole reply, or nothing if it is longer than [`MAX_REPLY`].
+    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Replied {
+        // Adding up lengths is much quicker than writing 16 MiB in vain.
+        let least = self.ranks.len().saturating_mul(FRAME);
+        let add = |sum: usize, element| Some(sum + self.form.bytes(element)).filter(|sum| *sum <= MAX_REPLY);
+        if least > MAX_REPLY || self.collection.walk(self.ranks.clone(), false).try_fold(least, add).is_none()
+        {
+            return Err(TOO_LONG);
+        }
+        self.write_within(MAX_REPLY, out)
+    }
+
+    /// Appends the reply if it is short. Otherwise returns a view of it.
+    fn answer(self, out: &mut Vec<u8>) -> Result<Answer, CommandError> {
+        if self.write_within(SHORT, out).is_ok() {
+            return Ok(Answer::Appended);
+        }
+        let Some(shared) = self.collection.to_owned() else {
+            return self.write(out).map(|()| Answer::Appended);
+        };
+        let mut head = Vec::new();
+        self.write_head(&mut head);
+        let Self { form, ranks, is_reversed, .. } = self;
+        Ok(Answer::Pieces(Box::new(Rest { head, shared, form, ranks, is_reversed })))
+    }
+
+    /// Appends the whole reply, or nothing if it is longer than about `most` bytes.
+    fn write_within(&self, most: usize, out: &mut Vec<u8>) -> Replied {
+        if self.ranks.len() > most / FRAME {
+            return Err(TOO_LONG);
+        }
+        let (start, form) = (out.len(), self.form);
+        self.write_head(out);
+        for element in self.collection.walk(self.ranks.clone(), self.is_reversed) {
+            if out.len() + form.bytes(element) > start + most {
+                out.truncate(start);
+                return Err(TOO_LONG);
+            }
+            form.write(element, out);
+        }
+        Ok(())
+    }
+
+    fn write_head(&self, out: &mut Vec<u8>) {
         let len = self.ranks.len().min(self.collection.len());
         match self.form {
             Form::Names | Form::Values => reply::array(out, len),
@@ -73,20 +178,65 @@ impl<'a> Listing<'a> {
             Form::Map => reply::map(out, len),
             Form::Scored(protocol) => reply::pairs(out, protocol, len),
         }
-        for element in self.collection.walk(self.ranks, self.is_reversed) {
-            match self.form {
-                Form::Names | Form::Set => reply::bulk(out, element.name),
-                Form::Values => reply::bulk(out, element.value),
-                Form::Map => {
-                    reply::bulk(out, element.name);
-                    reply::bulk(out, element.value);
-                }
-                Form::Scored(protocol) => {
-                    reply::pair(out, protocol);
-                    reply::bulk(out, element.name);
-                    reply::double(out, element.score);
-                }
+    }
+}
+
+/// What was not read yet of a long listing.
+struct Rest {
+    head: Vec<u8>,
+    shared: Shared,
+    form: Form,
+    ranks: Range<usize>,
+    is_reversed: bool,
+}
+
+impl Rest {
+    /// Appends the elements of `ranks` until `out` has `end` bytes. Returns their number.
+    fn write(&self, ranks: Range<usize>, end: usize, out: &mut Vec<u8>) -> usize {
+        let mut count = 0;
+        for element in self.shared.collection().walk(ranks, self.is_reversed) {
+            self.form.write(element, out);
+            count += 1;
+            if out.len() >= end {
+                break;
             }
         }
+        count
+    }
+
+    /// Removes and returns the next `count` ranks.
+    fn take(&mut self, count: usize) -> Range<usize> {
+        let (Range { start, end }, count) = (self.ranks.clone(), count.min(self.ranks.len()));
+        let taken;
+        (taken, self.ranks) = match self.is_reversed {
+            false => (start..start + count, start + count..end),
+            true => (end - count..end, start..end - count),
+        };
+        taken
+    }
+}
+
+impl View for Rest {
+    fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
+        if self.ranks.is_empty() {
+            return false;
+        }
+        let (end, collection) = (out.len().saturating_add(target), self.shared.collection());
+        out.reserve(target.min(MAX_REPLY) + 1024);
+        out.append(&mut self.head);
+        if collection.len() == collection.slots() {
+            let count = self.write(self.ranks.clone(), end, out);
+            self.take(count);
+            return true;
+        }
+        // A walk skips expired fields, and does not say how many.
+        for _ in 0..SPARSE_RANKS.min(self.ranks.len()) {
+            let rank = self.take(1);
+            self.write(rank, end, out);
+            if out.len() >= end {
+                break;
+            }
+        }
+        true
     }
 }

@@ -14,6 +14,7 @@ use super::parser::{Parse, Parser};
 use super::words::Words;
 use crate::command::{Call, CommandError, CommandInfo};
 use crate::kv::store::{Db, DbMut};
+use crate::replica::Answer;
 
 /// A worst case below this cost is not worth refining with a lookup.
 const CHEAP: u64 = 20_000;
@@ -134,7 +135,7 @@ pub(crate) fn metered<T: Operation + ?Sized>(db: Db<'_>, packed: &[u8]) -> u64 {
 
 /// Unpacks all arguments, and checks that the command may be in a pipeline if it `is_joined`.
 #[inline]
-fn admitted<T: Operation>(packed: &[u8], is_joined: bool) -> Result<T::Arguments<'_>, Malformed> {
+pub(crate) fn admitted<T: Operation>(packed: &[u8], is_joined: bool) -> Result<T::Arguments<'_>, Malformed> {
     let arguments = whole::<T>(packed)?;
     if is_joined && !T::may_join(arguments) { Err(Malformed::Opcode(T::OPCODE)) } else { Ok(arguments) }
 }
@@ -154,6 +155,9 @@ pub(crate) enum Run {
     Read(fn(Db<'_>, &[u8], bool, &mut Vec<u8>) -> Done),
 }
 
+/// Answers a read, with a view if the reply is long.
+pub(crate) type InPieces = fn(Db<'_>, &[u8], &mut Vec<u8>) -> Result<Answer, Malformed>;
+
 /// An operation in the table.
 pub(crate) struct Row {
     pub(crate) opcode: u8,
@@ -161,6 +165,8 @@ pub(crate) struct Row {
     pub(crate) key_at: Option<usize>,
     pub(crate) draws: bool,
     pub(crate) run: Run,
+    /// Only a listing has it.
+    pub(crate) in_pieces: Option<InPieces>,
     /// Whether `maxmemory` refuses it.
     pub(crate) grows: bool,
     pub(crate) prolongs: fn(&[u8]) -> bool,
@@ -186,8 +192,12 @@ impl Row {
 
     /// The row of a read.
     pub(crate) const fn read<T: Read>() -> Self {
+        Self::reading::<T>(Run::Read(read::<T>))
+    }
+
+    pub(in crate::kv) const fn reading<T: Operation>(run: Run) -> Self {
         assert!(T::OPCODE & READ_BIT != 0, "the opcode of a read is at least 0x80");
-        Self::of::<T>(Run::Read(read::<T>))
+        Self::of::<T>(run)
     }
 
     const fn of<T: Operation>(run: Run) -> Self {
@@ -197,6 +207,7 @@ impl Row {
             key_at: <T::Arguments<'static>>::KEY_AT,
             draws: T::DRAWS,
             run,
+            in_pieces: None,
             grows: false,
             prolongs: |_| false,
             admits: |packed, is_joined| admitted::<T>(packed, is_joined).is_ok(),
