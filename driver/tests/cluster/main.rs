@@ -7,6 +7,7 @@ mod cli;
 mod clocks;
 mod commands;
 mod faults;
+mod long_replies;
 mod membership;
 mod operate;
 mod recover;
