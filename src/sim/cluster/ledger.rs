@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::raft::{
     Configuration, Entry, EntryKind, LogId, LogIndex, NodeId, Raft, Recovered, Role, Stamp, Status, Term,
-    offset_set_by,
+    Version, offset_set_by,
 };
 use crate::sim::census::met;
 use crate::time::Micros;
@@ -30,6 +30,8 @@ pub struct Committed {
     pub command: Option<bytes::Bytes>,
     /// When a node first reported it as committed.
     pub at: Micros,
+    /// The version to which it raises the cluster.
+    pub(in crate::sim) raises_to: Option<Version>,
     chain: Chain,
 }
 
@@ -291,7 +293,15 @@ impl Ledger {
         let command = (entry.kind == EntryKind::Command).then(|| entry.data.clone());
         let offset = offset_set_by(entry, !self.offsets.is_empty());
         self.offsets.extend(offset.map(|offset| (entry.id.index, offset)));
-        self.committed.push(Committed { id: entry.id, stamp: entry.stamp, command, at: now, chain });
+        let raises_to = (entry.kind == EntryKind::Version).then(|| Version::from_cbor(&entry.data)).flatten();
+        self.committed.push(Committed {
+            id: entry.id,
+            stamp: entry.stamp,
+            command,
+            at: now,
+            raises_to,
+            chain,
+        });
     }
 
     /// Forgets all behind index `kept`, and commits `entries` there. The log then has one configuration.

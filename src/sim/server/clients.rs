@@ -8,6 +8,7 @@ use std::{format, vec};
 
 use bytes::Bytes;
 
+use super::collections::LIMITS;
 use super::ops::{CHANNEL, Op, Part, draw_read, mark_in, words};
 use crate::codec::resp::{Value, reply_length, write};
 use crate::kv::KvStore;
@@ -130,6 +131,7 @@ pub(super) type History = BTreeMap<ClerkId, Conversation>;
 #[derive(Debug)]
 pub(super) struct Clients {
     rng: Rng,
+    pub(super) has_collections: bool,
     clients: Vec<(Role, Option<ClerkId>)>,
     history: History,
     /// By their numbers. They outlive a cluster, as its log does.
@@ -143,9 +145,10 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, has_collections: bool) -> Self {
         Self {
             rng: Rng::stream(seed, 501),
+            has_collections,
             clients: ROLES.into_iter().flat_map(|(role, count)| vec![(role, None); count]).collect(),
             history: History::new(),
             ops: Vec::new(),
@@ -197,13 +200,13 @@ impl Clients {
 
     fn use_data(&mut self) -> (Ask, Vec<Vec<Bytes>>) {
         if self.rng.chance(1, 10) {
-            let read = draw_read(&mut self.rng);
+            let read = draw_read(&mut self.rng, self.has_collections);
             let request = read.request("EVAL_RO toy 0");
             return (Ask::Read(read), vec![request]);
         }
         let number = self.last_once.filter(|_| self.rng.chance(1, 8)).unwrap_or_else(|| {
             let number = self.ops.len();
-            self.ops.push(Op::draw(&mut self.rng, number));
+            self.ops.push(Op::draw(&mut self.rng, number, self.has_collections));
             self.last_once = self.rng.chance(1, 8).then_some(number).or(self.last_once);
             number
         });
@@ -214,7 +217,8 @@ impl Clients {
 
     fn administer(&mut self) -> Vec<(Ask, Vec<Vec<Bytes>>)> {
         let lines = if self.rng.chance(1, 2) {
-            let bytes = [0, 0, 150, 300, 450, 600, 3000][self.rng.below(7) as usize];
+            let limits = if self.has_collections { &LIMITS[..] } else { &[0, 0, 150, 300, 450, 600, 3000] };
+            let bytes = limits[self.rng.below(limits.len() as u64) as usize];
             let policy = if self.rng.chance(2, 3) { "volatile-ttl" } else { "noeviction" };
             vec![format!("CONFIG SET maxmemory {bytes} maxmemory-policy {policy}")]
         } else {

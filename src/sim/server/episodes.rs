@@ -3,6 +3,7 @@
 use std::format;
 use std::vec::Vec;
 
+use super::collections::AMPLE;
 use super::{MS, Run, SECOND};
 use crate::codec::resp::Value;
 use crate::kv::{self, Call, KvStore};
@@ -141,6 +142,7 @@ impl Run {
         self.tally.add("backups of a lone survivor restored");
         self.judge()?;
         let (survivor, bytes) = (self.any(&self.members()), 1_000 + self.rng.below(1_000));
+        let bytes = bytes + if self.clients.has_collections { AMPLE } else { 0 };
         self.insist(survivor, &format!("CONFIG SET maxmemory {bytes}"))?;
         let acknowledged = self.cluster.committed().len() as u64;
         self.pass(HOUSEKEEPING)?;

@@ -8,6 +8,7 @@ use std::vec::Vec;
 use super::MS;
 use super::clients::{Ask, Call, Conversation, History};
 use super::model::{Log, State};
+use super::ops::{Op, Part};
 use crate::codec::resp::Value;
 use crate::raft::LogIndex;
 use crate::sim::Tally;
@@ -19,12 +20,19 @@ const TOLERANCE: i64 = 20;
 
 type Verdict = Result<(), String>;
 
-pub(super) fn all(history: &History, log: &Log, steady: &[(Micros, Micros)], tally: &mut Tally) -> Verdict {
+pub(super) fn all(
+    history: &History,
+    ops: &[Op],
+    log: &Log,
+    steady: &[(Micros, Micros)],
+    tally: &mut Tally,
+) -> Verdict {
     tally.add_many("keys evicted", log.evictions);
+    tally.merge(&log.met);
     let mut owners = BTreeMap::new();
     for conversation in history.values() {
         let mut check = || {
-            writes(conversation, log, tally)?;
+            writes(conversation, ops, log, tally)?;
             order(conversation, log, tally)?;
             rights(conversation, log, tally)?;
             sessions(conversation, log, &mut owners, tally)?;
@@ -40,6 +48,16 @@ fn is_refusal(reply: &Value) -> bool {
     matches!(reply.error_code(), Some(b"TRYAGAIN" | b"CLUSTERDOWN" | b"MISCONF" | b"LOADING"))
 }
 
+/// Whether a reply says that the command needs a higher level.
+fn is_too_new(reply: &Value) -> bool {
+    matches!(reply, Value::Error(text) if text.ends_with(b"send UPGRADE"))
+}
+
+/// Whether the level at `index` is too low for one of these commands.
+fn lacks(log: &Log, index: LogIndex, parts: &[Part]) -> bool {
+    log.states.get(index as usize).is_some_and(|state| parts.iter().any(|part| state.lacks(part)))
+}
+
 /// Where the write of a call ran.
 fn index_of(call: &Call, log: &Log) -> Option<LogIndex> {
     let Ask::Write { number, is_once: false } = call.ask else { return None };
@@ -51,7 +69,7 @@ fn states(log: &Log, from: LogIndex, to: LogIndex) -> &[State] {
 }
 
 /// An acknowledged write is in the log with its reply. A refused one is not, nor is the rest of its pipeline.
-fn writes(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
+fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally) -> Verdict {
     let mut broken = None;
     for call in &conversation.calls {
         let Ask::Write { number, is_once } = call.ask else { continue };
@@ -65,6 +83,15 @@ fn writes(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict 
                 broken = Some((call.batch, refusal.unwrap_or(reply)));
                 let is_full = reply.error_code() == Some(b"MISCONF");
                 (if is_full { "writes: disk full" } else { "writes: refused" }, is_once || ran.is_none())
+            }
+            (Some(reply), _) if is_too_new(reply) => {
+                let is_early = lacks(log, call.sent.committed, ops[number].parts());
+                ("writes: refused before the raise", is_early && (is_once || ran.is_none()))
+            }
+            // A node that lags behind the raise aborts a transaction too, if it cannot catch up.
+            (Some(reply), _) if reply.error_code() == Some(b"EXECABORT") => {
+                let is_early = lacks(log, call.sent.applied, ops[number].parts());
+                ("writes: aborted behind the raise", is_early && (is_once || ran.is_none()))
             }
             (Some(reply), Some((_, None))) => ("writes: acknowledged", matches!(reply, Value::Integer(_))),
             (Some(reply), Some((_, Some(expected)))) => ("writes: acknowledged", reply == expected),
@@ -93,6 +120,10 @@ fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
             continue;
         };
         if let Ask::Read(read) = &call.ask {
+            // The gateway refuses without waiting for earlier writes, which may run behind the raise.
+            if is_too_new(reply) && lacks(log, call.sent.committed, core::slice::from_ref(read)) {
+                continue;
+            }
             let from = reached.max(call.sent.committed);
             let fits = |state: &State| state.read(read).as_ref() == Some(reply);
             let Some(found) = states(log, from, answered.committed).iter().position(fits) else {

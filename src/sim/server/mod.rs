@@ -9,6 +9,7 @@
 //! | file | job | a new feature adds |
 //! | --- | --- | --- |
 //! | `ops` | the commands, scripts and transactions of clients | its commands |
+//! | `collections` | the commands of other types than strings, and their model | a type |
 //! | `clients` | connections, and the history of their calls | a kind of client |
 //! | `episodes` | what happens to the cluster | a situation |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
@@ -17,6 +18,7 @@
 //! [The page on testing](crate::docs::testing#the-whole-server) lists the promises.
 
 mod clients;
+mod collections;
 mod episodes;
 mod judge;
 mod model;
@@ -30,10 +32,11 @@ use std::string::String;
 use std::vec::Vec;
 
 use super::faults::Quirk;
-use super::{Checked, Cluster, Disk, Settings, Tally, Violation};
+use super::{Checked, Cluster, Crash, Disk, Settings, Tally, Violation};
 use crate::codec::resp::Value;
 use crate::kv::KvStore;
-use crate::raft::{CLUSTER_VERSION, NodeId};
+use crate::raft::{CLUSTER_VERSION, NodeId, Version};
+use crate::replica::{Request, StateMachine};
 use crate::rng::Rng;
 use crate::script::Engine;
 use crate::time::Micros;
@@ -53,6 +56,10 @@ const PATIENCE: Micros = 20 * SECOND;
 pub fn run(seed: u64) -> Checked<Tally> {
     let mut run = Run::new(seed)?;
     run.storm()?;
+    if run.begins_at_level_0 {
+        run.raise(KvStore::LEVEL)?;
+        run.storm()?;
+    }
     for _ in 0..=run.rng.below(3) {
         run.episode()?;
     }
@@ -67,6 +74,8 @@ struct Run {
     rng: Rng,
     /// Whether the clients send anything.
     is_busy: bool,
+    /// Whether the store's level is raised only after the first storm.
+    begins_at_level_0: bool,
     /// When log time must keep pace with true time.
     steady: Vec<(Micros, Micros)>,
     /// The directory of a node that is the only member, and the length of its log.
@@ -80,18 +89,41 @@ impl Run {
         let mut cluster = Cluster::new(settings(seed, &mut rng));
         cluster.serve_all(|node| node.run_scripts(Box::new(Engine::new(ops::Toy, Default::default()))));
         cluster.start_all()?;
+        // Collections make a run slower, and need other limits of memory. So every fifth seed has them.
+        let (has_collections, begins_at_level_0) = (seed % 5 == 4, seed % 10 == 9);
+        if begins_at_level_0 {
+            // Only the processes that have founded a cluster raise it by themselves.
+            cluster.run_until(PATIENCE, |cluster| cluster.leader().is_some())?;
+            cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
+            cluster.start_all()?;
+        }
         let is_raised = |cluster: &mut Cluster<KvStore>| {
             let replica = cluster.leader().and_then(|leader| cluster.replica(leader));
             replica.is_some_and(|replica| replica.version().cluster == CLUSTER_VERSION)
         };
-        cluster.run_until(PATIENCE, is_raised)?;
-        let (clients, steady, tally) = (Clients::new(seed), Vec::new(), Tally::default());
-        let mut run = Self { cluster, clients, rng, is_busy: false, steady, alone: None, tally };
+        cluster.run_until(PATIENCE, |cluster| begins_at_level_0 || is_raised(cluster))?;
+        let (clients, steady, tally) = (Clients::new(seed, has_collections), Vec::new(), Tally::default());
+        let mut run =
+            Self { cluster, clients, rng, is_busy: false, begins_at_level_0, steady, alone: None, tally };
+        if begins_at_level_0 {
+            run.raise(0)?;
+        }
         if let Value::Integer(session) = run.insist(NodeId(1), "SESSION OPEN all")? {
             run.clients.session = session;
         }
         run.is_busy = true;
         Ok(run)
+    }
+
+    /// Raises the cluster to the newest version, with this level of the store.
+    fn raise(&mut self, level: u64) -> Checked<()> {
+        let version = Version::new(CLUSTER_VERSION, level);
+        self.until("the raise", |run| {
+            let Some(leader) = run.cluster.leader() else { return Ok(None) };
+            run.cluster.request(leader, Request::Raise(version));
+            run.pass(100 * MS)?;
+            Ok(run.cluster.replica(leader).filter(|replica| replica.version() == version).map(drop))
+        })
     }
 
     /// Lets a moment pass: a few hundred microseconds within a burst of clients, or the gap between two.
@@ -158,7 +190,7 @@ impl Run {
         let history = self.clients.end(&mut self.cluster);
         let steady = core::mem::take(&mut self.steady);
         model::Log::replay(self.cluster.committed(), &self.clients.ops)
-            .and_then(|log| judge::all(&history, &log, &steady, &mut self.tally))
+            .and_then(|log| judge::all(&history, &self.clients.ops, &log, &steady, &mut self.tally))
             .map_err(|what| self.violation(what))
     }
 

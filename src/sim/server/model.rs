@@ -2,18 +2,19 @@
 //! users and messages there were at each index.
 
 use std::collections::BTreeMap;
-use std::string::String;
+use std::string::{String, ToString};
 use std::vec::Vec;
 use std::{format, vec};
 
 use super::clients::USERS;
+use super::collections::{self, Collections};
 use super::ops::{KEYS, Op, Part, mark_in, words};
 use crate::codec::resp::{Value, write};
-use crate::kv::{COMMANDS, OOM, pipelined};
+use crate::kv::{CommandError, CommandInfo, Group, OOM, pipelined};
 use crate::raft::{LogIndex, Version};
 use crate::replica::{Catalog, Context, Request, request_of};
-use crate::sim::Committed;
 use crate::sim::check::{KvModel, KvOp, Model};
+use crate::sim::{Committed, Tally};
 use crate::time::Millis;
 
 /// What a key counts for `maxmemory` besides its name and value.
@@ -32,6 +33,9 @@ pub(super) struct User {
 #[derive(Debug, Clone, Default)]
 pub(super) struct State {
     keys: KvModel,
+    collections: Collections,
+    /// The level of the store.
+    level: u64,
     catalog: Catalog,
     pub(super) time: Millis,
     index: LogIndex,
@@ -51,6 +55,8 @@ pub(super) struct Log {
     /// The entries of transactions with scripts that were refused for `maxmemory`. They have no mark.
     pub(super) out_of_memory: Vec<LogIndex>,
     pub(super) evictions: u64,
+    /// What the collections have come to.
+    pub(super) met: Tally,
 }
 
 impl Log {
@@ -60,6 +66,7 @@ impl Log {
         let mut log = Self { states: vec![state.clone()], ..Self::default() };
         for entry in entries {
             (state.index, state.time) = (entry.id.index, entry.stamp.unix_ms);
+            state.level = entry.raises_to.map_or(state.level, |version| version.machine);
             match entry.command.as_deref().and_then(request_of) {
                 Some(Request::Write(all)) => {
                     let commands = pipelined(&all).unwrap_or_else(|| vec![all]);
@@ -93,6 +100,9 @@ impl Log {
             return if is_once { Ok(()) } else { Err(format!("exactly once: operation {number} ran twice")) };
         }
         let op = &ops[number];
+        if op.parts().iter().any(|part| state.lacks(part)) {
+            return Err(format!("levels: entry {index} has {op:?} before the raise"));
+        }
         let reply = self.run(state, op, number);
         let mut bytes = Vec::new();
         reply.iter().for_each(|reply| write::value(&mut bytes, reply));
@@ -100,6 +110,7 @@ impl Log {
             let end = command[command.len().saturating_sub(200)..].escape_ascii();
             return Err(format!("model: entry {index} ends with {end}, and there {op:?} gives {reply:?}"));
         }
+        state.collections.count(&bytes, &mut self.met);
         self.ran.insert(number, (index, reply));
         Ok(())
     }
@@ -120,9 +131,12 @@ impl Log {
     }
 }
 
+fn row_of(line: &str) -> Option<&'static CommandInfo> {
+    CommandInfo::find(line.split(' ').next()?.as_bytes())
+}
+
 fn has_flag(line: &str, flag: &str) -> bool {
-    let name = line.split(' ').next().unwrap_or_default();
-    COMMANDS.iter().any(|info| info.name.eq_ignore_ascii_case(name) && info.flags.contains(&flag))
+    row_of(line).is_some_and(|info| info.flags.contains(&flag))
 }
 
 impl State {
@@ -156,7 +170,26 @@ impl State {
         }
     }
 
+    /// Whether a part is a command that does not exist yet. A script runs, and gets an error for such a call.
+    pub(super) fn lacks(&self, part: &Part) -> bool {
+        matches!(part, Part::Command(line) if self.too_new(line).is_some())
+    }
+
+    /// The commands for collections exist from level 1 on.
+    fn too_new(&self, line: &str) -> Option<CommandError> {
+        let is_old = |info: &CommandInfo| matches!(info.group, Group::String | Group::Generic);
+        row_of(line)
+            .filter(|info| self.level == 0 && !is_old(info))
+            .map(|info| CommandError::TooNew(info.name))
+    }
+
     fn say(&mut self, line: &str) -> Value {
+        if let Some(error) = self.too_new(line) {
+            return Value::Error(error.to_string().into());
+        }
+        if collections::owns(line) {
+            return self.collections.say(self.time, line);
+        }
         self.keys.step(Context::at(self.index, self.time), &KvOp::Command(words(line)))
     }
 
@@ -170,10 +203,13 @@ impl State {
         if limit.bytes == 0 {
             return true;
         }
+        let others = self.collections.keys(self.time) * PER_KEY;
         loop {
             let keys = KEYS.map(|key| (self.number("PTTL", key), key, self.number("STRLEN", key) as u64));
             let present = keys.iter().filter(|(left, ..)| *left != -2);
-            if present.map(|(_, key, len)| key.len() as u64 + len + PER_KEY).sum::<u64>() <= limit.bytes {
+            if others + present.map(|(_, key, len)| key.len() as u64 + len + PER_KEY).sum::<u64>()
+                <= limit.bytes
+            {
                 return true;
             }
             let Some((_, key, _)) = keys.iter().filter(|(left, ..)| limit.evicts && *left >= 0).min() else {

@@ -8,6 +8,7 @@ use std::{format, vec};
 
 use bytes::Bytes;
 
+use super::collections;
 use crate::codec::resp::write;
 use crate::rng::Rng;
 use crate::script::{Abort, Host, Interpreter, Script};
@@ -16,7 +17,7 @@ use crate::script::{Abort, Host, Interpreter, Script};
 const MARK: &str = "#op#";
 /// The channel of all messages.
 pub(super) const CHANNEL: &str = "news";
-/// All keys that are written. No two of them can expire at the same time, so the order of evictions is known.
+/// The keys of strings. No two of them can expire at the same time, so the order of evictions is known.
 pub(super) const KEYS: [&str; 5] = ["count", "short", "hits", "long", "cache"];
 /// As a line of a script: the script runs out of time.
 pub(super) const ABORT: &str = "ABORT";
@@ -49,7 +50,10 @@ pub(super) fn mark_in(bytes: &[u8]) -> Option<usize> {
 
 /// Commands for a script or a transaction. Reads stand before writes of the same key, to show an eviction
 /// between them.
-fn commands(rng: &mut Rng, is_script: bool) -> Vec<String> {
+fn commands(rng: &mut Rng, is_script: bool, has_collections: bool) -> Vec<String> {
+    if has_collections && rng.chance(2, 3) {
+        return [collections::draw_commands(rng), collections::draw_commands(rng)].concat();
+    }
     let lines: &[&str] = match rng.below(12) {
         0..3 => &["GET hits", "INCR hits", "PTTL hits"],
         3..5 => &["SET hits 41 PX 600000", "INCR count"],
@@ -63,32 +67,35 @@ fn commands(rng: &mut Rng, is_script: bool) -> Vec<String> {
 }
 
 /// A read. Its keys outlive a run, so its reply depends on the log alone.
-pub(super) fn draw_read(rng: &mut Rng) -> Part {
-    match rng.below(3) {
+pub(super) fn draw_read(rng: &mut Rng, has_collections: bool) -> Part {
+    match rng.below(if has_collections { 6 } else { 3 }) {
         0 => Part::Script(vec!["GET hits".into(), "STRLEN long".into(), "GET count".into()]),
         1 => Part::Command("MGET count hits cache".into()),
-        _ => Part::Command("GET count".into()),
+        2 => Part::Command("GET count".into()),
+        3 => Part::Script(vec![collections::draw_read(rng), "GET count".into()]),
+        _ => Part::Command(collections::draw_read(rng)),
     }
 }
 
 impl Op {
-    pub(super) fn draw(rng: &mut Rng, number: usize) -> Self {
+    pub(super) fn draw(rng: &mut Rng, number: usize, has_collections: bool) -> Self {
         let mark = format!("{MARK}{number}#");
         let script = |rng: &mut Rng| {
             let mut lines = vec![format!("PUBLISH {CHANNEL} {mark}")];
-            lines.extend(commands(rng, true));
+            lines.extend(commands(rng, true, has_collections));
             lines.extend(rng.chance(1, 12).then(|| ABORT.into()));
             Part::Script(lines)
         };
         let command = |line| Self::Alone(Part::Command(line));
-        match rng.below(20) {
+        match rng.below(if has_collections { 24 } else { 20 }) {
             0..5 => command(format!("SET short {mark} PX {}", 1 << rng.below(8))),
             5 => command(format!("SET cache {mark} PX 3600000")),
             6 => command(format!("PUBLISH {CHANNEL} {mark}")),
             7..16 => Self::Alone(script(rng)),
+            20.. => command(collections::draw_write(rng, &mark)),
             _ => {
                 let mut parts = vec![Part::Command(format!("DEL {mark}"))];
-                parts.extend(commands(rng, false).into_iter().map(Part::Command));
+                parts.extend(commands(rng, false, has_collections).into_iter().map(Part::Command));
                 if rng.chance(2, 3) {
                     parts.insert(1 + rng.below(parts.len() as u64) as usize, script(rng));
                 }
