@@ -71,6 +71,7 @@ impl Operation for All {
     const OPCODE: u8 = 0xa6;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HGETALL";
+    const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Part);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _): Self::Arguments<'a>) -> u64 {
