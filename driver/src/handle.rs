@@ -22,6 +22,9 @@ use crate::clients;
 use crate::os::process;
 use crate::os::wakeup::Wakeup;
 
+/// How the store answers an operation above its level.
+const UNKNOWN_OPCODE: &[u8] = b"-ERR no command of this version has the opcode";
+
 /// Connections of calls have numbers from here on. Those of clients are far lower.
 const FIRST: u64 = 1 << 63;
 
@@ -105,17 +108,19 @@ impl Handle {
     pub fn call<A: AsRef<[u8]>>(&self, command: &[A]) -> Pending<Value> {
         let words: Vec<Bytes> = command.iter().map(|word| Bytes::copy_from_slice(word.as_ref())).collect();
         let draw = || process::random_u128().unwrap_or_default() as u64;
-        let packed = self.commands.parse(&words, draw);
+        let parse_at = |level| {
+            self.commands.parse_at(level, &words, draw).map(|call| match call {
+                kv::Call::Write(command) => Request::Write(command),
+                kv::Call::Read(query) => Request::Read(query),
+            })
+        };
         let (slot, pending) = pending(value);
-        match packed {
-            Ok(call) => {
-                let level =
-                    words.first().and_then(|name| self.commands.find(name)).map_or(0, |info| info.level());
-                let request = match call {
-                    kv::Call::Write(command) => Request::Write(command),
-                    kv::Call::Read(query) => Request::Read(query),
-                };
-                self.inbox.push(Order::Request { request, level, slot });
+        match parse_at(u64::MAX) {
+            Ok(request) => {
+                let name = words.first().map_or(&[][..], |name| name);
+                let level = self.commands.find(name).map_or(0, |info| info.level());
+                let old_form = self.commands.has_old_encoding(name).then(|| parse_at(0));
+                self.inbox.push(Order::Request { request, level, old_form, slot });
             }
             Err(error) => slot.fill(Answer::Impossible(error.to_string())),
         }
@@ -126,7 +131,7 @@ impl Handle {
     /// runs exactly once, or a change of the membership.
     pub fn request(&self, request: Request) -> Pending<Outcome> {
         let (slot, pending) = pending(outcome);
-        self.inbox.push(Order::Request { request, level: 0, slot });
+        self.inbox.push(Order::Request { request, level: 0, old_form: None, slot });
         pending
     }
 
@@ -298,6 +303,7 @@ enum Order {
     Request {
         request: Request,
         level: u64,
+        old_form: OldForm,
         slot: Sender,
     },
     Status(Sender),
@@ -347,10 +353,15 @@ pub(crate) struct Calls {
     again_at: Option<Micros>,
 }
 
+/// What is sent instead if the store does not know a command's opcode, or why nothing can be. The log decides
+/// that, because this node may lag behind the cluster's level.
+type OldForm = Option<Result<Request, kv::CommandError>>;
+
 struct Call {
     request: Request,
     /// The level that the cluster must have.
     level: u64,
+    old_form: OldForm,
     /// Until when it may be tried again.
     until: Micros,
     /// What has arrived of a long reply.
@@ -398,12 +409,12 @@ impl Calls {
         for order in orders {
             match order {
                 Order::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
-                Order::Request { request, level: needs, slot } => {
+                Order::Request { request, level: needs, old_form, slot } => {
                     let until = now.saturating_add(patience);
                     self.send(
                         now,
                         level,
-                        Call { request, level: needs, until, pieces: Vec::new(), slot },
+                        Call { request, level: needs, old_form, until, pieces: Vec::new(), slot },
                         events,
                     );
                 }
@@ -451,7 +462,16 @@ impl Calls {
         events.push(Event::ConnectionClosed { connection });
         let Some(call) = self.under_way.get_mut(&connection) else { return };
         let is_over = now.saturating_add(PAUSE) >= call.until;
-        if may_help(&call.request, &outcome) && !is_over && call.pieces.is_empty() {
+        let is_unknown = matches!(&outcome, Outcome::Reply(reply) if reply.starts_with(UNKNOWN_OPCODE));
+        let (has_old_form, outcome) = match call.old_form.take_if(|_| is_unknown) {
+            Some(Ok(request)) => {
+                call.request = request;
+                (true, outcome)
+            }
+            Some(Err(error)) => (false, Outcome::Reply(format!("-{error}\r\n").into())),
+            None => (false, outcome),
+        };
+        if has_old_form || (may_help(&call.request, &outcome) && !is_over && call.pieces.is_empty()) {
             // It was certainly not done.
             call.slot.otherwise = Answer::Gone;
             self.again.push(connection);
@@ -508,7 +528,8 @@ mod tests {
             let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
             let mut calls = Calls { inbox, next: FIRST, under_way, again: Vec::new(), again_at: None };
             let (slot, call) = pending(outcome);
-            let order = Order::Request { request: Request::Write("new".into()), level: 1, slot };
+            let order =
+                Order::Request { request: Request::Write("new".into()), level: 1, old_form: None, slot };
             calls.inbox.orders().waiting.push(order);
             let mut events = Vec::<Event<kv::KvStore>>::new();
             calls.take(0, 0, PAUSE, || unreachable!(), &mut events);
@@ -516,6 +537,36 @@ mod tests {
             calls.retry(PAUSE, level_later, &mut events);
             let is_refused = matches!(call.slot.state().answer, Some(Answer::Impossible(_)));
             assert_eq!((events.len() as u64, is_refused), (level_later, level_later == 0));
+        }
+    }
+
+    #[test]
+    fn flushdb_is_sent_as_flushall_only_to_a_store_that_has_one_database() {
+        for level in [0, 1] {
+            let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
+            let mut calls = Calls { inbox, next: FIRST, under_way, again: Vec::new(), again_at: None };
+            let (mut store, mut events) = (kv::KvStore::empty(1), Vec::<Event<kv::KvStore>>::new());
+            store.raised(level);
+            let words = [Bytes::from("FLUSHDB")];
+            let form = |level| match Commands::KEY_VALUE.parse_at(level, &words, || 0) {
+                Ok(kv::Call::Write(command)) => Request::Write(command),
+                other => panic!("{other:?}"),
+            };
+            let (slot, call) = pending(value);
+            let order = Order::Request { request: form(1), level: 0, old_form: Some(Ok(form(0))), slot };
+            calls.inbox.orders().waiting.push(order);
+            // This node believes in level 0 either way.
+            calls.take(0, 0, 10 * PAUSE, || unreachable!(), &mut events);
+            let mut sent = Vec::new();
+            while let Some(Event::Request { id, request: Request::Write(command), .. }) = events.pop() {
+                let mut reply = Vec::new();
+                store.apply(quorate::replica::Context::at(1, 1), &command, &mut reply);
+                sent.extend(kv::words(&command));
+                calls.answer(0, id, Outcome::Reply(reply.into()), &mut events);
+                calls.retry(PAUSE, 0, &mut events);
+            }
+            assert_eq!(sent, ["FLUSHDB", "FLUSHALL"][..2 - level as usize]);
+            assert!(call.wait().is_ok());
         }
     }
 }

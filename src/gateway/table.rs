@@ -159,10 +159,39 @@ impl Commands {
     ///
     /// There is no such command, or it does not accept these arguments.
     pub fn parse(&self, arguments: &[Bytes], draw: impl FnOnce() -> u64) -> Result<Call, CommandError> {
+        self.parse_by(arguments, draw, |info| info.encode_oldest(arguments))
+    }
+
+    /// Like [`parse`](Self::parse), for a cluster at this [level](StateMachine::LEVEL). FLUSHDB and COPY with
+    /// DB have another encoding from level 1 on.
+    ///
+    /// # Errors
+    ///
+    /// As `parse`, or the command needs a higher level.
+    pub fn parse_at(
+        &self,
+        level: u64,
+        arguments: &[Bytes],
+        draw: impl FnOnce() -> u64,
+    ) -> Result<Call, CommandError> {
+        self.parse_by(arguments, draw, |info| info.encode(arguments, level, &mut BytesMut::new()))
+    }
+
+    /// Whether the command with this name may have another encoding at level 0 than at higher ones.
+    pub fn has_old_encoding(&self, name: &[u8]) -> bool {
+        self.find(name).is_some_and(|info| info.old_pack.is_some())
+    }
+
+    fn parse_by(
+        &self,
+        arguments: &[Bytes],
+        draw: impl FnOnce() -> u64,
+        encode: impl FnOnce(&CommandInfo) -> Result<Call, CommandError>,
+    ) -> Result<Call, CommandError> {
         let Some(Row::Data(info)) = self.resolve(arguments) else {
             return Err(CommandError::unknown(arguments));
         };
-        let call = info.encode_oldest(arguments)?;
+        let call = encode(info)?;
         Ok(if info.needs == Needs::RandomNumber { call.drawing(draw) } else { call })
     }
 }
