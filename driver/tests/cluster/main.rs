@@ -6,6 +6,7 @@ mod bench;
 mod cli;
 mod clocks;
 mod commands;
+mod databases;
 mod faults;
 mod long_replies;
 mod membership;
