@@ -322,8 +322,9 @@ mod tests {
             let own = examples().filter(|(of, ..)| of.name == info.name);
             let writes = own.map(|(.., call)| matches!(call, Call::Write(_))).max();
             let writes = writes.unwrap_or_else(|| panic!("{} has no example in its family", info.name));
-            assert_eq!(writes, info.flags.contains(&"write"), "{}", info.name);
-            assert_eq!(!writes, info.flags.contains(&"readonly"), "{}", info.name);
+            // A container has the flags in its subcommands.
+            let has = |flag| [info].into_iter().chain(info.subcommands).any(|row| row.flags.contains(&flag));
+            assert_eq!((has("write"), has("readonly")), (writes, !writes), "{}", info.name);
             assert!(!info.summary.is_empty(), "{}", info.name);
         }
     }
