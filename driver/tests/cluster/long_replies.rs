@@ -10,7 +10,7 @@ use quorate_driver::Server;
 use crate::support::{Alone, Cluster, PATIENCE, ask, at, places};
 
 fn element(number: usize) -> String {
-    format!("{number:01000}")
+    format!("{number:010}").repeat(100)
 }
 
 /// A command with these elements after its key.
