@@ -316,7 +316,8 @@ impl<S: StateMachine> Replica<S> {
         self.raft.set_thrifty(is_thrifty);
     }
 
-    /// From now on a read may end with [`Action::LongReply`]: see [`StateMachine::query_in_pieces`].
+    /// From now on a read may end with [`Action::LongReply`]: see [`StateMachine::query_in_pieces`]. Replies
+    /// that are written at once then count as [work](Config::step_work), by their length.
     pub fn reply_in_pieces(&mut self) {
         self.replies_in_pieces = true;
     }

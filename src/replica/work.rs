@@ -14,6 +14,9 @@ const AHEAD: usize = 32;
 /// A thrifty follower postpones a run of this many bytes. Shorter runs are not worth another step.
 const LONG_RUN: usize = 32 << 10;
 
+/// The nanoseconds for writing a byte of a reply that consists of many short elements.
+const WORK_OF_BYTE: u64 = 2;
+
 impl<S: StateMachine> Replica<S> {
     /// Applies committed entries within this step's work limit, and answers their requests.
     pub(super) fn apply_backlog(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
@@ -59,6 +62,7 @@ impl<S: StateMachine> Replica<S> {
         self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
         let start = self.replies.mark();
         let effect = self.machine.apply(entry, self.replies.space())?;
+        self.done.applying = self.done.applying.saturating_add(self.work_of_reply(start));
         if self.machine.has_subscribers {
             self.scripts
                 .messages
@@ -70,6 +74,17 @@ impl<S: StateMachine> Replica<S> {
         }
         self.resolve(entry.id, start, effect, out);
         Ok(())
+    }
+
+    /// The work of the reply that was appended from `start` on. A machine may not know a reply's length
+    /// before it has written it. Only an embedder that takes pieces has asked for this bound.
+    #[inline]
+    fn work_of_reply(&self, start: usize) -> u64 {
+        if self.replies_in_pieces {
+            self.replies.mark().saturating_sub(start) as u64 * WORK_OF_BYTE
+        } else {
+            0
+        }
     }
 
     /// Passes the core the offset of Unix time that the applied log has set.
@@ -171,6 +186,7 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
         }
+        self.done.reading = self.done.reading.saturating_add(self.work_of_reply(start));
         let bytes = self.replies.mark().saturating_sub(start);
         self.done.read_bytes = self.done.read_bytes.saturating_add(bytes);
         self.replies.written(tag, start, out);

@@ -116,6 +116,32 @@ fn a_step_answers_queries_as_far_as_its_work_goes_whether_of_a_round_or_local() 
 }
 
 #[test]
+fn with_pieces_the_bytes_of_replies_are_work_and_a_view_keeps_its_place() {
+    let mut replica = sparing();
+    replica.reply_in_pieces();
+    perform(&mut replica, apply((1..=7).map(|index| entry(1, index, b"a"))));
+    assert_eq!(replica.state().items().len(), 5, "each reply has one byte");
+    step(&mut replica, vec![Event::Wake]);
+    let request = |(tag, query): (Tag, &'static str)| Event::Request {
+        tag,
+        client: 1,
+        deadline: 9_000_000,
+        request: Request::ReadLocal(query.into()),
+    };
+    let mut answered = |events| {
+        let tags = step(&mut replica, events).into_iter().filter_map(|action| match action {
+            Action::Reply { tag, .. } => Some((tag, false)),
+            Action::LongReply { tag, .. } => Some((tag, true)),
+            _ => None,
+        });
+        tags.collect::<Vec<_>>()
+    };
+    let reads = (1..).zip(["size", "long", "all", "size"]).map(request).collect();
+    assert_eq!(answered(reads), [(1, false), (2, true), (3, false)]);
+    assert_eq!(answered(vec![Event::Wake]), [(4, false)]);
+}
+
+#[test]
 fn a_snapshot_takes_the_place_of_what_is_left() {
     let mut replica = sparing();
     appended(&mut replica, 1, 3, 1);
