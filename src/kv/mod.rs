@@ -65,6 +65,7 @@ mod pipeline;
 mod prefix;
 mod reply;
 pub(crate) mod scripted;
+mod selection;
 mod sets;
 mod sorted_sets;
 mod store;
@@ -88,8 +89,9 @@ pub(crate) use pipeline::pipelined;
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;
+pub use selection::parse_in;
 pub(crate) use store::{Classes, Sha, sha_of};
-pub use store::{Item, KvRestorer, KvStore, KvView, Scanner};
+pub use store::{Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredElement, StoredKey};
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::limit_reply;
 #[cfg(feature = "sim")]

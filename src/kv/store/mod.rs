@@ -38,7 +38,7 @@ pub(crate) use events::Classes;
 use events::Events;
 pub(super) use hasher::{KeyHasher, Placed};
 pub(super) use removal::Garbage;
-pub use snapshot::{Item, KvRestorer, KvView, Scanner};
+pub use snapshot::{Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredElement, StoredKey};
 pub(crate) use sources::{Sha, Sources, sha_of};
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;

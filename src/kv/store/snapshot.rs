@@ -20,7 +20,7 @@ mod scanner;
 mod view;
 
 pub use restorer::KvRestorer;
-pub use scanner::{Item, Scanner};
+pub use scanner::{Item, KeyScanner, KeyType, Scanner, StoredElement, StoredKey};
 pub use view::KvView;
 
 /// The versions of the format. A store writes the lowest one that holds its state.
