@@ -1,0 +1,200 @@
+//! A collection of a dump, and the commands of bounded size that build it.
+
+use std::iter;
+
+use quorate::kv::MAX_VALUE;
+use quorate::time::Millis;
+
+/// The most elements of one piece, and its most bytes unless it has only one element.
+const PIECE_ELEMENTS: usize = 4096;
+const PIECE_BYTES: usize = 512 << 10;
+
+/// A field and its value travel in one request, which has at most 16 MiB.
+const MAX_ELEMENT: usize = 15 << 20;
+
+/// The last deadline that HPEXPIREAT takes.
+const LAST_DEADLINE: Millis = (1 << 46) - 1;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    List,
+    Set,
+    SortedSet,
+    Hash,
+}
+
+impl Kind {
+    pub(crate) const fn plural(self) -> &'static str {
+        match self {
+            Self::List => "lists",
+            Self::Set => "sets",
+            Self::SortedSet => "sorted sets",
+            Self::Hash => "hashes",
+        }
+    }
+}
+
+/// An element of a list, a member or a field. The parts that its type lacks are empty or 0.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub(crate) struct Element<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) value: &'a [u8],
+    pub(crate) score: f64,
+    pub(crate) expires_at: Option<Millis>,
+}
+
+impl<'a> Element<'a> {
+    pub(crate) fn named(name: &'a [u8]) -> Self {
+        Self { name, ..Self::default() }
+    }
+}
+
+/// Elements in the order of the dump. Each takes 16 bytes besides its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Collection {
+    pub(crate) kind: Kind,
+    bytes: Vec<u8>,
+    /// The lengths of name and value, and the bits of the score or the deadline. 0 is no deadline.
+    heads: Vec<(u32, u32, u64)>,
+    /// Why it cannot be imported, in the plural.
+    pub(crate) flaw: Option<&'static str>,
+}
+
+impl Collection {
+    pub(crate) const fn new(kind: Kind) -> Self {
+        Self { kind, bytes: Vec::new(), heads: Vec::new(), flaw: None }
+    }
+
+    pub(crate) fn push(&mut self, Element { name, value, score, expires_at }: Element<'_>) {
+        if name.len().max(value.len()) > MAX_VALUE || name.len() + value.len() > MAX_ELEMENT {
+            self.flaw = Some("collections with an element longer than 8 MiB");
+        } else if expires_at > Some(LAST_DEADLINE) {
+            self.flaw = Some("hashes with a field that expires after the year 4199");
+        }
+        if let (Ok(name_len), Ok(value_len)) = (name.len().try_into(), value.len().try_into()) {
+            self.bytes.extend_from_slice(name);
+            self.bytes.extend_from_slice(value);
+            self.heads.push((name_len, value_len, expires_at.map_or(score.to_bits(), |at| at.max(1))));
+        }
+    }
+
+    pub(crate) const fn len(&self) -> usize {
+        self.heads.len()
+    }
+
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.heads.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Element<'_>> {
+        let mut rest = &self.bytes[..];
+        self.heads.iter().map(move |&(name_len, value_len, number)| {
+            let mut take = |len| rest.split_off(..len as usize).unwrap_or_default();
+            let element = Element { name: take(name_len), value: take(value_len), ..Element::default() };
+            match self.kind {
+                Kind::List | Kind::Set => element,
+                Kind::SortedSet => Element { score: f64::from_bits(number), ..element },
+                Kind::Hash => Element { expires_at: Some(number).filter(|at| *at != 0), ..element },
+            }
+        })
+    }
+
+    /// The elements that have not expired at `now`.
+    pub(crate) fn alive(&self, now: Millis) -> impl Iterator<Item = Element<'_>> {
+        self.iter().filter(move |element| element.expires_at.is_none_or(|at| at > now))
+    }
+
+    /// What they count for `maxmemory`, at least. Scores, indexes and the nodes of a tree add to it.
+    pub(crate) fn counted(&self, now: Millis) -> u64 {
+        self.alive(now).map(|element| (1 + element.name.len() + element.value.len()) as u64).sum()
+    }
+
+    /// The same elements, in pieces that each fit one transaction.
+    pub(crate) fn pieces(&self, now: Millis) -> impl Iterator<Item = Piece<'_>> {
+        let mut rest = self.alive(now).peekable();
+        iter::from_fn(move || {
+            let size = |element: &Element<'_>| element.name.len() + element.value.len();
+            let first = rest.next()?;
+            let mut bytes = size(&first);
+            let more = iter::from_fn(|| {
+                rest.next_if(|next| {
+                    bytes += size(next);
+                    bytes <= PIECE_BYTES
+                })
+            });
+            Some(Piece {
+                kind: self.kind,
+                elements: iter::once(first).chain(more).take(PIECE_ELEMENTS).collect(),
+            })
+        })
+    }
+}
+
+/// Consecutive elements of a collection.
+pub(crate) struct Piece<'a> {
+    kind: Kind,
+    elements: Vec<Element<'a>>,
+}
+
+impl Piece<'_> {
+    /// Shows the commands that add the elements to `key`.
+    pub(crate) fn commands(&self, key: &[u8], run: &mut dyn FnMut(&[&[u8]])) {
+        let scores: Vec<_>;
+        let all = self.elements.iter();
+        let mut words = vec![&[][..], key];
+        words[0] = match self.kind {
+            Kind::List | Kind::Set => {
+                words.extend(all.map(|it| it.name));
+                if self.kind == Kind::List { b"RPUSH" } else { b"SADD" }
+            }
+            Kind::SortedSet => {
+                scores = all.clone().map(|it| format!("{:?}", it.score)).collect();
+                words.extend(all.zip(&scores).flat_map(|(it, score)| [score.as_bytes(), it.name]));
+                b"ZADD"
+            }
+            Kind::Hash => {
+                words.extend(all.flat_map(|it| [it.name, it.value]));
+                b"HSET"
+            }
+        };
+        run(&words);
+        for alike in self.elements.chunk_by(|a, b| a.expires_at == b.expires_at) {
+            if let Some(at) = alike[0].expires_at {
+                let (at, count) = (at.to_string(), alike.len().to_string());
+                let mut words = vec![b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", count.as_bytes()];
+                words.extend(alike.iter().map(|it| it.name));
+                run(&words);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_are_bounded_and_keep_the_order() {
+        let (mut list, long) = (Collection::new(Kind::List), vec![0; PIECE_BYTES]);
+        (0..=PIECE_ELEMENTS).for_each(|n| list.push(Element::named(&n.to_le_bytes())));
+        [&long[..], b"a", b"b"].into_iter().for_each(|name| list.push(Element::named(name)));
+        let lens: Vec<_> = list.pieces(0).map(|piece| piece.elements.len()).collect();
+        assert_eq!(lens, [PIECE_ELEMENTS, 1, 1, 2]);
+        assert!(list.pieces(0).flat_map(|piece| piece.elements).eq(list.iter()));
+    }
+
+    #[test]
+    fn fields_get_their_deadlines_and_expired_ones_stay_out() {
+        let mut hash = Collection::new(Kind::Hash);
+        for (name, expires_at) in [(b"a", Some(9)), (b"b", Some(5)), (b"c", Some(9)), (b"d", None)] {
+            hash.push(Element { value: b"v", expires_at, ..Element::named(name) });
+        }
+        let mut lines = Vec::new();
+        let mut note = |words: &[&[u8]]| lines.push(String::from_utf8(words.join(&b' ')).unwrap());
+        hash.pieces(5).for_each(|piece| piece.commands(b"k", &mut note));
+        assert_eq!(lines, ["HSET k a v c v d v", "HPEXPIREAT k 9 FIELDS 2 a c"]);
+        assert_eq!(hash.flaw, None);
+        hash.push(Element { expires_at: Some(LAST_DEADLINE + 1), ..Element::default() });
+        assert!(hash.flaw.is_some());
+    }
+}
