@@ -1,0 +1,106 @@
+//! The numbers and texts that an RDB file is made of, and its checksum.
+
+use std::io::{self, ErrorKind, Read};
+
+use crc::{CRC_64_REDIS, Crc, Digest, Table};
+
+pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
+pub(super) struct Reader<'a> {
+    from: &'a mut dyn Read,
+    crc: Digest<'static, u64, Table<16>>,
+    pub(super) offset: u64,
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(from: &'a mut dyn Read) -> Self {
+        Self { from, crc: CRC.digest(), offset: 0 }
+    }
+
+    /// 0 stands for `rdbchecksum no`.
+    pub(super) fn checksum(&mut self) -> io::Result<()> {
+        let expected = [self.crc.clone().finalize(), 0];
+        let is_right = expected.contains(&u64::from_le_bytes(self.array()?));
+        if is_right { Ok(()) } else { Err(io::Error::other("is damaged: its checksum is wrong")) }
+    }
+
+    pub(super) fn text(&mut self) -> io::Result<Vec<u8>> {
+        let integer = match self.array::<1>()?[0] {
+            0xc0 => i8::from_le_bytes(self.array()?).into(),
+            0xc1 => i16::from_le_bytes(self.array()?).into(),
+            0xc2 => i32::from_le_bytes(self.array()?),
+            0xc3 => {
+                let (packed, len) = (self.number()?, self.number()?);
+                return unpack(&self.bytes(packed)?, len)
+                    .ok_or_else(|| self.damaged("a compressed value is wrong"));
+            }
+            first => return self.number_after(first).and_then(|len| self.bytes(len)),
+        };
+        Ok(integer.to_string().into())
+    }
+
+    pub(super) fn number(&mut self) -> io::Result<u64> {
+        self.array().and_then(|[first]| self.number_after(first))
+    }
+
+    fn number_after(&mut self, first: u8) -> io::Result<u64> {
+        match first {
+            0..0x40 => Ok(first.into()),
+            0x40..0x80 => self.array().map(|[low]| u16::from_be_bytes([first & 0x3f, low]).into()),
+            0x80 => self.array().map(|bytes| u32::from_be_bytes(bytes).into()),
+            0x81 => self.array().map(u64::from_be_bytes),
+            _ => Err(self.damaged("a length is wrong")),
+        }
+    }
+
+    /// Memory grows with what is really there, whatever `len` claims.
+    pub(super) fn bytes(&mut self, len: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        while (bytes.len() as u64) < len {
+            let start = bytes.len();
+            bytes.resize(len.min(start as u64 + (64 << 10)) as usize, 0);
+            self.fill(&mut bytes[start..])?;
+        }
+        Ok(bytes)
+    }
+
+    pub(super) fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    fn fill(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+        self.from.read_exact(bytes).map_err(|error| match error.kind() {
+            ErrorKind::UnexpectedEof => {
+                io::Error::other(format!("is cut short or damaged after byte {}", self.offset))
+            }
+            _ => error,
+        })?;
+        self.crc.update(bytes);
+        self.offset += bytes.len() as u64;
+        Ok(())
+    }
+
+    pub(super) fn damaged(&self, why: &str) -> io::Error {
+        io::Error::other(format!("is damaged before byte {}: {why}", self.offset))
+    }
+}
+
+/// Decompresses LZF: runs of literal bytes, and references to earlier output.
+fn unpack(mut packed: &[u8], len: u64) -> Option<Vec<u8>> {
+    let mut out = Vec::new();
+    while let Some(&control) = packed.split_off_first().filter(|_| out.len() as u64 <= len) {
+        let (mut count, low) = (usize::from(control >> 5), usize::from(control & 31));
+        if count == 0 {
+            out.extend_from_slice(packed.split_off(..=low)?);
+            continue;
+        }
+        if count == 7 {
+            count += usize::from(*packed.split_off_first()?);
+        }
+        let start = out.len().checked_sub((low << 8) + usize::from(*packed.split_off_first()?) + 1)?;
+        // A reference may overlap what it writes.
+        (start..start + count + 2).for_each(|at| out.push(out[at]));
+    }
+    (out.len() as u64 == len).then_some(out)
+}

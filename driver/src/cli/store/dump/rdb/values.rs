@@ -1,0 +1,164 @@
+//! The encodings of strings and collections.
+
+use std::io;
+
+use quorate::time::Millis;
+
+use super::Dialect;
+use super::foreign::{self, Part};
+use super::input::Reader;
+use super::packed::{self, Packing};
+use crate::cli::store::dump::{Collection, Element, Kind, Value};
+
+/// The types that an export has. All others are compact forms of these.
+pub(super) const STRING: u8 = 0;
+pub(super) const LIST: u8 = 1;
+pub(super) const SET: u8 = 2;
+pub(super) const SORTED_SET: u8 = 3;
+pub(super) const HASH: u8 = 4;
+pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
+pub(super) const REDIS_EXPIRING_HASH: u8 = 24;
+
+/// In place of the length of a score's text.
+const NOT_A_NUMBER: u8 = 253;
+pub(super) const INFINITY: u8 = 254;
+pub(super) const MINUS_INFINITY: u8 = 255;
+
+/// How the value of a type is laid out.
+#[derive(Clone, Copy)]
+pub(super) enum Layout {
+    String,
+    Collection(Kind, Form),
+    Foreign(&'static str, &'static [Part]),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    /// A count, and so many elements. A score is text.
+    Plain,
+    /// The same with scores of eight bytes.
+    BinaryScores,
+    /// The same with a deadline behind each value, or -1.
+    DeadlinesBehind,
+    /// The same with a number before each field: 0, or its deadline. After a base of eight bytes, it is
+    /// 1 more than the distance from that.
+    DeadlinesBefore { has_base: bool },
+    /// One text with all elements.
+    Packed(Packing),
+    /// A listpack with a deadline or 0 behind each value. The base is not needed to read it.
+    PackedDeadlines { has_base: bool },
+    /// A count, and so many ziplists.
+    Ziplists,
+    /// A count, and so many nodes: a listpack, or one long element.
+    Nodes,
+}
+
+impl Reader<'_> {
+    pub(super) fn layout(&self, code: u8, dialect: Dialect, version: u32) -> io::Result<Layout> {
+        use Form::{DeadlinesBefore, Packed, PackedDeadlines, Plain};
+        use Kind::{Hash, List, Set, SortedSet};
+        let unknown = || {
+            let at = self.offset;
+            io::Error::other(format!(
+                "is damaged, or too new (RDB {version}): type {code} at byte {at} is unknown"
+            ))
+        };
+        let (kind, form) = match code {
+            STRING => return Ok(Layout::String),
+            LIST => (List, Plain),
+            SET => (Set, Plain),
+            SORTED_SET => (SortedSet, Plain),
+            HASH => (Hash, Plain),
+            5 => (SortedSet, Form::BinaryScores),
+            9 => (Hash, Packed(Packing::Zipmap)),
+            10 => (List, Packed(Packing::Ziplist)),
+            11 => (Set, Packed(Packing::Intset)),
+            12 => (SortedSet, Packed(Packing::Ziplist)),
+            13 => (Hash, Packed(Packing::Ziplist)),
+            14 => (List, Form::Ziplists),
+            16 => (Hash, Packed(Packing::Listpack)),
+            17 => (SortedSet, Packed(Packing::Listpack)),
+            18 => (List, Form::Nodes),
+            20 => (Set, Packed(Packing::Listpack)),
+            VALKEY_EXPIRING_HASH if dialect == Dialect::Valkey => (Hash, Form::DeadlinesBehind),
+            23..super::KEY_META if dialect == Dialect::Valkey => return Err(unknown()),
+            // 22 and 23 are from the release candidates of Redis 7.4.
+            22 | REDIS_EXPIRING_HASH => (Hash, DeadlinesBefore { has_base: code == REDIS_EXPIRING_HASH }),
+            23 | 25 => (Hash, PackedDeadlines { has_base: code == 25 }),
+            _ => {
+                let (name, parts) = foreign::layout(code).ok_or_else(unknown)?;
+                return Ok(Layout::Foreign(name, parts));
+            }
+        };
+        Ok(Layout::Collection(kind, form))
+    }
+
+    /// Reads a value, and shows it. Like Redis, it skips a collection without elements.
+    pub(super) fn value(&mut self, layout: Layout, visit: &mut dyn FnMut(Value<'_>)) -> io::Result<()> {
+        match layout {
+            Layout::String => visit(Value::String(&self.text()?)),
+            Layout::Foreign(name, parts) => self.pass(parts).map(|()| visit(Value::Other(name)))?,
+            Layout::Collection(kind, form) => {
+                let mut all = Collection::new(kind);
+                self.elements(form, &mut all)?;
+                if !all.is_empty() {
+                    visit(Value::Collection(&all));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn elements(&mut self, form: Form, all: &mut Collection) -> io::Result<()> {
+        let base = match form {
+            Form::DeadlinesBefore { has_base: true } | Form::PackedDeadlines { has_base: true } => {
+                u64::from_le_bytes(self.array()?).saturating_sub(1)
+            }
+            _ => 0,
+        };
+        match form {
+            Form::Packed(packing) => self.packed(packing, false, all),
+            Form::PackedDeadlines { .. } => self.packed(Packing::Listpack, true, all),
+            Form::Ziplists => (0..self.number()?).try_for_each(|_| self.packed(Packing::Ziplist, false, all)),
+            Form::Nodes => (0..self.number()?).try_for_each(|_| match self.number()? {
+                1 => self.element(Form::Plain, 0, all),
+                2 => self.packed(Packing::Listpack, false, all),
+                _ => Err(self.damaged("a list's node has no type")),
+            }),
+            Form::Plain | Form::BinaryScores | Form::DeadlinesBehind | Form::DeadlinesBefore { .. } => {
+                (0..self.number()?).try_for_each(|_| self.element(form, base, all))
+            }
+        }
+    }
+
+    fn element(&mut self, form: Form, base: Millis, all: &mut Collection) -> io::Result<()> {
+        let before = if matches!(form, Form::DeadlinesBefore { .. }) { self.number()? } else { 0 };
+        let name = self.text()?;
+        let value = if all.kind == Kind::Hash { self.text()? } else { Vec::new() };
+        let score = if all.kind == Kind::SortedSet { self.score(form)? } else { 0.0 };
+        let expires_at = match form {
+            Form::DeadlinesBehind => i64::from_le_bytes(self.array()?).try_into().ok(),
+            _ => (before != 0).then(|| base.saturating_add(before)),
+        };
+        all.push(Element { name: &name, value: &value, score, expires_at });
+        Ok(())
+    }
+
+    fn score(&mut self, form: Form) -> io::Result<f64> {
+        let score = match form {
+            Form::BinaryScores => Some(f64::from_le_bytes(self.array()?)).filter(|score| !score.is_nan()),
+            _ => match self.array()? {
+                [NOT_A_NUMBER] => None,
+                [INFINITY] => Some(f64::INFINITY),
+                [MINUS_INFINITY] => Some(f64::NEG_INFINITY),
+                [len] => packed::score(&self.bytes(len.into())?),
+            },
+        };
+        score.ok_or_else(|| self.damaged("a score is not a number"))
+    }
+
+    fn packed(&mut self, packing: Packing, has_deadlines: bool, all: &mut Collection) -> io::Result<()> {
+        packed::read(packing, &self.text()?, has_deadlines, all)
+            .ok_or_else(|| self.damaged("the elements of a collection are wrong"))
+    }
+}
