@@ -1,0 +1,238 @@
+//! Runs the commands of an AOF on stores in memory.
+//!
+//! A key that Quorate cannot keep gets a *marker*, a special string, so that DEL, RENAME and EXPIRE find it.
+//! So does a collection whose command fails here, such as a union above the limit. Every later command
+//! that reads a marker as a collection fails too, so no wrong result passes for a right one. The elements
+//! behind a marker are not followed, so a key that was emptied still counts.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate::kv::{self, Call, CommandInfo, Group, KvStore};
+use quorate::replica::{Context, StateMachine};
+use quorate::time::Millis;
+
+use crate::cli::store::dump::{self, DATABASES, Entry, Value, Visit, rdb};
+
+/// Begins a marker. What the key is follows, in the plural.
+const MARKER: &[u8] = b"\xff\x00\x9c\x51 not a string \xe3\x07";
+
+const UNKNOWN: &str = "collections that only an RDB can bring, as their commands cannot be replayed";
+
+/// Commands of other types that create a key: the type, and the position of the key.
+const CREATING: [(&str, usize, &str); 3] =
+    [("streams", 1, "xadd"), ("streams", 2, "xgroup"), ("arrays", 1, "arset armset arinsert arring")];
+
+/// Commands that neither create a key nor change one that Quorate can keep. PFCOUNT only fills a cache.
+const HARMLESS: &str = "xack xackdel xcfgset xclaim xdel xdelex xidmprecord xnack xsetid xtrim \
+    ardel ardelrange arseek pfcount ping publish spublish script";
+
+/// Commands for collections that Quorate lacks, or whose result would be drawn anew. Servers write SPOP as
+/// SREM, GEOADD as ZADD, and a blocking pop as a plain one.
+const UNREPEATABLE: &str = "spop geoadd georadius georadiusbymember geosearchstore";
+
+/// While commands run, it is 1970: as in Redis, nothing expires before all have.
+const THEN: Context = Context::at(1, 0);
+
+type Done<T = ()> = Result<T, String>;
+
+/// The databases after all commands.
+#[derive(Default)]
+pub(crate) struct Replay {
+    /// A store for each sixteen databases.
+    stores: BTreeMap<u64, KvStore>,
+    pub(super) selected: u64,
+    has_markers: bool,
+    pub(super) in_transaction: bool,
+}
+
+impl Replay {
+    /// Dates stay as they are, and lifetimes begin now.
+    pub(super) fn at(mut self, now: Millis) -> Self {
+        for store in self.stores.values_mut() {
+            store.correct_unix_time(now.cast_signed());
+        }
+        self
+    }
+
+    pub(crate) fn each(&self, visit: Visit<'_>) {
+        for (n, store) in &self.stores {
+            for key in store.stored_keys() {
+                let marked = key.string().and_then(|it| str::from_utf8(it.strip_prefix(MARKER)?).ok());
+                dump::show(key, &mut |entry| {
+                    let value = marked.map_or(entry.value, Value::Other);
+                    visit(Entry { db: n * DATABASES + entry.db, value, ..entry });
+                });
+            }
+        }
+    }
+
+    pub(super) fn insert(&mut self, Entry { db, key, expires_at, value }: Entry<'_>) -> Done {
+        self.selected = db;
+        match value {
+            Value::String(value) => drop(self.call(&[b"SET", key, value])?),
+            Value::Other(kind) => self.mark(key, kind, false)?,
+            Value::Collection(all) => {
+                let mut is_whole = all.flaw.is_none() && self.call(&[b"DEL", key]).is_ok();
+                for piece in all.pieces(0) {
+                    piece.commands(key, &mut |words| is_whole = is_whole && self.call(words).is_ok());
+                }
+                if !is_whole {
+                    self.mark(key, all.flaw.unwrap_or(UNKNOWN), false)?;
+                }
+            }
+        }
+        expires_at.map_or(Ok(()), |at| self.call(&[b"PEXPIREAT", key, at.to_string().as_bytes()]).map(drop))
+    }
+
+    /// Runs a command. `name` is its first word in lower case.
+    pub(super) fn run(&mut self, name: &str, words: &[Bytes]) -> Done {
+        let is_among = |names: &str| names.split(' ').any(|known| known == name);
+        match (name, CommandInfo::find(name.as_bytes())) {
+            ("select", _) => self.selected = number(argument(words, 1)?).ok_or("it names no database")?,
+            ("multi" | "exec", _) => self.in_transaction = name == "multi",
+            ("flushall", _) => self.stores.clear(),
+            ("function", _) => self.mark(b"FUNCTION \xff", "function libraries", false)?,
+            ("restore" | "restore-asking", _) => self.restore(words)?,
+            ("swapdb", _) => {
+                let selected = std::mem::take(&mut self.selected);
+                self.apply(words)?;
+                self.selected = selected;
+            }
+            _ if is_among(HARMLESS) => {}
+            _ if is_among(UNREPEATABLE) => self.give_up(name, words)?,
+            (_, Some(info)) if is_for_collections(info) => {
+                // SORT takes a marker that one of its patterns names for a value.
+                let is_misled =
+                    name == "sort" && self.has_markers && words.iter().any(|it| it.contains(&b'*'));
+                if is_misled || self.apply(words).is_err() {
+                    self.give_up(name, words)?;
+                }
+            }
+            (_, Some(info)) => {
+                let target = target(name, words);
+                if target.is_some() && self.selected >= DATABASES {
+                    return Err("Quorate has 16 databases".into());
+                }
+                if self.has_markers {
+                    self.unmark(info, words, target)?;
+                }
+                self.apply(words)?;
+            }
+            _ => {
+                let (kind, at, _) =
+                    CREATING.iter().find(|(.., names)| is_among(names)).ok_or("Quorate does not have it")?;
+                self.mark(argument(words, *at)?, kind, true)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// `RESTORE key ttl payload [REPLACE] [ABSTTL] …`
+    fn restore(&mut self, words: &[Bytes]) -> Done {
+        let (key, ttl, payload) = (argument(words, 1)?, argument(words, 2)?, argument(words, 3)?);
+        let (db, mut done) = (self.selected, Ok(()));
+        rdb::read_payload(payload, &mut |value| {
+            done = self.insert(Entry { db, key, expires_at: None, value })
+        })
+        .map_err(|why| format!("its value {why}"))?;
+        if ttl != "0" {
+            let name = if has_option(words, 4, "absttl") { "PEXPIREAT" } else { "PEXPIRE" };
+            self.call(&[name.as_bytes(), key, ttl])?;
+        }
+        done
+    }
+
+    /// Marks the keys that a command for collections writes. They lose their deadlines: the real key may be
+    /// emptied and made again, and must not pass for expired.
+    fn give_up(&mut self, name: &str, words: &[Bytes]) -> Done {
+        let is_store =
+            |word: &Bytes| word.eq_ignore_ascii_case(b"store") || word.eq_ignore_ascii_case(b"storedist");
+        let keys = match CommandInfo::find(name.as_bytes()) {
+            _ if name == "sort" || name.starts_with("georadius") => {
+                words.windows(2).skip(2).filter(|pair| is_store(&pair[0])).map(|pair| &pair[1]).collect()
+            }
+            Some(info) if !name.ends_with("store") => info.keys.among(words).collect(),
+            _ => vec![argument(words, 1)?],
+        };
+        if keys.is_empty() {
+            return Err("it names no key to write".into());
+        }
+        keys.into_iter().try_for_each(|key| self.mark(key, UNKNOWN, false))
+    }
+
+    fn mark(&mut self, key: &[u8], kind: &str, keeps_deadline: bool) -> Done {
+        self.has_markers = true;
+        let words = [b"SET", key, &[MARKER, kind.as_bytes()].concat(), b"KEEPTTL"];
+        self.call(&words[..3 + usize::from(keeps_deadline)]).map(drop)
+    }
+
+    /// Only commands that succeeded are in the file. So if one needs a string or a free key where a marker
+    /// is, that key was emptied.
+    fn unmark(&mut self, info: &CommandInfo, words: &[Bytes], target: Option<u64>) -> Done {
+        let spared = match (info.name, info.group) {
+            // These replace any type, and may keep its deadline.
+            ("set", _) if !has_option(words, 3, "nx") => return Ok(()),
+            ("copy" | "renamenx", _) => 1,
+            ("move", _) | (_, Group::String | Group::Bitmap) => 0,
+            _ => return Ok(()),
+        };
+        let selected = self.selected;
+        self.selected = target.unwrap_or(selected);
+        for key in info.keys.among(words).skip(spared) {
+            let start = self.call(&[b"GETRANGE", key, b"0", (MARKER.len() - 1).to_string().as_bytes()]);
+            if start.is_ok_and(|start| start.trim_ascii_end().ends_with(MARKER)) {
+                self.call(&[b"DEL", key])?;
+            }
+        }
+        self.selected = selected;
+        Ok(())
+    }
+
+    fn call(&mut self, words: &[&[u8]]) -> Done<Vec<u8>> {
+        self.apply(&words.iter().copied().map(Bytes::copy_from_slice).collect::<Vec<_>>())
+    }
+
+    fn apply(&mut self, words: &[Bytes]) -> Done<Vec<u8>> {
+        let store = self.stores.entry(self.selected / DATABASES).or_insert_with(|| {
+            let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
+            store.raised(KvStore::LEVEL);
+            store.correct_unix_time(0);
+            store
+        });
+        let (Call::Write(packed) | Call::Read(packed)) =
+            kv::parse_in((self.selected % DATABASES) as u8, words).map_err(|error| error.to_string())?;
+        let mut reply = Vec::new();
+        store.apply(THEN, &packed, &mut reply);
+        drop(store.take_garbage());
+        match reply.strip_prefix(b"-") {
+            Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into()),
+            None => Ok(reply),
+        }
+    }
+}
+
+fn is_for_collections(info: &CommandInfo) -> bool {
+    info.name == "sort" || matches!(info.group, Group::List | Group::Set | Group::SortedSet | Group::Hash)
+}
+
+/// The database that MOVE or COPY names.
+fn target(name: &str, words: &[Bytes]) -> Option<u64> {
+    match name {
+        "move" => number(words.get(2)?),
+        "copy" => number(&words.windows(2).skip(3).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"))?[1]),
+        _ => None,
+    }
+}
+
+fn argument(words: &[Bytes], at: usize) -> Done<&Bytes> {
+    words.get(at).ok_or_else(|| "an argument is missing".into())
+}
+
+fn has_option(words: &[Bytes], from: usize, name: &str) -> bool {
+    words.iter().skip(from).any(|option| option.eq_ignore_ascii_case(name.as_bytes()))
+}
+
+fn number(word: &[u8]) -> Option<u64> {
+    str::from_utf8(word).ok()?.parse().ok()
+}
