@@ -1,0 +1,77 @@
+//! Decides which keys of a dump come in, and counts them and the others.
+
+use std::collections::BTreeMap;
+
+use quorate::kv::{Item, MAX_KEY, MAX_VALUE};
+use quorate::time::Millis;
+
+use crate::cli::store::dump::{DATABASES, Entry, Value};
+
+/// What a dump contains.
+#[derive(Default)]
+pub(super) struct Census {
+    /// The one database to take, into database 0.
+    only_db: Option<u64>,
+    strings_only: bool,
+    now: Millis,
+    pub(super) keys: u64,
+    /// What they count for `maxmemory`.
+    pub(super) bytes: u64,
+    pub(super) expired: u64,
+    /// With collections, `bytes` is a lower bound.
+    pub(super) has_collections: bool,
+    pub(super) has_other_databases: bool,
+    /// For each kind of what cannot come in: how many there are, and one of their names.
+    left_out: BTreeMap<String, (u64, String)>,
+}
+
+impl Census {
+    pub(super) fn new(db: Option<u64>, strings_only: bool, now: Millis) -> Self {
+        Self { only_db: db.or(strings_only.then_some(0)), strings_only, now, ..Self::default() }
+    }
+
+    /// The entry as it comes in, or `None` if it has expired. An error is its kind, if it cannot come in.
+    pub(super) fn judge<'a>(&self, entry: Entry<'a>) -> Result<Option<Entry<'a>>, String> {
+        let Entry { db, key, expires_at, value } = entry;
+        let flaw = match value {
+            _ if expires_at.is_some_and(|at| at <= self.now) => return Ok(None),
+            Value::Collection(all) if all.alive(self.now).next().is_none() => return Ok(None),
+            _ if self.only_db.map_or(db >= DATABASES, |only| db != only) => {
+                return Err(format!("keys in database {db}"));
+            }
+            Value::Other(kind) => Some(kind),
+            Value::Collection(all) if self.strings_only => Some(all.kind.plural()),
+            _ if key.len() > MAX_KEY => Some("keys longer than 64 KiB"),
+            Value::String(value) => (value.len() > MAX_VALUE).then_some("values longer than 8 MiB"),
+            Value::Collection(all) => all.flaw,
+        };
+        let db = if self.only_db.is_some() { 0 } else { db };
+        flaw.map_or(Ok(Some(Entry { db, ..entry })), |kind| Err(kind.into()))
+    }
+
+    pub(super) fn count(&mut self, entry: Entry<'_>) {
+        let example = || String::from_utf8_lossy(entry.key).chars().take(40).collect();
+        match self.judge(entry) {
+            Ok(Some(Entry { db, key, expires_at, value })) => {
+                let (string, elements) = match value {
+                    Value::String(string) => (string, None),
+                    Value::Collection(all) => (&[][..], Some(all.counted(self.now))),
+                    Value::Other(_) => return,
+                };
+                self.keys += 1;
+                self.bytes += Item { key, value: string, expires_at }.counted() + elements.unwrap_or(0);
+                self.has_collections |= elements.is_some();
+                self.has_other_databases |= db != 0;
+            }
+            Ok(None) => self.expired += 1,
+            Err(kind) => self.left_out.entry(kind).or_insert_with(|| (0, example())).0 += 1,
+        }
+    }
+
+    /// Names what cannot come in, if there is any.
+    pub(super) fn left_out(&self) -> Option<String> {
+        let kinds =
+            self.left_out.iter().map(|(kind, (count, name))| format!("{kind} ({count}, such as {name:?})"));
+        kinds.reduce(|all, next| format!("{all}, {next}"))
+    }
+}
