@@ -35,7 +35,7 @@ usage: quorate COMMAND [FLAGS]
   upgrade   enable the features of a new build after all nodes have it
   config    show or set the limit of memory
   snapshot  save, check or restore a backup
-  import    write the strings of Redis's RDB or AOF, or of JSON, to the cluster
+  import    write the keys of Redis's RDB or AOF, or of JSON, to the cluster
   export    convert a backup to RDB or JSON
   recover   create a new cluster from one disk after the majority is lost for ever
   sim       test whole clusters with faults, in simulated time

@@ -3,35 +3,67 @@
 use std::io::{BufReader, Cursor, Read};
 
 use quorate::codec::resp::write;
-use quorate::kv::Item;
 use quorate::time::Millis;
 
 use super::aof::{self, Replay};
-use super::{Dump, Entry, rdb};
+use super::rdb::{self, Dialect};
+use super::{Collection, Dump, Entry, Kind, Value};
 
 const NOW: Millis = 1_700_000_000_000;
 
-/// LZF makes at most 264 bytes of three.
-const MOST_GROWTH: usize = 88;
+/// LZF makes at most 264 bytes of three, and an integer's text is at most three times as long as it.
+const MOST_GROWTH: usize = 88 * 3;
 
 /// An AOF is read only once if it makes more data. A few bytes can ask for megabytes.
 const MOST_BYTES: usize = 256 << 10;
 
 /// An [`Entry`] that owns its bytes.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 struct Key {
     db: u64,
     key: Vec<u8>,
-    value: Vec<u8>,
     expires_at: Option<Millis>,
-    other: Option<String>,
+    value: Owned,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Owned {
+    String(Vec<u8>),
+    Collection(Collection),
+    Other(String),
 }
 
 impl Key {
-    fn of(Entry { db, item, other }: Entry<'_>) -> Self {
-        let Item { key, value, expires_at } = item;
-        Self { db, key: key.into(), value: value.into(), expires_at, other: other.map(String::from) }
+    fn of(Entry { db, key, expires_at, value }: Entry<'_>) -> Self {
+        let value = match value {
+            Value::String(bytes) => Owned::String(bytes.into()),
+            Value::Collection(all) => {
+                all.flaw.map_or_else(|| Owned::Collection(all.clone()), |it| Owned::Other(it.into()))
+            }
+            Value::Other(kind) => Owned::Other(kind.into()),
+        };
+        Self { db, key: key.into(), expires_at, value }
     }
+
+    /// `None` if it cannot be written.
+    fn entry(&self) -> Option<Entry<'_>> {
+        let value = match &self.value {
+            Owned::String(bytes) => Value::String(bytes),
+            Owned::Collection(all) => Value::Collection(all),
+            Owned::Other(_) => return None,
+        };
+        Some(Entry { db: self.db, key: &self.key, expires_at: self.expires_at, value })
+    }
+}
+
+/// The bytes of a key and its value. An empty element counts too.
+fn size(entry: Entry<'_>) -> usize {
+    entry.key.len()
+        + match entry.value {
+            Value::String(bytes) => bytes.len(),
+            Value::Collection(all) => all.iter().map(|it| (it.name.len() + it.value.len()).max(1)).sum(),
+            Value::Other(_) => 0,
+        }
 }
 
 /// Gives at most so many bytes for each call, as a pipe may.
@@ -51,8 +83,8 @@ impl Read for Trickle<'_> {
 pub fn rdb(data: &[u8]) {
     let file = &[if rdb::begins(data) { &b""[..] } else { b"REDIS0004" }, data].concat()[..];
     let mut rest = file;
-    let (keys, result) = read_rdb(&mut rest);
-    let bytes: usize = keys.iter().map(|it| it.key.len() + it.value.len()).sum();
+    let (mut keys, result) = read_rdb(&mut rest);
+    let bytes: usize = keys.iter().filter_map(Key::entry).map(size).sum();
     assert!(bytes <= MOST_GROWTH * file.len(), "{bytes} bytes come from {}", file.len());
     assert_eq!(read_rdb(&mut Trickle(file, 3)), (keys.clone(), result.clone()), "pieces change the result");
     if result.is_err() {
@@ -63,12 +95,13 @@ pub fn rdb(data: &[u8]) {
         let (before, result) = read_rdb(&mut &file[..cut]);
         assert!(result.is_err() && keys.starts_with(&before), "a file of {len} bytes is cut at {cut}");
     }
-    let strings: Vec<_> =
-        keys.into_iter().filter(|it| it.other.is_none()).map(|it| Key { db: 0, ..it }).collect();
-    let mut exported = export(&strings);
-    assert_eq!(read_rdb(&mut &exported[..]), (strings, Ok(())), "an export has the same keys");
-    *exported.last_mut().expect("a checksum") ^= 1;
-    assert!(read_rdb(&mut &exported[..]).1.is_err(), "a wrong checksum is accepted");
+    keys.retain(|key| key.entry().is_some());
+    for dialect in [Dialect::Redis, Dialect::Valkey] {
+        let mut exported = export(&keys, dialect);
+        assert_eq!(read_rdb(&mut &exported[..]), (keys.clone(), Ok(())), "an export has the same keys");
+        *exported.last_mut().expect("a checksum") ^= 1;
+        assert!(read_rdb(&mut &exported[..]).1.is_err(), "a wrong checksum is accepted");
+    }
 }
 
 /// The keys up to the end or the error.
@@ -78,14 +111,12 @@ fn read_rdb(from: &mut dyn Read) -> (Vec<Key>, Result<(), String>) {
     (keys, result.map_err(|error| error.to_string()))
 }
 
-fn export(keys: &[Key]) -> Vec<u8> {
+fn export(keys: &[Key], dialect: Dialect) -> Vec<u8> {
     let mut file = Vec::new();
     let out = &mut |bytes: &[u8]| file.extend_from_slice(bytes);
-    let mut writer = rdb::Writer::begin(out);
-    for Key { key, value, expires_at, .. } in keys {
-        writer.add(Item { key, value, expires_at: *expires_at }, out);
-    }
-    writer.end(out);
+    let mut writer = rdb::Writer::begin(Some(dialect), out);
+    keys.iter().filter_map(Key::entry).for_each(|entry| writer.add(entry));
+    writer.end();
     file
 }
 
@@ -107,7 +138,7 @@ pub fn aof(data: &[u8]) {
     let Some(result) = replay(&file, file.len()) else { return };
     // The first piece must show whether the file begins with an RDB.
     assert_eq!(replay(&file, 7).as_ref(), Some(&result), "pieces change the result");
-    let Ok(keys) = result else { return };
+    let Ok(mut keys) = result else { return };
     if rdb::begins(&file) {
         let dump = Dump::of_rdb(Box::new(Cursor::new(file.clone())), NOW);
         if let Ok(Dump::Aof(replay)) = dump {
@@ -118,6 +149,7 @@ pub fn aof(data: &[u8]) {
     file.extend_from_slice(if file.ends_with(b"\n") { b"" } else { b"\n" });
     file.extend_from_slice(b"*2\r\n$3\r\nDEL\r\n$1\r\nk\r");
     assert!(matches!(replay(&file, file.len()), Some(Err(_))), "a command that is cut short is accepted");
+    keys.retain(|key| key.entry().is_some());
     assert_eq!(replay(&rewrite(&keys), 4096), Some(Ok(keys)), "a rewritten file has the same keys");
 }
 
@@ -125,7 +157,8 @@ pub fn aof(data: &[u8]) {
 fn replay(file: &[u8], piece: usize) -> Option<Result<Vec<Key>, String>> {
     match Replay::of_file(&mut BufReader::with_capacity(piece.max(1), file), NOW) {
         Ok(replay) => {
-            let bytes: usize = replay.entries().map(|it| it.item.value.len()).sum();
+            let mut bytes = 0;
+            replay.each(&mut |entry| bytes += size(entry));
             (bytes <= MOST_BYTES).then(|| Ok(keys_of(&replay)))
         }
         Err(error) => Some(Err(error.to_string())),
@@ -134,18 +167,39 @@ fn replay(file: &[u8], piece: usize) -> Option<Result<Vec<Key>, String>> {
 
 /// Sorted, because each store draws its own order.
 fn keys_of(replay: &Replay) -> Vec<Key> {
-    let mut keys: Vec<_> = replay.entries().map(Key::of).collect();
-    keys.sort();
+    let mut keys = Vec::new();
+    replay.each(&mut |entry| keys.push(Key::of(entry)));
+    for key in &mut keys {
+        if let Owned::Collection(all) = &mut key.value {
+            *all = sorted(all);
+        }
+    }
+    keys.sort_by(|a, b| (a.db, &a.key).cmp(&(b.db, &b.key)));
     keys
+}
+
+/// The same collection with its elements by name, unless it is a list.
+pub(super) fn sorted(all: &Collection) -> Collection {
+    let (mut elements, mut sorted) = (all.iter().collect::<Vec<_>>(), Collection::new(all.kind));
+    if all.kind != Kind::List {
+        elements.sort_by_key(|element| element.name);
+    }
+    elements.into_iter().for_each(|element| sorted.push(element));
+    sorted
 }
 
 fn rewrite(keys: &[Key]) -> Vec<u8> {
     let mut file = Vec::new();
-    for Key { db, key, value, expires_at, .. } in keys {
-        write::request(&mut file, &["SELECT", &db.to_string()]);
-        write::request(&mut file, &[&b"SET"[..], &key[..], value]);
+    let add = &mut |words: &[&[u8]]| write::request(&mut file, words);
+    for Entry { db, key, expires_at, value } in keys.iter().filter_map(Key::entry) {
+        add(&[b"SELECT", db.to_string().as_bytes()]);
+        match value {
+            Value::String(value) => add(&[b"SET", key, value]),
+            Value::Collection(all) => all.pieces(0).for_each(|piece| piece.commands(key, add)),
+            Value::Other(_) => {}
+        }
         if let Some(at) = expires_at {
-            write::request(&mut file, &[&b"PEXPIREAT"[..], &key[..], at.to_string().as_bytes()]);
+            add(&[b"PEXPIREAT", key, at.to_string().as_bytes()]);
         }
     }
     file

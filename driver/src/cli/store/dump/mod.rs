@@ -1,27 +1,42 @@
 //! Files with keys: Redis's RDB and AOF, JSON, and backups. The first bytes tell which it is.
 
 mod aof;
+mod collection;
 pub(crate) mod fuzz;
 pub(super) mod json;
 pub(super) mod rdb;
+#[cfg(test)]
+mod tests;
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
 
-use quorate::kv::{Item, Scanner};
+use quorate::kv::{KeyScanner, KeyType, StoredKey};
 use quorate::time::Millis;
 
+pub(super) use self::collection::{Collection, Element, Kind, Piece};
 use crate::cli::snapshot::{Contents, refused_state, verify};
 use crate::os::text;
 
+/// The databases of a cluster.
+pub(super) const DATABASES: u64 = 16;
+
 /// A key of a dump.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Entry<'a> {
+pub(crate) struct Entry<'a> {
     pub(super) db: u64,
-    pub(super) item: Item<'a>,
-    /// Its type in the plural, if it is not a string. It has no value then.
-    pub(super) other: Option<&'a str>,
+    pub(super) key: &'a [u8],
+    pub(super) expires_at: Option<Millis>,
+    pub(super) value: Value<'a>,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Value<'a> {
+    String(&'a [u8]),
+    Collection(&'a Collection),
+    /// What Quorate cannot keep, in the plural.
+    Other(&'a str),
 }
 
 pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry<'_>);
@@ -82,13 +97,14 @@ impl Dump {
 
     /// Shows all keys. An error may come after some of them.
     pub(super) fn each(&mut self, visit: Visit<'_>) -> io::Result<()> {
-        let mut string = |item: Item<'_>| visit(Entry { db: 0, item, other: None });
         match self {
             Self::Rdb(source) => source.rewind().and_then(|()| rdb::read(source, visit)),
-            Self::Backup(source) => source.rewind().and_then(|()| scan(source, &mut string)).map(drop),
-            Self::Json(text) => json::read(text, &mut string),
+            Self::Backup(source) => {
+                source.rewind().and_then(|()| scan(source, &mut |key| show(key, visit))).map(drop)
+            }
+            Self::Json(text) => json::read(text, visit),
             Self::Aof(replay) => {
-                replay.entries().for_each(visit);
+                replay.each(visit);
                 Ok(())
             }
         }
@@ -101,8 +117,31 @@ fn all(mut from: impl Read) -> io::Result<Vec<u8>> {
 }
 
 /// Verifies a backup of the key-value store in little memory, and shows its keys.
-pub(super) fn scan(file: &mut dyn Read, visit: &mut dyn FnMut(Item<'_>)) -> io::Result<Contents> {
-    let mut scanner = Scanner::new(visit);
+pub(super) fn scan(file: &mut dyn Read, visit: &mut dyn FnMut(StoredKey<'_>)) -> io::Result<Contents> {
+    let mut scanner = KeyScanner::new(visit);
     let meta = verify(file, |bytes| scanner.push(bytes))?;
     Ok(Contents { meta, summary: scanner.finish().map_err(refused_state)? })
+}
+
+/// Shows a key of a store as an entry.
+pub(super) fn show(key: StoredKey<'_>, visit: Visit<'_>) {
+    let mut show = |value: Value<'_>| {
+        visit(Entry { db: key.database().into(), key: key.name(), expires_at: key.expires_at(), value })
+    };
+    let mut all = Collection::new(match key.key_type() {
+        KeyType::List => Kind::List,
+        KeyType::Set => Kind::Set,
+        KeyType::SortedSet => Kind::SortedSet,
+        KeyType::Hash => Kind::Hash,
+        _ => return show(key.string().map_or(Value::Other("keys of a newer type"), Value::String)),
+    });
+    for it in key.elements() {
+        all.push(Element {
+            name: it.name(),
+            value: it.value(),
+            score: it.score(),
+            expires_at: it.expires_at(),
+        });
+    }
+    show(Value::Collection(&all));
 }

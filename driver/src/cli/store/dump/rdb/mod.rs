@@ -1,0 +1,101 @@
+//! Redis's RDB format, and Valkey's, which differs from type 22 on.
+//!
+//! ```text
+//! mod       the records of a file
+//! values    strings and collections, in each of their encodings
+//! packed    ziplists, listpacks, intsets and zipmaps
+//! foreign   types that Quorate lacks, which are passed over
+//! input     numbers, texts and the checksum
+//! write     the export
+//! ```
+//!
+//! The crate `rdb` verifies no checksum, and brings 33 crates.
+
+mod foreign;
+mod input;
+mod packed;
+mod values;
+mod write;
+
+use std::io::{self, Read};
+
+use self::foreign::Part;
+use self::input::Reader;
+pub(crate) use self::write::Writer;
+use super::{Entry, Value, Visit};
+
+/// The first byte of a record. Lower ones are types of values.
+const KEY_META: u8 = 243;
+const SLOT_INFO: u8 = 244;
+const FUNCTION: u8 = 245;
+const MODULE_AUX: u8 = 247;
+const IDLE: u8 = 248;
+const FREQUENCY: u8 = 249;
+const AUX: u8 = 250;
+const RESIZE: u8 = 251;
+const EXPIRY_MS: u8 = 252;
+const EXPIRY: u8 = 253;
+const SELECT: u8 = 254;
+const END: u8 = 255;
+
+/// The first version that ends with a checksum.
+const WITH_CHECKSUM: u32 = 5;
+
+/// The first of Valkey's own versions.
+const VALKEY_9: u32 = 80;
+
+/// Whose numbers the types have. The two also store the deadlines of fields in different ways.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    Redis,
+    Valkey,
+}
+
+pub(super) fn begins(first: &[u8]) -> bool {
+    first.starts_with(b"REDIS") || first.starts_with(b"VALKEY")
+}
+
+/// Reads a dump up to its checksum, and no further. It needs memory for one key.
+pub(super) fn read(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
+    let mut reader = Reader::new(from);
+    let [first, .., a, b, c] = reader.array::<9>()?;
+    let dialect = if first == b'V' { Dialect::Valkey } else { Dialect::Redis };
+    let version: u32 =
+        String::from_utf8_lossy(&[a, b, c]).parse().map_err(|_| reader.damaged("it has no version"))?;
+    let (mut db, mut expires_at) = (0, None);
+    loop {
+        match reader.array::<1>()?[0] {
+            END => return if version >= WITH_CHECKSUM { reader.checksum() } else { Ok(()) },
+            SELECT => db = reader.number()?,
+            EXPIRY => expires_at = Some(u64::from(u32::from_le_bytes(reader.array()?)) * 1000),
+            EXPIRY_MS => expires_at = Some(i64::from_le_bytes(reader.array()?).try_into().unwrap_or(0)),
+            RESIZE => reader.pass(&[Part::Number; 2])?,
+            AUX => reader.pass(&[Part::Text; 2])?,
+            FREQUENCY => reader.pass(&[Part::Raw(1)])?,
+            IDLE => reader.pass(&[Part::Number])?,
+            MODULE_AUX => reader.pass(&[Part::Number, Part::Fields])?,
+            SLOT_INFO => reader.pass(&[Part::Number; 3])?,
+            KEY_META if dialect == Dialect::Redis => reader.pass(foreign::KEY_META)?,
+            code => {
+                let layout = reader.layout(code, dialect, version)?;
+                let (key, expires_at) = (reader.text()?, expires_at.take());
+                reader.value(layout, &mut |value| visit(Entry { db, key: &key, expires_at, value }))?;
+            }
+        }
+    }
+}
+
+/// Reads what DUMP returns and RESTORE takes: a type, a value, a version and a checksum.
+pub(super) fn read_payload(mut payload: &[u8], visit: &mut dyn FnMut(Value<'_>)) -> io::Result<()> {
+    let version = payload.last_chunk::<10>().map_or(0, |end| u16::from_le_bytes([end[0], end[1]])).into();
+    let dialect = if version >= VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
+    let mut reader = Reader::new(&mut payload);
+    let [mut code] = reader.array()?;
+    if (code, dialect) == (KEY_META, Dialect::Redis) {
+        reader.pass(foreign::KEY_META)?;
+        [code] = reader.array()?;
+    }
+    let layout = reader.layout(code, dialect, version)?;
+    reader.value(layout, visit)?;
+    reader.array::<2>().and_then(|_| reader.checksum())
+}

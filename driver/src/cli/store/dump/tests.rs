@@ -1,0 +1,210 @@
+//! Files of real servers, AOFs line by line, and damaged copies of both.
+
+use std::fs;
+use std::path::Path;
+
+use quorate::codec::resp::write;
+use quorate::rng::Rng;
+
+use super::*;
+
+const NOW: Millis = 1_700_000_000_000;
+
+const SERVERS: [&str; 4] = ["redis-6.2.rdb", "redis-7.0.rdb", "redis-8.8.rdb", "valkey-9.1.rdb"];
+
+fn file(name: &str) -> Vec<u8> {
+    fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/dumps").join(name)).unwrap()
+}
+
+/// The keys of a file as sorted lines of JSON, or of a name and the kind that it is left out as.
+fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
+    let (file, mut lines) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+    fs::write(&file, bytes).unwrap();
+    let mut add = |entry: Entry<'_>| {
+        let mut line = Vec::new();
+        let out = &mut |bytes: &[u8]| line.extend_from_slice(bytes);
+        match entry.value {
+            Value::String(_) => json::write(entry, out),
+            Value::Collection(all) => {
+                json::write(Entry { value: Value::Collection(&fuzz::sorted(all)), ..entry }, out)
+            }
+            Value::Other(kind) => {
+                out(&[entry.key, b": ", kind.split(' ').next().unwrap().as_bytes()].concat())
+            }
+        }
+        lines.push(String::from_utf8(line).unwrap().trim_end().to_owned());
+    };
+    Dump::open(file.path(), NOW)
+        .and_then(|mut dump| dump.each(&mut add))
+        .map_err(|error| error.to_string())?;
+    lines.sort();
+    Ok(lines)
+}
+
+fn aof(commands: &str) -> Vec<u8> {
+    let mut file = Vec::new();
+    commands.split("; ").for_each(|line| write::request(&mut file, &line.split(' ').collect::<Vec<_>>()));
+    file
+}
+
+/// The keys after these commands, without quotes.
+fn replayed(commands: &str) -> String {
+    lines(&aof(commands)).map_or_else(|error| error, |lines| lines.join(" ").replace('"', ""))
+}
+
+#[test]
+fn every_server_gives_the_same_keys_as_a_dump_and_as_the_base_of_an_aof() {
+    for name in SERVERS {
+        let mut json = String::from_utf8(file("keys.json")).unwrap();
+        if name < "redis-8" {
+            json = [",4102444800001]", ",4102444700000]", ",9102444800000]"]
+                .iter()
+                .fold(json, |all, it| all.replace(it, "]"));
+        }
+        let mut expected = lines(json.as_bytes()).unwrap();
+        expected.push("x: streams".into());
+        if name == "redis-8.8.rdb" {
+            expected.extend(["array: arrays".into(), "inserted: arrays".into()]);
+        }
+        expected.sort();
+        assert_eq!(lines(&file(name)).unwrap(), expected, "{name}");
+        assert_eq!(lines(&[file(name), aof("PING")].concat()).unwrap(), expected, "{name}");
+    }
+}
+
+#[test]
+fn encodings_of_older_servers_are_read() {
+    for (record, expected) in [
+        (&b"\x09\x01k\x0f\x02\x01a\x01\x02bxx\x01c\x02\x00de\xff"[..], r#""hash":[["a","b"],["c","de"]]"#),
+        (b"\x0a\x01k\x0d\x0d\0\0\0\x0a\0\0\0\x01\0\0\xf8\xff", r#""list":["7"]"#),
+        (b"\x03\x01k\x02\x01a\x031.5\x01b\xff", r#""zset":[["a",1.5],["b","-inf"]]"#),
+        (b"\x16\x01k\x02\x09\x01a\x01b\0\x01c\x01d", r#""hash":[["a","b",9],["c","d"]]"#),
+        (b"\xf3\x01meta\x02\x05\0\x01\x01k\x01\x01a\x02\x01e\0", r#""list":["a"]"#),
+    ] {
+        assert_eq!(
+            lines(&[b"REDIS0004", record, b"\xff"].concat()),
+            Ok(vec![format!(r#"{{"key":"k",{expected}}}"#)])
+        );
+    }
+}
+
+#[test]
+fn wrong_collections_are_refused_with_the_cause() {
+    for (record, why) in [
+        (&b"\x01\x01k\x81\xff\xff\xff\xff\xff\xff\xff\xff"[..], "a length is wrong"),
+        (b"\x03\x01k\x01\x01a\xfd", "not a number"),
+        (b"\x05\x01k\x01\x01a\0\0\0\0\0\0\xf8\x7f", "not a number"),
+        (b"\x0b\x01k\x0a\x02\0\0\0\xff\xff\xff\xff\x01\0", "elements of a collection"),
+        (b"\x0b\x01k\x08\0\0\0\0\0\0\0\0", "elements of a collection"),
+        (b"\x10\x01k\x09\x09\0\0\0\x01\0\x01\x01\xff", "elements of a collection"),
+        (b"\x14\x01k\x09\x09\0\0\0\x01\0\x01\x02\xff", "elements of a collection"),
+        (b"\x12\x01k\x01\x03", "node has no type"),
+    ] {
+        let said = lines(&[b"REDIS0004", record, b"\xff"].concat()).unwrap_err();
+        assert!(said.contains(why), "{said}");
+    }
+    assert!(lines(b"VALKEY080\x18\x01k").unwrap_err().contains("too new"), "type 24 is Redis's");
+}
+
+#[test]
+fn an_aof_gives_what_its_commands_leave() {
+    for (commands, expected) in [
+        ("RPUSH l 2 1 3; RPOP l 1; SORT l STORE l", "{key:l,list:[1,2]}"),
+        ("RPUSH l a; LPOP l; INCR l", "{key:l,value:1}"),
+        ("SADD s a; MOVE s 1; SWAPDB 1 2; SELECT 2; COPY s t DB 3; FLUSHDB", "{db:3,key:t,set:[a]}"),
+        ("SELECT 17; SET k v; SWAPDB 0 1; SELECT 1; FLUSHDB", "{db:17,key:k,value:v}"),
+        ("RPUSH l a; PEXPIREAT l 5; RPUSH l b; LMOVE l m LEFT LEFT", "{key:m,list:[a]}"),
+        (
+            "HSET h a 1 b 2; HPEXPIREAT h 5 FIELDS 2 a b; HINCRBY h a 1; HPERSIST h FIELDS 1 a",
+            "{key:h,hash:[[a,2]]}",
+        ),
+        (
+            "HSET h a 1 b 2; HGETDEL h FIELDS 1 b; HPEXPIRE h 7 FIELDS 1 a",
+            "{key:h,hash:[[a,1,1700000000007]]}",
+        ),
+        (
+            "RPUSH k a; PEXPIREAT k 4102444800000; SET k v KEEPTTL",
+            "{key:k,value:v,expires_at_ms:4102444800000}",
+        ),
+        (
+            "XADD k; PEXPIREAT k 4102444800000; XADD k; SET k v KEEPTTL",
+            "{key:k,value:v,expires_at_ms:4102444800000}",
+        ),
+        (
+            "XADD x; XDELEX x; XACKDEL x; XNACK x; ARSET a; RPUSH l a; SET l v",
+            "a: arrays x: streams {key:l,value:v}",
+        ),
+        ("SELECT 1; ARSET a; ARDEL a; SELECT 0; SET a v; MOVE a 1", "{db:1,key:a,value:v}"),
+    ] {
+        assert_eq!(replayed(commands), expected, "{commands}");
+    }
+}
+
+#[test]
+fn what_depends_on_a_command_that_cannot_be_replayed_is_left_out() {
+    let commands = "ZADD z 1 a; GEORADIUS z 0 0 1 km STORE g; PEXPIREAT g 5; ZADD g 1 b; ZUNIONSTORE u 2 z g";
+    assert_eq!(replayed(commands), "g: collections u: collections {key:z,zset:[[a,1.0]]}");
+    assert_eq!(replayed("SADD s a b; SADD t c; SPOP s; SMOVE s t a"), "s: collections t: collections");
+    assert_eq!(replayed("XADD a; RPUSH l a; SORT l ALPHA GET * STORE l"), "a: streams l: collections");
+    assert!(replayed("PFADD k a").contains("PFADD, cannot be replayed"));
+    assert!(replayed("SELECT 16; SET k v; MOVE k 1").contains("16 databases"));
+}
+
+#[test]
+fn restore_brings_the_value_of_a_payload() {
+    // From DUMP of Valkey 9.1.
+    let payload =
+        b"\x16\x03\x01a\xc0\x01\x17\xdb\xcd\xb4\xa2\x01\0\0\x01b\xc0\x02\xff\xff\xff\xff\xff\xff\xff\xff\
+        \x01q\x033.5`\x1f\xc0\xb4\xa2\x01\0\0P\0;V\x1a\xcf\xbb\xee\xf3\x83";
+    let restored = |payload: &[u8]| {
+        let mut file = aof("SADD k old; PEXPIREAT k 5");
+        write::request(&mut file, &[b"RESTORE", &b"k"[..], b"9", payload, b"REPLACE"]);
+        lines(&file)
+    };
+    let hash = r#"[["a","1",1798329719575],["b","2"],["q","3.5",1798328819552]]"#;
+    assert_eq!(
+        restored(payload),
+        Ok(vec![format!(r#"{{"key":"k","hash":{hash},"expires_at_ms":1700000000009}}"#)])
+    );
+    assert!(restored(&[&payload[..payload.len() - 1], b"x"].concat()).unwrap_err().contains("checksum"));
+}
+
+#[test]
+fn a_directory_says_what_to_name_in_it() {
+    let data = tempfile::tempdir().unwrap();
+    let parts = data.path().join("appendonlydir");
+    fs::create_dir(&parts).unwrap();
+    for (name, bytes) in
+        [("a.manifest", &b"file a seq 1 type i"[..]), ("._a.manifest", b""), ("a", &aof("PING"))]
+    {
+        fs::write(parts.join(name), bytes).unwrap();
+    }
+    assert!(Dump::open(&parts, NOW).is_ok());
+    assert!(Dump::open(data.path(), NOW).is_err_and(|error| error.to_string().ends_with("/appendonlydir")));
+}
+
+/// The fuzzers' checks, on files without a checksum that would hide the damage.
+#[test]
+fn damaged_files_never_panic() {
+    let mut rng = Rng::new(1);
+    let mut damaged = |whole: &[u8]| {
+        let mut bytes = whole.to_vec();
+        for _ in 0..=rng.below(3) {
+            let at = rng.below(bytes.len() as u64) as usize;
+            bytes[at] = [rng.next_u64() as u8, bytes[at] ^ 1 << rng.below(8), 0, 0xff][rng.below(4) as usize];
+        }
+        bytes
+    };
+    for name in SERVERS {
+        let mut whole = file(name);
+        whole.last_chunk_mut::<8>().unwrap().fill(0);
+        (0..600).for_each(|_| fuzz::rdb(&damaged(&whole)));
+        whole.extend(aof("LMOVE list long LEFT RIGHT; SUNIONSTORE u set shorts; ZINCRBY zset 2 a; MOVE u 1"));
+        (0..60).for_each(|_| fuzz::aof(&damaged(&whole)));
+    }
+    let json = file("keys.json");
+    for _ in 0..600 {
+        let read = json::read(&String::from_utf8_lossy(&damaged(&json)), &mut |_| {});
+        assert!(read.err().is_none_or(|error| error.to_string().starts_with("line ")));
+    }
+}
