@@ -7,6 +7,7 @@ mod cli;
 mod clocks;
 mod commands;
 mod databases;
+mod dumps;
 mod faults;
 mod long_replies;
 mod membership;

@@ -91,8 +91,10 @@ def test_what_cannot_come_in_is_named_before_anything_is_written(nodes, tmp_path
         source("FUNCTION LOAD", "#!lua name=f\nredis.register_function('f', function() end)")
         source("MSET", "k" * 70_000, 1, "big", "v" * (9 << 20), "a", 1, "b", 2)
         dump, client = saved(source), nodes.connect()
-        said = nodes.run("import", dump, code=2)
-        kinds = "lists (2;, sets (3;sorted sets (2;hashes (2;streams (1;database 3 (1;libraries (1;64 KiB (1;8 MiB (1"
+        said, kinds = nodes.run("import", dump, code=2), "streams (1;libraries (1;64 KiB (1;values longer than 8 MiB (1"
+        assert [kind for kind in kinds.split(";") if kind not in said] == [] and "lists" not in said
+        said = nodes.run("import", dump, "--strings-only", "--dry-run")
+        kinds += ";lists (2;, sets (3;sorted sets (2;hashes (2;database 3 (1"
         assert [kind for kind in kinds.split(";") if kind not in said] == []
         send(client, "CONFIG SET maxmemory 100")
         assert "needs 196 bytes, and maxmemory is 100" in nodes.run("import", dump, "--strings-only", code=3)
@@ -117,7 +119,7 @@ def test_an_aof_gives_the_state_at_its_end(preamble, nodes, tmp_path):
         send(source, "SELECT 3; FLUSHDB; SELECT 0")
         until(lambda: source("GET dead") is None)
         directory = source.directory / "appendonlydir"
-        said = nodes.run("import", directory, code=2)
+        said = nodes.run("import", directory, "--strings-only", "--dry-run")
         assert "lists (1" in said and "streams" not in said and "database 3" not in said
         base, increment = sorted(directory.glob("*.aof.*.*"))[-2:]
         assert "name its directory" in nodes.run("import", increment, code=2)
@@ -165,3 +167,42 @@ def test_an_import_goes_on_through_a_failover(tmp_path):
         until(lambda: nodes.connect(leader)("DBSIZE") > 5000)
         nodes.kill(leader)
         assert running.wait(60) == 0 and nodes.connect(nodes.leader())("DBSIZE") == 100_000
+
+
+def test_a_large_list_goes_on_through_a_failover(tmp_path):
+    elements = [str(n) for n in range(300_000)]
+    (tmp_path / "json").write_text(json.dumps({"key": "list", "list": elements}))
+    with Nodes() as nodes:
+        leader = nodes.leader()
+        running = subprocess.Popen([BINARY, "import", tmp_path / "json", f"--connect=127.0.0.1:{nodes.client[leader]}"])
+        until(lambda: nodes.connect(leader)("DBSIZE") > 0)
+        nodes.kill(leader)
+        assert running.wait(60) == 0
+        client = nodes.connect(nodes.leader())
+        assert client("DBSIZE") == 1 and client("LRANGE list 0 -1") == [it.encode() for it in elements]
+
+
+def test_a_user_with_the_rights_of_the_manual_imports(nodes, tmp_path):
+    lines = [{"db": 1, "key": f"app:{n}", "hash": [[str(m), "v", 4102444800000] for m in range(n)]} for n in (1, 5000)]
+    (tmp_path / "json").write_text("\n".join(map(json.dumps, lines)))
+    rights = "+@write +@transaction +select +exists +session +once +info +cluster|nodes"
+    send(nodes.connect(), f"ACL SETUSER importer on >secret ~app:* {rights}")
+    for existing in "keep", "replace":
+        said = nodes.run(
+            "import", tmp_path / "json", f"--existing={existing}", "--user=importer", QUORATE_PASSWORD="secret"
+        )
+        assert "imported 2 keys" in said
+
+
+@pytest.mark.long
+def test_a_huge_list_goes_in_and_out(nodes, tmp_path):
+    count = 10_000_000
+    with redis() as source:
+        for start in range(0, count, 500_000):
+            source("EVAL", "for n = ARGV[1], ARGV[1] + 499999 do redis.call('RPUSH', 'list', n) end", 0, start)
+        nodes.run("import", saved(source))
+        nodes.run("snapshot", "save", tmp_path / "backup")
+        quorate("export", tmp_path / "backup", "--format=rdb", tmp_path / "dump.rdb")
+        with redis("--dir", str(tmp_path)) as copy:
+            for start in range(0, count + 1, 500_000):
+                assert copy("LRANGE list", start, start + 499_999) == source("LRANGE list", start, start + 499_999)

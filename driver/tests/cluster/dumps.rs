@@ -1,0 +1,167 @@
+//! `quorate import` and `quorate export` with a real node. `operations/round_trip.py` adds real Redis servers.
+
+use std::io::{Read, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Output};
+use std::{fs, thread};
+
+use quorate::codec::input::Input;
+use quorate::codec::resp::{ReplyParser, Value, write};
+
+use crate::support::{Cluster, QUORATE, ask, done};
+
+const DUMP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/dumps/valkey-9.1.rdb");
+
+/// Checks the exit code, and returns all that was printed.
+#[track_caller]
+fn said(output: Output, code: i32) -> String {
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+fn quorate(words: &[&str]) -> Output {
+    Command::new(QUORATE).args(words).output().unwrap()
+}
+
+fn path(cluster: &Cluster, name: &str) -> String {
+    cluster.directory.path().join(name).to_str().unwrap().into()
+}
+
+/// Saves `backup`, and returns its keys as sorted lines of JSON.
+fn keys(cluster: &Cluster) -> Vec<String> {
+    let backup = path(cluster, "backup");
+    done(cluster, &["snapshot", "save", &backup]);
+    let json = String::from_utf8(quorate(&["export", &backup, "--format=json", "-"]).stdout).unwrap();
+    let mut lines: Vec<_> = json.lines().map(String::from).collect();
+    lines.sort();
+    lines
+}
+
+/// The line of a list of so many numbers.
+fn list(key: &str, len: usize) -> String {
+    let elements: Vec<_> = (0..len).map(|n| n.to_string()).collect();
+    format!(r#"{{"db":2,"key":"{key}","list":{elements:?},"expires_at_ms":4102444800000}}"#).replace(' ', "")
+}
+
+#[test]
+fn all_types_and_databases_go_in_and_out() {
+    let cluster = Cluster::start(1, &[]);
+    let flush = || ask(&mut cluster.connection(1), &["FLUSHALL"]);
+    assert!(said(cluster.run(&["import", DUMP]), 2).contains("streams (1, such as \"x\")"));
+    assert!(keys(&cluster).is_empty());
+    assert!(said(cluster.run(&["import", DUMP, "--partial"]), 0).contains("imported 13 keys"));
+    let (all, backup, rdb) = (keys(&cluster), path(&cluster, "backup"), path(&cluster, "rdb"));
+    assert!(
+        all.iter()
+            .any(|line| line.starts_with(r#"{"db":15,"key":"few""#) && line.contains(",4102444800001]"))
+    );
+    assert!(said(quorate(&["snapshot", "status", &backup, "--json"]), 0).contains(r#""keys":13"#));
+
+    assert!(said(quorate(&["export", &backup, "--format=rdb", &rdb]), 2).contains("has 4 fields"));
+    assert!(!Path::new(&rdb).exists());
+    let export =
+        |choice| said(quorate(&["export", &backup, "--format=rdb", &rdb, "--field-deadlines", choice]), 0);
+    assert!(export("drop").contains("left out: the deadlines of 4 fields"));
+    for (choice, file) in [("redis", &rdb), ("valkey", &rdb), ("drop", &backup)] {
+        export(choice);
+        flush();
+        done(&cluster, &["import", file]);
+        assert_eq!(keys(&cluster), all, "{choice}");
+    }
+
+    flush();
+    assert!(said(cluster.run(&["import", DUMP, "--strings-only"]), 0).contains("lists (2"));
+    assert_eq!(keys(&cluster), [r#"{"key":"string","value":"-300","expires_at_ms":4102444800123}"#]);
+    assert!(said(cluster.run(&["import", DUMP, "--db=1"]), 2).contains("keys in database 15 (2"));
+    done(&cluster, &["import", DUMP, "--db=1", "--partial"]);
+    assert_eq!(ask(&mut cluster.connection(1), &["DBSIZE"]), Value::Integer(4));
+}
+
+#[test]
+fn an_existing_key_is_kept_or_replaced_and_never_merged() {
+    let cluster = Cluster::start(1, &[]);
+    let (file, new) = (path(&cluster, "json"), [list("free", 2), list("large", 9000), list("small", 2)]);
+    fs::write(&file, new.join("\n")).unwrap();
+    let mut connection = cluster.connection(1);
+    for command in [&["SELECT", "2"][..], &["RPUSH", "large", "own"], &["SET", "small", "own"]] {
+        ask(&mut connection, command);
+    }
+    let own = keys(&cluster);
+    assert_eq!(
+        said(cluster.run(&["import", &file, "--existing=keep"]), 0),
+        "imported 1 keys, and kept 2 that existed\n"
+    );
+    assert_eq!(keys(&cluster), [&new[..1], &own].concat());
+    for _ in 0..2 {
+        done(&cluster, &["import", &file]);
+        assert!(keys(&cluster) == new);
+    }
+}
+
+/// Imports a list of three pieces through a relay. When the node has run the second piece, the relay calls
+/// `meanwhile`, and ends the connection in place of the reply.
+fn import_with_a_lost_reply(cluster: &Cluster, meanwhile: impl FnOnce()) -> Output {
+    let (listener, file) = (TcpListener::bind("127.0.0.1:0").unwrap(), path(cluster, "json"));
+    fs::write(&file, list("large", 9000)).unwrap();
+    let connect = format!("--connect={}", listener.local_addr().unwrap());
+    let import = thread::spawn(move || quorate(&["import", &file, &connect]));
+    'relay: loop {
+        let (mut client, mut node) = (listener.accept().unwrap().0, cluster.connection(1));
+        let (mut input, mut parser) = (Input::new(1 << 16), ReplyParser::new(1 << 20));
+        while let Ok(len @ 1..) = client.read(input.space(1, parser.needed())) {
+            input.advance(len);
+            while let Some(Value::Array(words)) = parser.next_reply(&mut input).unwrap() {
+                let words: Vec<_> =
+                    words.iter().map(|it| str::from_utf8(it.text().unwrap()).unwrap()).collect();
+                let mut reply = Vec::new();
+                write::value(&mut reply, &ask(&mut node, &words));
+                if matches!(words[..], ["ONCE", _, "2", ..]) {
+                    meanwhile();
+                    break 'relay;
+                }
+                client.write_all(&reply).unwrap();
+            }
+        }
+    }
+    // The import has learned the node's own address.
+    drop(listener);
+    import.join().unwrap()
+}
+
+#[test]
+fn a_piece_that_is_sent_again_adds_nothing() {
+    let cluster = Cluster::start(1, &[]);
+    said(import_with_a_lost_reply(&cluster, || {}), 0);
+    assert!(keys(&cluster) == [list("large", 9000)]);
+}
+
+#[test]
+fn a_collection_that_loses_its_first_pieces_does_not_get_its_name() {
+    let cluster = Cluster::start(1, &[]);
+    let output = import_with_a_lost_reply(&cluster, || drop(ask(&mut cluster.connection(1), &["FLUSHALL"])));
+    assert!(said(output, 3).contains("the first part of \"large\" was"));
+    assert!(
+        keys(&cluster).iter().all(|line| line.contains("large:import-") && line.contains("expires_at_ms"))
+    );
+}
+
+#[test]
+fn a_cluster_below_level_1_takes_only_strings_and_names_the_cure() {
+    let mut cluster = Cluster::planned(1, &[]);
+    let (place, data) = (cluster.fleet.place(1).unwrap().clone(), cluster.data(1));
+    let backup = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/0.1.4/backup.qs");
+    let node = ["--into", data.to_str().unwrap(), "--id=1", "--peer", &place.peer, "--client", &place.client];
+    said(quorate(&[&["snapshot", "restore", backup][..], &node].concat()), 0);
+    cluster.restart(1);
+    cluster.leader();
+    ask(&mut cluster.connection(1), &["CONFIG", "SET", "maxmemory", "0"]);
+    ask(&mut cluster.connection(1), &["FLUSHALL"]);
+    assert!(said(cluster.run(&["import", DUMP, "--partial"]), 2).contains("run 'quorate upgrade'"));
+    assert!(keys(&cluster).is_empty());
+    done(&cluster, &["import", DUMP, "--strings-only"]);
+    done(&cluster, &["upgrade", "--yes"]);
+    done(&cluster, &["import", DUMP, "--partial"]);
+    assert_eq!(keys(&cluster).len(), 13);
+}
