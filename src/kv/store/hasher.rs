@@ -2,6 +2,9 @@
 //! collide nor states whose digests do.
 
 use siphasher::sip::SipHasher13;
+use xxhash_rust::xxh3::xxh3_64_with_secret;
+
+use crate::rng::Rng;
 
 #[derive(Clone)]
 pub(crate) struct KeyHasher {
@@ -10,6 +13,8 @@ pub(crate) struct KeyHasher {
     pub(crate) by_slot: bool,
     order: SipHasher13,
     pub(super) digest_seed: u64,
+    /// For the digests of leaves. With a seed, XXH3 would derive it for each of them.
+    secret: [u8; 192],
     /// Tests clear bits of the hash to make collisions.
     #[cfg(test)]
     pub(crate) mask: u64,
@@ -20,11 +25,13 @@ impl KeyHasher {
         let (high, low) = ((seed >> 64) as u64, seed as u64);
         let order = SipHasher13::new_with_keys(high, low);
         let digest_seed = order.hash(b"digest");
+        let mut rng = Rng::new(digest_seed);
         Self {
             seed,
             by_slot: false,
             order,
             digest_seed,
+            secret: core::array::from_fn(|_| rng.next_u64() as u8),
             #[cfg(test)]
             mask: u64::MAX,
         }
@@ -48,6 +55,11 @@ impl KeyHasher {
         #[cfg(test)]
         let hash = hash & self.mask;
         hash >> 11
+    }
+
+    /// The digest of a leaf of a collection.
+    pub(super) fn leaf(&self, bound: u64, bytes: &[u8]) -> u64 {
+        Rng::stream(xxh3_64_with_secret(bytes, &self.secret), bound).next_u64()
     }
 }
 

@@ -91,16 +91,20 @@ impl Record {
         }
     }
 
-    /// Where a large collection hangs. An editor takes it from there, and puts it back.
-    pub(super) fn large_mut(&mut self) -> Option<&mut Option<Box<Large>>> {
-        let is_large = self.tag() & TREE != 0;
+    /// Takes its large collection, to change it.
+    pub(super) fn take_large(&mut self) -> Option<Box<Large>> {
         match self {
-            Self::Long(long) if is_large => {
-                let long = Arc::make_mut(long);
-                long.digest = 0;
-                Some(&mut long.large)
-            }
+            Self::Long(long) if long.large.is_some() => Arc::make_mut(long).large.take(),
             Self::Long(_) | Self::Exact(_) => None,
+        }
+    }
+
+    /// Puts back what [`take_large`](Self::take_large) has taken.
+    pub(super) fn return_large(&mut self, meta: Meta, large: Box<Large>) {
+        if let Self::Long(long) = self {
+            let long = Arc::make_mut(long);
+            write_meta(long.parts_mut().0, meta);
+            long.large = Some(large);
         }
     }
 
@@ -240,12 +244,15 @@ impl Record {
     /// and every block that contains one of them. For [`ALL`] it is the whole digest.
     ///
     /// The digest of a record is the wrapping sum of its blocks' hashes, each keyed by `seed`, the key's own hash and
-    /// the block's number.
+    /// the block's number. A large collection always gives its whole digest.
     pub(super) fn block_digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
         if let Self::Exact(bytes) = self
             && bytes.len() <= DIGEST_BLOCK
         {
             return checksum::wide(bytes, seed ^ key_hash);
+        }
+        if let Some(large) = self.large() {
+            return large.digest(self.meta(), self.tag(), seed ^ key_hash);
         }
         let first = (changed.start / DIGEST_BLOCK).max(1);
         let end = changed.end.min(self.len()).div_ceil(DIGEST_BLOCK);

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::collection::{Collection, Kind, Stored, is_small_payload};
 use super::deadlines::Time;
 use super::record::{ALL, HEADER, Meta, Record, TREE};
-use crate::checksum;
+
 use crate::command::CommandError;
 use crate::time::Millis;
 
@@ -139,8 +139,7 @@ impl Record {
     /// What it adds to the digest of its database.
     #[inline]
     pub(super) fn digest(&self, seed: u64, place: u64) -> u128 {
-        let own = self.block_digest(seed, place, ALL);
-        self.large().map_or(own, |large| own.wrapping_add(checksum::wide(&large.digest(), !seed ^ place)))
+        self.block_digest(seed, place, ALL)
     }
 
     /// Reads a record of a snapshot. Returns `None` if it is malformed, or if its type is unknown. That of a large

@@ -151,75 +151,66 @@ impl DbMut<'_> {
         let mut record = database.tree.get_mut(place, key).filter(|record| record.is_live(time));
         let old = typed(record.as_deref().map(Entry), kind)?;
         let (old_size, old_deadlines) = (old.size(), old.field_deadlines());
-        let (body, old_digest) = match old.stored {
-            Stored::Small(old) => {
-                payload.clear();
-                payload.extend_from_slice(old);
-                (Body::Small(mem::take(payload)), None)
-            }
-            Stored::Large(_) => {
-                let digest = record.as_deref().map(|record| record.digest(seed, place));
-                (
-                    Body::Large(
-                        record.as_deref_mut().and_then(|it| it.large_mut()?.take()).unwrap_or_default(),
-                    ),
-                    digest,
-                )
-            }
-        };
+        payload.clear();
+        if let Stored::Small(old) = old.stored {
+            payload.extend_from_slice(old);
+        }
+        let old_digest = record.as_deref().map_or(0, |record| record.digest(seed, place));
+        let body = record.as_deref_mut().and_then(Record::take_large);
+        let body = body.map_or_else(|| Body::Small(mem::take(payload)), Body::Large);
+        let was_large = matches!(body, Body::Large(_));
+
         let (built, dropped, events) = (Built { kind, body }, &mut garbage.nodes, SmallVec::new());
         let mut editor = Editor { built, hasher, time, scratch, dropped, is_changed: false, events };
         edit(&mut editor);
-        if editor.is_changed {
-            editor.shrink();
-        }
-        let is_empty = editor.collection().len() == 0;
-        let Editor { mut built, is_changed, events, .. } = editor;
-        let existed = record.is_some();
-        match record {
-            None if is_empty => {}
-            None => self.put(key, Value::Collection(built.collection()), 0),
-            Some(record) if is_changed => {
-                let old_digest = old_digest.unwrap_or_else(|| record.digest(seed, place));
-                let (size, deadlines) = (built.collection().size(), built.collection().field_deadlines());
-                // The removal of expired fields has no version, and changes nothing that clients see.
-                let meta = Meta { version: self.version.max(record.meta().version), ..record.meta() };
-                if built.return_to(record) {
-                    record.set_meta(meta);
-                } else {
+        editor.shrink();
+        let new = editor.collection();
+        let (size, deadlines, is_empty) = (new.size(), new.field_deadlines(), new.len() == 0);
+        let Editor { built, is_changed, events, .. } = editor;
+
+        let Some(record) = record else {
+            if !is_empty {
+                self.put(key, Value::Collection(built.collection()), 0);
+            }
+            self.finish_edit(key, kind, &events, false);
+            return Ok(());
+        };
+        // The removal of expired fields has no version, and changes nothing that clients see.
+        let mut meta = record.meta();
+        meta.version = meta.version.max(if is_changed { self.version } else { 0 });
+        match built.body {
+            Body::Large(large) if was_large => record.return_large(meta, large),
+            _ => {
+                if is_changed {
                     Value::Collection(built.collection()).copy_into(record, meta, scratch);
                 }
-                database.digest =
-                    database.digest.wrapping_sub(old_digest).wrapping_add(record.digest(seed, place));
-                database.bytes = database.bytes + size as u64 - old_size as u64;
-                database.move_field_deadlines(place, old_deadlines, deadlines);
+                if let Body::Small(buffer) = built.body {
+                    *payload = buffer;
+                }
             }
-            Some(record) => _ = built.return_to(record),
         }
-        if let Body::Small(buffer) = built.body
-            && buffer.capacity() > 0
-        {
-            self.store.payload = buffer;
+        if is_changed {
+            database.digest =
+                database.digest.wrapping_sub(old_digest).wrapping_add(record.digest(seed, place));
+            database.bytes = database.bytes + size as u64 - old_size as u64;
+            database.move_field_deadlines(place, old_deadlines, deadlines);
         }
-        if self.store.scratch.capacity() > KEPT_BUFFER {
-            self.store.scratch = Vec::new();
+        self.finish_edit(key, kind, &events, is_empty);
+        Ok(())
+    }
+
+    /// Publishes the events of an editor, and removes a key that it has emptied.
+    #[inline]
+    fn finish_edit(&mut self, key: &[u8], kind: Kind, events: &[&str], is_emptied: bool) {
+        for buffer in [&mut self.store.scratch, &mut self.store.payload] {
+            if buffer.capacity() > KEPT_BUFFER {
+                *buffer = Vec::new();
+            }
         }
         events.iter().for_each(|event| self.notify(kind.class(), event, key));
-        if existed && is_empty {
+        if is_emptied {
             self.remove(key);
             self.notify(Classes::GENERIC, "del", key);
         }
-        Ok(())
-    }
-}
-
-impl Built {
-    /// Moves a large collection back into the record that it was taken from. Returns whether both are large.
-    fn return_to(&mut self, record: &mut Record) -> bool {
-        let (Body::Large(_), Some(slot)) = (&self.body, record.large_mut()) else { return false };
-        if let Body::Large(large) = mem::replace(&mut self.body, Body::Small(Vec::new())) {
-            *slot = Some(large);
-        }
-        true
     }
 }

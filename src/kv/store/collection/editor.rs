@@ -135,6 +135,7 @@ impl Editor<'_> {
     /// Moves a collection that has shrunk back into its record.
     pub(super) fn shrink(&mut self) {
         if let Body::Large(large) = &self.built.body
+            && self.is_changed
             && large.elements.sum.bytes <= LEAF / 2
             && self.collection().expired().is_none()
         {

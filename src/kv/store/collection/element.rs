@@ -71,20 +71,30 @@ fn pack_length(mut length: usize, out: &mut Vec<u8>) {
 fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
     match bytes {
         [short @ ..0x80, rest @ ..] => Some((usize::from(*short), rest)),
-        _ => {
-            let last = bytes.iter().take(4).position(|byte| *byte < 0x80)?;
-            let (digits, rest) = bytes.split_at(last + 1);
-            Some((digits.iter().rev().fold(0, |sum, byte| sum << 7 | usize::from(byte & 0x7f)), rest))
-        }
+        [low, high @ ..0x80, rest @ ..] => Some((usize::from(low & 0x7f) | usize::from(*high) << 7, rest)),
+        _ => long_length(bytes).map(|(length, digits)| (length as usize, &bytes[digits.into()..])),
     }
 }
 
+/// A length, and the number of its bytes.
+#[cold]
+fn long_length(bytes: &[u8]) -> Option<(u32, u8)> {
+    let digits = 1 + bytes.iter().take(4).position(|byte| *byte < 0x80)?;
+    Some((bytes[..digits].iter().rev().fold(0, |sum, byte| sum << 7 | u32::from(byte & 0x7f)), digits as u8))
+}
+
+/// The score in the first `len` bytes.
 #[inline(always)]
-fn score(bytes: &[u8]) -> f64 {
-    if let Some(bits) = bytes.first_chunk() {
-        return f64::from_le_bytes(*bits);
+fn score(bytes: &[u8], len: u8) -> f64 {
+    // One load that reaches into the next element is several times quicker than a loop.
+    let word = match bytes.first_chunk() {
+        Some(word) => u64::from_le_bytes(*word),
+        None => bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte)),
+    };
+    if len >= 8 {
+        return f64::from_bits(word);
     }
-    let zigzag = bytes.iter().rev().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
+    let zigzag = word & ((1 << (8 * len)) - 1);
     ((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64)) as f64
 }
 
@@ -116,8 +126,7 @@ impl<'a> Iterator for Elements<'a> {
         }
         if head & HAS_SCORE != 0 {
             let (&len, behind) = rest.split_first()?;
-            let (bytes, behind) = behind.split_at_checked(len.into())?;
-            (element.score, rest) = (score(bytes), behind);
+            (element.score, rest) = (score(behind, len), behind.get(len.into()..)?);
         }
         self.0 = rest;
         Some(element)

@@ -154,8 +154,7 @@ impl HashMut<'_, '_> {
         }
         let score = score_of(deadline, large.base);
         let existed = self.write(name, Some(Element { name, value, score }));
-        self.0
-            .patch(Part::Index, Some(Element::scored(name, score)), |all| Some(all.by_score(score, name).0));
+        self.0.patch(Part::Index, Some(Element::scored(name, score)), |all| Some(all.by_score(score, name)));
         !existed
     }
 
@@ -202,6 +201,6 @@ impl HashMut<'_, '_> {
     }
 
     fn unindex(&mut self, name: &[u8], score: f64) {
-        self.0.patch(Part::Index, None, |all| Some(all.by_score(score, name).0));
+        self.0.patch(Part::Index, None, |all| Some(all.by_score(score, name)));
     }
 }

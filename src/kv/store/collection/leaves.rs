@@ -22,6 +22,8 @@ pub(super) enum Leaves<'a> {
 pub(super) struct Spot<'a> {
     pub(super) leaf: Leaf<'a>,
     pub(super) bytes: Range<usize>,
+    /// Where the element before them begins, if it is in this leaf and was passed by a search.
+    previous: Option<usize>,
     /// The rank of the first of them, and their number.
     pub(super) rank: usize,
     pub(super) len: usize,
@@ -31,6 +33,11 @@ impl<'a> Spot<'a> {
     /// The elements from here to the end of the leaf.
     pub(super) fn onward(&self) -> Elements<'a> {
         Elements(&self.leaf.bytes[self.bytes.start..])
+    }
+
+    /// The element before it, if a search has passed one in this leaf.
+    pub(super) fn previous(&self) -> Option<Element<'a>> {
+        Elements(&self.leaf.bytes[self.previous?..]).next()
     }
 
     /// The gap in front of it.
@@ -47,17 +54,18 @@ impl<'a> Leaf<'a> {
     /// The first element that `is_it`, or the gap at the end.
     #[inline(always)]
     pub(super) fn find(self, mut is_it: impl FnMut(Element<'a>) -> bool) -> Spot<'a> {
-        let (mut elements, mut rank, size) = (self.elements(), self.start, self.bytes.len());
-        loop {
-            let start = size - elements.0.len();
+        let (mut elements, mut rank, mut previous) = (self.elements(), self.start, 0);
+        let (left, len) = loop {
+            let left = elements.0.len();
             match elements.next() {
-                None => return Spot { leaf: self, bytes: size..size, rank, len: 0 },
-                Some(element) if is_it(element) => {
-                    return Spot { leaf: self, bytes: start..size - elements.0.len(), rank, len: 1 };
-                }
-                Some(_) => rank += 1,
+                None => break (0, 0),
+                Some(element) if is_it(element) => break (left, 1),
+                Some(_) => (rank, previous) = (rank + 1, left),
             }
-        }
+        };
+        let size = self.bytes.len();
+        let bytes = size - left..size - len * elements.0.len();
+        Spot { leaf: self, bytes, previous: (previous > 0).then_some(size - previous), rank, len }
     }
 
     /// Its elements within `ranks`.
@@ -72,14 +80,20 @@ impl<'a> Leaf<'a> {
             self.bytes.len() - elements.0.len()
         };
         let from = skip(0, start - self.start, start);
-        Spot { leaf: self, bytes: from..skip(from, end - start, end), rank: start, len: end - start }
+        Spot {
+            leaf: self,
+            bytes: from..skip(from, end - start, end),
+            previous: None,
+            rank: start,
+            len: end - start,
+        }
     }
 }
 
 /// Compares names without a call if their lengths or their last bytes differ, as nearly all in a leaf do.
 #[inline(always)]
 pub(super) fn is_same(one: &[u8], other: &[u8]) -> bool {
-    one.len() == other.len() && one.last() == other.last() && one == other
+    one.len() == other.len() && one.last_chunk::<4>() == other.last_chunk() && one == other
 }
 
 impl<'a> Leaves<'a> {
@@ -113,18 +127,13 @@ impl<'a> Leaves<'a> {
         self.seek(|node| node.bound <= hash)
     }
 
-    /// The element with this score and name, or the gap where it belongs, and the element before it in the leaf.
-    pub(super) fn by_score(self, score: f64, name: &[u8]) -> (Spot<'a>, Option<Element<'a>>) {
+    /// The element with this score and name, or the gap where it belongs.
+    pub(super) fn by_score(self, score: f64, name: &[u8]) -> Spot<'a> {
         let bound = score_bound(score);
         let leaf = self.seek(|node| node.bound < bound || node.bound == bound && first(node).name <= name);
-        let mut previous = None;
-        let spot = leaf.find(|it| {
-            let is_before = it.score < score || it.score == score && it.name < name;
-            previous = if is_before { Some(it) } else { previous };
-            !is_before
-        });
+        let spot = leaf.find(|it| it.score >= score && (it.score > score || it.name >= name));
         let is_found = spot.onward().next().is_some_and(|it| it.score == score && it.name == name);
-        (if is_found { spot } else { spot.before() }, previous)
+        if is_found { spot } else { spot.before() }
     }
 
     /// The number of leading elements for which `is_before` holds.
@@ -133,8 +142,13 @@ impl<'a> Leaves<'a> {
     }
 
     pub(super) fn get(self, rank: usize) -> Option<Element<'a>> {
-        let leaf = self.at(rank);
-        leaf.elements().nth(rank - leaf.start)
+        self.from(rank).next()
+    }
+
+    /// The elements from `rank` to the end of its leaf.
+    #[inline(never)]
+    fn from(self, rank: usize) -> Elements<'a> {
+        self.at(rank).spot(rank..usize::MAX).onward()
     }
 
     pub(super) fn walk(self, ranks: Range<usize>, is_reversed: bool) -> Walk<'a> {
@@ -197,10 +211,6 @@ impl<'a> Walk<'a> {
         }
         self.behind.pop()
     }
-
-    fn enter_leaf(&mut self, rank: usize) {
-        self.ahead = self.leaves.at(rank).spot(rank..usize::MAX).onward();
-    }
 }
 
 impl<'a> Iterator for Walk<'a> {
@@ -213,7 +223,7 @@ impl<'a> Iterator for Walk<'a> {
         }
         let rank = self.ranks.next()?;
         if self.ahead.0.is_empty() {
-            self.enter_leaf(rank);
+            self.ahead = self.leaves.from(rank);
         }
         self.ahead.next()
     }

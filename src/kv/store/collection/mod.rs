@@ -190,8 +190,17 @@ impl<'a> Collection<'a> {
         ranks: Range<usize>,
         is_reversed: bool,
     ) -> impl Iterator<Item = Element<'a>> + Clone {
-        let expired = self.expired();
-        self.leaves().walk(ranks, is_reversed).filter(move |it| !expired.is_some_and(|all| all.has(*it)))
+        let (mut walk, expired) = (self.leaves().walk(ranks, is_reversed), self.expired());
+        // `filter` would make a call for each element.
+        core::iter::from_fn(
+            #[inline(always)]
+            move || loop {
+                let element = walk.next()?;
+                if !expired.is_some_and(|all| all.has(element)) {
+                    return Some(element);
+                }
+            },
+        )
     }
 
     /// An immutable clone, made in constant time, if the collection is large.

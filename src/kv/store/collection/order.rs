@@ -12,12 +12,16 @@ use super::leaves::Spot;
 use super::rope::{Leaf, Node, Replacement, Rope};
 use crate::kv::store::hasher::KeyHasher;
 
-/// The most bytes of a leaf with several elements. Half and twice as much are about as fast.
+/// The most bytes of a leaf with several elements. A write copies and hashes them.
 pub(super) const LEAF: usize = 1024;
 
-/// A shorter leaf is merged with a neighbour, if the result has at most `MERGED` bytes.
-const SHORT: usize = LEAF / 4;
-const MERGED: usize = LEAF * 3 / 4;
+/// The most elements of a leaf that is searched. A search reads half of them, and each leaf costs about 75 bytes.
+const SEARCHED: usize = 32;
+
+/// A leaf that is less full, in eighths, is merged with a neighbour. The result is at most `MERGED` full.
+const SHORT: usize = 2;
+const MERGED: usize = 6;
+const FULL: usize = 8;
 
 /// Redis keeps this many fields or members in their order of arrival, and programs come to rely on that. So
 /// they stay in one leaf, unless it exceeds `ARRIVED_BYTES`.
@@ -56,6 +60,15 @@ impl Order {
         matches!(self, Self::Name | Self::Fingerprint)
     }
 
+    const fn most_elements(self) -> usize {
+        if matches!(self, Self::Position) { LEAF } else { SEARCHED }
+    }
+
+    /// Whether so many elements fill a leaf to at most these eighths.
+    const fn is_within(self, eighths: usize, len: usize, bytes: usize) -> bool {
+        bytes <= LEAF / FULL * eighths && len <= self.most_elements() / FULL * eighths
+    }
+
     /// Whether so many elements stay together if there are no others.
     pub(super) fn is_one_leaf(self, len: usize, bytes: usize) -> bool {
         bytes <= LEAF || self == Self::Name && len <= ARRIVED && bytes <= ARRIVED_BYTES
@@ -82,13 +95,15 @@ impl Layout<'_> {
     /// `bound` is ignored where it follows from the elements.
     fn leaf(self, bound: u64, len: usize, bytes: &[u8]) -> Node {
         let first = (self.0 == Order::Score).then(|| Elements(bytes).next()).flatten();
-        Node::leaf(first.map_or(bound, |first| score_bound(first.score)), len, bytes, self.1.digest_seed)
+        Node::leaf(first.map_or(bound, |first| score_bound(first.score)), len, bytes, self.1)
     }
 
     /// A rope of elements that are in order, unless the order is by hash.
     pub(super) fn rope<'e>(self, elements: impl Iterator<Item = Element<'e>>) -> Rope {
         // Later writes land all over a hashed rope, and should not split every leaf.
-        let mut leaves = self.divide(elements, if self.0.is_hashed() { LEAF * 7 / 8 } else { LEAF }, None);
+        let eighths = FULL - usize::from(self.0.is_hashed());
+        let mut leaves =
+            self.divide(elements, [self.0.most_elements(), LEAF].map(|it| it / FULL * eighths), None);
         leaves.shrink_to_fit();
         Rope::of(leaves)
     }
@@ -98,11 +113,11 @@ impl Layout<'_> {
         Rope::of((len > 0).then(|| self.leaf(0, len, bytes)).into_iter().collect())
     }
 
-    /// Packs elements into leaves of about `target` bytes. `split` is the bound of the leaf that they come from.
+    /// Packs elements into leaves of about so many elements or bytes. `split` is the bound of the leaf that they come from.
     fn divide<'e>(
         self,
         elements: impl Iterator<Item = Element<'e>>,
-        target: usize,
+        [most_len, most_bytes]: [usize; 2],
         split: Option<u64>,
     ) -> Vec<Node> {
         let (mut leaves, mut bytes) = (Vec::new(), Vec::with_capacity(2 * LEAF));
@@ -110,7 +125,8 @@ impl Layout<'_> {
         let mut add = |(hash, element): (u64, Element<'e>)| {
             let before = bytes.len();
             element.pack(&mut bytes);
-            if len > 0 && (before >= target || bytes.len() > LEAF) && !(self.0.is_hashed() && hash == last) {
+            let is_full = len >= most_len || before >= most_bytes || bytes.len() > LEAF;
+            if len > 0 && is_full && !(self.0.is_hashed() && hash == last) {
                 leaves.push(self.leaf(bound, len, &bytes[..before]));
                 bytes.drain(..before);
                 len = 0;
@@ -149,7 +165,9 @@ impl Layout<'_> {
         let len = leaf.len - spot.len + write(scratch);
         let (new, size) = (front.len()..scratch.len(), leaf.bytes.len() - spot.bytes.len());
         let size = size + new.len();
-        let fits = size <= LEAF || len == 1 || leaf.len == total && self.0.is_one_leaf(len, size);
+        let fits = self.0.is_within(FULL, len, size)
+            || len == 1
+            || leaf.len == total && self.0.is_one_leaf(len, size);
         // Queues and timelines grow at their ends. Halves would stay half empty there.
         let is_end = spot.len == 0 && !self.0.is_hashed() && (spot.rank == 0 || spot.rank == total);
         if !fits
@@ -165,7 +183,11 @@ impl Layout<'_> {
         match len {
             0 => smallvec![],
             _ if fits => smallvec![self.leaf(leaf.bound, len, scratch)],
-            _ => self.divide(Elements(scratch), size / size.div_ceil(LEAF), Some(leaf.bound)).into(),
+            _ => {
+                let parts = size.div_ceil(LEAF).max(len.div_ceil(self.0.most_elements()));
+                self.divide(Elements(scratch), [len, size].map(|all| all.div_ceil(parts)), Some(leaf.bound))
+                    .into()
+            }
         }
     }
 
@@ -188,7 +210,9 @@ impl Layout<'_> {
     /// Merges the leaf of this rank with a neighbour, unless the result would be long.
     fn merge(self, rope: &mut Rope, rank: usize, scratch: &mut Vec<u8>) {
         let leaf = rope.at(rank);
-        let fit = |(left, right): &(Leaf<'_>, Leaf<'_>)| left.bytes.len() + right.bytes.len() <= MERGED;
+        let fit = |(left, right): &(Leaf<'_>, Leaf<'_>)| {
+            self.0.is_within(MERGED, left.len + right.len, left.bytes.len() + right.bytes.len())
+        };
         let with_left = (leaf.start > 0).then(|| (rope.at(leaf.start - 1), leaf)).filter(fit);
         let with_right = || (leaf.end() < rope.sum.len).then(|| (leaf, rope.at(leaf.end()))).filter(fit);
         let Some((left, right)) = with_left.or_else(with_right) else { return };
@@ -204,7 +228,7 @@ impl Layout<'_> {
     /// Replaces the leaf that begins at `start`, and merges a short result.
     #[inline]
     pub(super) fn replace(self, rope: &mut Rope, start: usize, leaves: Replacement, scratch: &mut Vec<u8>) {
-        let short = leaves.iter().position(|leaf| leaf.sum.bytes < SHORT);
+        let short = leaves.iter().position(|leaf| self.0.is_within(SHORT, leaf.sum.len, leaf.sum.bytes));
         let short = short.map(|at| start + leaves[..at].iter().map(|leaf| leaf.sum.len).sum::<usize>());
         rope.replace(start, leaves);
         if let Some(rank) = short {

@@ -11,7 +11,7 @@ use core::ops::Range;
 
 use smallvec::SmallVec;
 
-use crate::checksum;
+use crate::kv::store::hasher::KeyHasher;
 
 /// The most children of an inner node.
 const MAX: usize = 32;
@@ -61,8 +61,8 @@ enum Below {
 
 impl Node {
     /// A leaf of `len` packed elements.
-    pub(super) fn leaf(bound: u64, len: usize, bytes: &[u8], seed: u64) -> Self {
-        let sum = Sum { len, bytes: bytes.len(), digest: checksum::of(bytes, seed ^ bound) };
+    pub(super) fn leaf(bound: u64, len: usize, bytes: &[u8], hasher: &KeyHasher) -> Self {
+        let sum = Sum { len, bytes: bytes.len(), digest: hasher.leaf(bound, bytes) };
         Self { bound, sum, below: Below::Leaf(bytes.into()) }
     }
 
@@ -329,7 +329,7 @@ mod tests {
     #[test]
     fn a_rope_is_a_sequence_of_leaves_and_its_clones_stay_as_they_were() {
         let (mut rng, mut rope, mut model) = (Rng::new(1), Rope::default(), Vec::new());
-        let (mut clones, mut tallest) = (Vec::new(), 0);
+        let (mut clones, mut tallest, hasher) = (Vec::new(), 0, KeyHasher::new(1));
         for round in 0..12_000 {
             // Every leaf has three elements.
             let at = rng.below(model.len().max(1) as u64) as usize;
@@ -342,7 +342,10 @@ mod tests {
             } else {
                 let count = rng.below(if round < 6_000 { 5 } else { 2 });
                 let new: Vec<u64> = (0..count).map(|_| rng.next_u64()).collect();
-                rope.replace(3 * at, new.iter().map(|bound| Node::leaf(*bound, 3, b"abc", 0)).collect());
+                rope.replace(
+                    3 * at,
+                    new.iter().map(|bound| Node::leaf(*bound, 3, b"abc", &hasher)).collect(),
+                );
                 model.splice(at..model.len().min(at + 1), new);
             }
             if round % 500 == 499 {

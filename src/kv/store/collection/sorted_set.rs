@@ -64,14 +64,14 @@ impl<'a> SortedSetRef<'a> {
         let spot = match all {
             Leaves::One(..) => all.at(0).find(|it| is_same(it.name, member)),
             Leaves::Many(_) => {
-                in_index(self.0.index(), self.1.name(member), member, |it| all.by_score(it, member).0.len > 0)
+                in_index(self.0.index(), self.1.name(member), member, |it| all.by_score(it, member).len > 0)
             }
         };
         spot.onward().next().map(|it| it.score)
     }
 
     pub(crate) fn rank(self, member: &[u8]) -> Option<usize> {
-        Some(self.0.leaves().by_score(self.score(member)?, member).0.rank)
+        Some(self.0.leaves().by_score(self.score(member)?, member).rank)
     }
 
     pub(crate) fn walk(
@@ -98,7 +98,7 @@ impl<'a> SortedSetRef<'a> {
             |it| Layout(Order::Fingerprint, self.1).bound(it),
             |it| match it.value {
                 [] => visit(it),
-                _ => all.get(all.by_score(it.score, &[]).0.rank).into_iter().for_each(&mut visit),
+                _ => all.get(all.by_score(it.score, &[]).rank).into_iter().for_each(&mut visit),
             },
         )
     }
@@ -132,15 +132,16 @@ impl SortedSetMut<'_, '_> {
     /// Like [`insert`](Self::insert), for a caller that has just read the `old` score.
     pub(crate) fn update(&mut self, member: &[u8], old: Option<f64>, score: f64) {
         if let Some(old) = old {
-            self.0.patch(Part::Elements, None, |all| Some(all.by_score(old, member).0));
+            self.0.patch(Part::Elements, None, |all| Some(all.by_score(old, member)));
         }
         // A set that outgrows its record gets a whole index.
         let has_index = !self.0.collection().is_small();
         let (element, mut is_tied, mut rival) = (Element::scored(member, score), false, None);
         self.0.patch(Part::Elements, Some(element), |all| {
-            let (gap, previous) = all.by_score(score, member);
+            let gap = all.by_score(score, member);
             let next = gap.onward().next().or_else(|| all.get(gap.rank));
-            let [previous, next] = [previous, next].map(|it| it.filter(|it| has_index && it.score == score));
+            let [previous, next] =
+                [gap.previous(), next].map(|it| it.filter(|it| has_index && it.score == score));
             is_tied = previous.or(next).is_some();
             // A neighbour that had the score to itself may be indexed by its fingerprint.
             rival =
@@ -165,7 +166,7 @@ impl SortedSetMut<'_, '_> {
     /// Returns the score that the member had.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
         let score = self.view().score(member)?;
-        self.0.patch(Part::Elements, None, |all| Some(all.by_score(score, member).0));
+        self.0.patch(Part::Elements, None, |all| Some(all.by_score(score, member)));
         if !self.0.collection().is_small() {
             self.unindex(Element::scored(member, score));
         }

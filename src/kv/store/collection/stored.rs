@@ -11,23 +11,30 @@ use alloc::vec::Vec;
 use super::Large;
 use super::element::{Elements, MAX_ELEMENT};
 use super::rope::{IntoLeaves, Node, Rope};
+use crate::checksum;
+use crate::kv::store::hasher::KeyHasher;
+use crate::kv::store::record::Meta;
 
 /// The longest leaf in a snapshot. Two names with equal hashes share one.
 pub(in crate::kv::store) const MAX_LEAF: usize = 8 + 2 * MAX_ELEMENT;
 
-fn words<const BYTES: usize>(numbers: &[u64]) -> [u8; BYTES] {
-    core::array::from_fn(|at| numbers[at / 8].to_le_bytes()[at % 8])
+#[inline(always)]
+fn words<const N: usize>(numbers: [u64; N]) -> [[u8; 8]; N] {
+    numbers.map(u64::to_le_bytes)
 }
 
 impl Large {
-    pub(in crate::kv::store) fn payload(&self) -> [u8; 24] {
-        words(&[self.base, self.elements.sum.len as u64, self.index.sum.len as u64])
+    pub(in crate::kv::store) fn payload(&self) -> Vec<u8> {
+        words([self.base, self.elements.sum.len as u64, self.index.sum.len as u64]).concat()
     }
 
-    /// A digest that does not depend on the key, so that RENAME and COPY take constant time.
-    pub(in crate::kv::store) fn digest(&self) -> [u8; 40] {
+    /// The digest of its record. Those of the leaves do not depend on the key, so RENAME and COPY take constant time.
+    pub(in crate::kv::store) fn digest(&self, meta: Meta, tag: u8, seed: u64) -> u128 {
         let (elements, index) = (self.elements.sum, self.index.sum);
-        words(&[self.base, elements.len as u64, index.len as u64, elements.digest, index.digest])
+        let len = (elements.len as u64) << 8 | u64::from(tag);
+        let all =
+            [meta.version, meta.deadline, self.base, len, index.len as u64, elements.digest, index.digest];
+        checksum::wide(words(all).as_flattened(), seed)
     }
 
     pub(in crate::kv::store) fn into_leaves(self) -> IntoLeaves {
@@ -51,12 +58,12 @@ impl Assembly {
     }
 
     /// Adds the next leaf. Returns whether it was the last, or `None` if it is malformed.
-    pub(in crate::kv::store) fn push(&mut self, leaf: &[u8], seed: u64) -> Option<bool> {
+    pub(in crate::kv::store) fn push(&mut self, leaf: &[u8], hasher: &KeyHasher) -> Option<bool> {
         let (bound, bytes) = leaf.split_first_chunk()?;
         let len = Elements::verify(bytes).filter(|len| *len > 0)?;
         let (leaves, missing) = self.parts.iter_mut().find(|(_, missing)| *missing > 0)?;
         *missing = missing.checked_sub(len as u64)?;
-        leaves.push(Node::leaf(u64::from_le_bytes(*bound), len, bytes, seed));
+        leaves.push(Node::leaf(u64::from_le_bytes(*bound), len, bytes, hasher));
         Some(self.parts.iter().all(|(_, missing)| *missing == 0))
     }
 

@@ -203,7 +203,7 @@ impl KvRestorer {
     }
 
     fn take_leaf(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
-        let is_last = self.large.as_mut().and_then(|(_, leaves)| leaves.push(part, self.hasher.digest_seed));
+        let is_last = self.large.as_mut().and_then(|(_, leaves)| leaves.push(part, &self.hasher));
         let is_last = is_last.ok_or(RestoreError::Malformed("a leaf of a collection"))?;
         match self.large.take_if(|_| is_last) {
             Some((head, leaves)) => {

@@ -92,8 +92,9 @@ impl KvView {
         let Some(left) = self.left.last_mut() else { return false };
         let Some(record) = left.first() else { return self.left.pop().is_some() };
         if let Some(large) = record.large() {
-            let len = (record.len() + large.payload().len()) as u32;
-            self.rest = Some([&len.to_le_bytes(), record.pieces()[0], &large.payload()].concat().into());
+            let payload = large.payload();
+            let len = (record.len() + payload.len()) as u32;
+            self.rest = Some([&len.to_le_bytes(), record.pieces()[0], &payload].concat().into());
             self.leaves = left.take_large().map(|large| large.into_leaves()).unwrap_or_default();
             left.pass();
             return true;

@@ -87,7 +87,7 @@ impl Remaining {
     /// Takes the large collection of the next record, so that its leaves can be released one by one.
     pub(in crate::kv::store) fn take_large(&mut self) -> Option<Box<Large>> {
         self.first()?.large()?;
-        Arc::make_mut(self.leaf.as_mut()?).get_mut(self.at)?.record.large_mut()?.take()
+        Arc::make_mut(self.leaf.as_mut()?).get_mut(self.at)?.record.take_large()
     }
 
     /// Advances to the next record.
