@@ -11,10 +11,10 @@ use bytes::{Bytes, BytesMut};
 
 use super::encoding::meter::{STORE, copying};
 use super::encoding::{Done, Fields, Malformed, Packer, READ_BIT, Unpacker};
-use super::limits::MAX_PIPELINE;
+use super::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use super::prefix::Prefix;
 use super::store::{KvStore, Placed};
-use super::table;
+use super::{lists, reply, table};
 use crate::replica::{Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes, and of one of reads.
@@ -27,8 +27,15 @@ const AHEAD: usize = 32;
 /// Once the replies of a pipeline of reads have this many bytes, the remaining reads are left unanswered.
 const ENOUGH: usize = 1 << 20;
 
+/// Once the replies of a pipeline of writes have more bytes, its remaining pops are refused. A follower could
+/// not relay a much longer reply, and the popped elements would be lost.
+const MOST_POPPED: usize = MAX_REPLY - MAX_VALUE;
+
+const POPPED_TOO_MUCH: &[u8] =
+    b"ERR the replies before this one are too long together, and the command was not done: send it again";
+
 /// Whether an encoded command can be part of a pipeline. It must be cheap, apart from copying
-/// values, and a write must have a short reply.
+/// values, and a write must have a short reply, or be a pop of one element.
 pub fn may_join(packed: &[u8]) -> bool {
     table::find(packed).is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, true))
 }
@@ -73,7 +80,7 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Fields<'_>> {
 /// Runs a pipeline of writes.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let commands = unpack(packed).ok_or(Malformed::Arguments(WRITES))?;
-    let (mut ahead, mut places) = (commands, [Placed::default(); AHEAD]);
+    let (mut ahead, mut places, start) = (commands, [Placed::default(); AHEAD], out.len());
     for (n, packed) in commands.enumerate() {
         if n % AHEAD == 0 {
             Prefix::strip(packed)
@@ -84,7 +91,9 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
         store.placed = places[n % AHEAD];
         // As before each entry, so that expired keys do not pile up when commands are joined.
         store.remove_expired(EXPIRED_BY_ENTRY);
-        if store.has_room_for(packed, out) {
+        if out.len() - start > MOST_POPPED && lists::is_pop(Prefix::strip(packed).1) {
+            reply::error(out, POPPED_TOO_MUCH);
+        } else if store.has_room_for(packed, out) {
             table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
         }
     }

@@ -10,6 +10,8 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+pub(super) use pop::is_pop;
+
 use super::encoding::Family;
 
 pub(super) const FAMILIES: &[Family] =

@@ -50,14 +50,19 @@ pub(super) const FAMILY: Family = Family {
 
 const TOO_LONG: &str = "ERR the reply would be longer than 16 MiB, and nothing was done: pop fewer elements";
 
-/// A pop without a count. It does not join pipelines: a few long elements would make their reply too long for
-/// a follower to relay, and all of them would be lost.
+/// Whether an encoded command is the pop that joins pipelines. These must limit its replies.
+pub(in crate::kv) fn is_pop(packed: &[u8]) -> bool {
+    packed.first() == Some(&Pop::OPCODE)
+}
+
+/// A pop without a count.
 struct Pop;
 
 impl Operation for Pop {
     const OPCODE: u8 = 0x2b;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LPOP";
+    const MAY_JOIN: bool = true;
     type Arguments<'a> = (End, Key<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, key): Self::Arguments<'a>) -> u64 {
@@ -270,6 +275,18 @@ mod tests {
         client.check(&[("lpop k 16", &refusal), ("lmpop 1 k right count 99", &refusal)]);
         assert_eq!(client.store.digest(), digest);
         assert!(client.say("rpop k 15").starts_with("*15|"));
+    }
+
+    #[test]
+    fn a_pipeline_pops_no_more_once_its_replies_are_long() {
+        let (mut client, long) = (client(), "x".repeat(5 << 20));
+        client.say(&format!("rpush k {long} {long} a"));
+        let commands = ["lpop k", "lpop k", "rpop k", "rpush k b"].map(packed);
+        let (joined, mut out) =
+            (crate::kv::pipeline(&commands, &mut bytes::BytesMut::new()), long.into_bytes());
+        client.store.apply(crate::replica::Context::at(9, client.ms), &joined, &mut out);
+        assert!(out.len() > 15 << 20 && out.ends_with(b"not done: send it again\r\n:2\r\n"));
+        client.check(&[("lrange k 0 -1", "*2|$1|a|$1|b|")]);
     }
 
     #[test]
