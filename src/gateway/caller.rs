@@ -75,6 +75,9 @@ impl Caller {
         if let Some((_, user)) = &self.user
             && let Err(denial) = user.authorize(row.info(), words)
         {
+            if let Some(error) = denial.error_of_pattern(words) {
+                return Err(Reply::error(error));
+            }
             let what = match denial.key {
                 None => "run this command or subcommand",
                 Some(_) if row.channels.is_some() => "publish to the channel mentioned in the command",

@@ -164,6 +164,10 @@ fn write_key_spec(out: &mut Vec<u8>, spec: KeySpec) {
     write::map(out, 3);
     write::bulk(out, b"flags");
     write_flags(out, spec.access.flags().chain(spec.variable.map(|_| "variable_flags")));
+    if spec.search.is_some() {
+        part(out, "begin_search", "unknown", None, &[]);
+        return part(out, "find_keys", "unknown", None, &[]);
+    }
     match spec.keyword {
         Some((keyword, from)) => {
             part(out, "begin_search", "keyword", Some(keyword), &[("startfrom", from.into())])
