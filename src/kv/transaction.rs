@@ -23,6 +23,10 @@ use crate::replica::Context;
 pub(super) const WRITES: u8 = 0x40;
 pub(super) const READS: u8 = WRITES | READ_BIT;
 
+/// Once a transaction has written this many bytes of replies, most of them in vain, its reads do not run. Costs go
+/// by the average element of a collection, and one element can be far longer.
+const MOST_WRITTEN: usize = 16 * MAX_REPLY;
+
 /// A transaction, borrowed from its packed bytes. All of it was validated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Transaction<'a> {
@@ -167,13 +171,19 @@ impl Transaction<'_> {
 
     /// Runs each command, and appends an array of their replies.
     fn each(self, out: &mut Vec<u8>, mut run: impl FnMut(&[u8], &mut Vec<u8>) -> Done) {
-        let start = out.len();
+        let (start, mut written) = (out.len(), 0);
         reply::array(out, self.commands.len());
         for packed in self.commands {
             let before = out.len();
-            if run(packed, out).is_err() {
+            if written > MOST_WRITTEN && scripted::is_read(packed) {
+                reply::error(
+                    out,
+                    b"ERR the replies before this one are too long together: divide the transaction",
+                );
+            } else if run(packed, out).is_err() {
                 reply::error(out, b"ERR a transaction of reads has a write in it");
             }
+            written += out.len() - before;
             limit_reply(out, start, before);
         }
     }

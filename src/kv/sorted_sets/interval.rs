@@ -181,7 +181,7 @@ impl<'a> Interval<'a> {
 
     /// The most members that it has in `key` when the command runs.
     pub(super) fn most_in(self, meter: &Meter<'_>, key: &[u8]) -> usize {
-        meter.elements(key).min(self.most())
+        meter.members(key, |set| self.ranks(set).len()).min(self.most())
     }
 }
 

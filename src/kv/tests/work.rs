@@ -152,3 +152,24 @@ fn a_command_has_so_many_keys_and_no_more() {
     let error = parse(&words(&line)).unwrap_err();
     assert_eq!(alloc::format!("{error}"), "ERR too many keys: at most 16384 in one command");
 }
+
+/// A rate limiter trims a few members of a set of any size.
+#[test]
+fn a_range_of_a_sorted_set_costs_by_its_members() {
+    let mut client = Client::at_level(1);
+    client.say(&(0..2_000).fold(String::from("zadd z"), |line, n| line + &alloc::format!(" {n} {n}")));
+    let mut repeated = |line| exec(&mut client, &calls(core::iter::repeat_n(line, 1_000)));
+    assert_eq!(repeated("zremrangebyscore z 0 900"), REFUSED);
+    assert!(repeated("zremrangebyscore z 0 2").starts_with("*1000\r\n:3\r\n:0"));
+    assert!(repeated("zremrangebyrank z 0 -1995").starts_with("*1000\r\n:3\r\n:0"));
+}
+
+#[test]
+fn a_transaction_stops_reading_one_long_element_among_short_ones() {
+    let mut client = Client::at_level(1);
+    let fields = (0..2_000).fold(String::from("hset h"), |line, n| line + &alloc::format!(" {n} v"));
+    client.say(&alloc::format!("{fields} long {}", "v".repeat(8 << 20)));
+    let reply = exec(&mut client, &calls(core::iter::repeat_n("hget h long", 1_000).chain(["del h"])));
+    assert_eq!(reply.matches("divide the transaction").count(), 1_000 - 32);
+    assert!(reply.ends_with(":1\r\n"));
+}

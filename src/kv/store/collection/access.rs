@@ -67,6 +67,11 @@ macro_rules! readers {
 
 impl<'a> Db<'a> {
     readers!('a);
+
+    /// Like [`sorted_set`](Self::sorted_set), but counts no hit or miss.
+    pub(crate) fn peek_sorted_set(self, key: &[u8]) -> Result<SortedSetRef<'a>, CommandError> {
+        Ok(SortedSetRef(typed(self.peek(key), Kind::SortedSet)?, &self.store.hasher))
+    }
 }
 
 /// An editor is empty if its key is missing. Afterwards the key is created, or removed if it is empty, and the
