@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::encoding::{Operation, READ_BIT, Words, fields, whole};
 use super::prefix::Prefix;
-use super::store::{Classes, DbIndex, KeyHasher, KvRestorer, KvStore, KvView};
+use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView};
 use super::strings::get::Get;
 use super::{effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
@@ -162,7 +162,17 @@ impl StateMachine for KvStore {
 
     fn usage(&self) -> Usage {
         let [hits, misses] = [&self.hits, &self.misses].map(|count| count.load(Ordering::Relaxed) as u64);
-        Usage { bytes: Some(self.bytes()), hits, misses, expired: self.expired, evicted: self.evicted }
+        let mut other_databases = [StateSize::default(); DATABASES - 1];
+        // This runs after every step, and most stores use only database 0.
+        if self.db(DbIndex::DEFAULT).len() < self.len() {
+            for (size, db) in
+                other_databases.iter_mut().zip(DbIndex::all().skip(1).map(|index| self.db(index)))
+            {
+                *size = StateSize { keys: db.len() as u64, mortal: db.expiring() as u64 };
+            }
+        }
+        let (expired, evicted) = (self.expired, self.evicted);
+        Usage { bytes: Some(self.bytes()), hits, misses, expired, evicted, other_databases }
     }
 
     fn limit_memory(&mut self, limit: MemoryLimit) {

@@ -75,6 +75,8 @@ pub struct Usage {
     pub expired: u64,
     /// Keys that were removed to make room.
     pub evicted: u64,
+    /// The sizes of the store's databases from 1 on. Database 0 has the rest of [`StateMachine::size`].
+    pub(crate) other_databases: [StateSize; 15],
 }
 
 impl Usage {
@@ -82,6 +84,7 @@ impl Usage {
     pub(super) fn after(self, earlier: &Self) -> Self {
         Self {
             bytes: self.bytes,
+            other_databases: self.other_databases,
             hits: self.hits.saturating_add(earlier.hits),
             misses: self.misses.saturating_add(earlier.misses),
             expired: self.expired.saturating_add(earlier.expired),

@@ -250,8 +250,8 @@ impl Connection {
         let writes = matches!(data.request.unowned(), Request::Write(_) | Request::Once { .. });
         (self.has_missing_database && writes).then(|| {
             Reply::error(
-                "ERR this connection has selected a database that is not there: there is database 0 only; nothing is written \
-                 until a SELECT succeeds",
+                "ERR this connection has selected a database that is not there, or its SELECT has failed; nothing is \
+                 written until a SELECT succeeds",
             )
         })
     }

@@ -200,11 +200,14 @@ fn cluster_section(to: &mut String, _: Now, _: &Context<'_>) -> core::fmt::Resul
 }
 
 fn keyspace(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
-    let StateSize { keys, mortal: expiring } = context.node.size;
-    if keys == 0 {
-        return Ok(());
-    }
-    write!(to, "db0:keys={keys},expires={expiring},avg_ttl=0\r\n")
+    let others = context.process.usage.other_databases;
+    let first = others.iter().fold(context.node.size, |rest, other| StateSize {
+        keys: rest.keys.saturating_sub(other.keys),
+        mortal: rest.mortal.saturating_sub(other.mortal),
+    });
+    [first].iter().chain(&others).enumerate().filter(|(_, size)| size.keys > 0).try_for_each(
+        |(number, size)| write!(to, "db{number}:keys={},expires={},avg_ttl=0\r\n", size.keys, size.mortal),
+    )
 }
 
 /// The section of values that Redis does not have.

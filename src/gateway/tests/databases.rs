@@ -173,3 +173,15 @@ fn a_row_by_protocol_tells_the_store_of_resp2_on_every_route() {
         h.step(Event::Reply { number, outcome: Outcome::Reply(":0\r\n".into()) });
     }
 }
+
+#[test]
+fn info_has_a_line_for_each_database_with_keys() {
+    let mut h = at_level(1);
+    run(&mut h, "set a 1;select 15;set a 1 ex 100;set b 1");
+    (h.status.size, h.process.usage) = (h.store.size(), h.store.usage());
+    let info = run(&mut h, "info keyspace");
+    assert!(
+        info.ends_with("Keyspace|db0:keys=1,expires=0,avg_ttl=0|db15:keys=2,expires=1,avg_ttl=0||"),
+        "{info}"
+    );
+}

@@ -30,7 +30,7 @@ pub(super) const TEMPLATES: [Template; 53] = [
     of("append K V"),
     with("bitcount K", &["S S", "S S bit", "S S byte", "S", "S S Q"]),
     with("bitpos K B", &["S", "S S", "S S bit", "S S byte", "S S Q"]),
-    with("copy K K", &["replace", "replace", "db 0", "db I", "db", "Q"]),
+    with("copy K K", &["replace", "replace", "db 0", "db 16", "db -1", "db 2147483648", "db Q", "db", "Q"]),
     of("dbsize"),
     of("decr N"),
     of("decrby N I"),
