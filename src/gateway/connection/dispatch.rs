@@ -62,7 +62,7 @@ impl Connection {
         }
         let (innermost, its_arguments) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
         let in_multi = |row: Row| row.server().map_or(InMulti::Queued, |command| command.in_multi);
-        if let Err(error) = self.admit(row, arguments, step) {
+        if let Err(error) = self.admit(row, arguments, is_caught_up, step) {
             let ends = in_multi(innermost) == InMulti::Executes && self.commands.transactions.is_some();
             let reply = if ends { self.abort_transaction(&error) } else { Reply::error(&error) };
             return self.reject(reply);
@@ -87,7 +87,13 @@ impl Connection {
     }
 
     /// Checks a command in Redis's order: arity, login, rights, the state of the connection.
-    fn admit(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) -> Result<(), String> {
+    fn admit(
+        &mut self,
+        row: Row,
+        arguments: &[Bytes],
+        is_caught_up: bool,
+        step: &mut Step<'_>,
+    ) -> Result<(), String> {
         if row.server().is_some_and(|command| !self.commands.supports(command)) {
             let name = row.name.to_ascii_uppercase();
             return Err(format!("ERR this server has no {name}: each command runs by itself"));
@@ -96,7 +102,7 @@ impl Connection {
             return Err(CommandError::Arity(row.name).to_string());
         }
         if row.server().is_some() || !self.login.passes(&row) {
-            self.authorize(row, arguments, step)?;
+            self.authorize(row, arguments, is_caught_up, step)?;
         }
         if self.is_in_subscriber_mode() && !row.server().is_some_and(|command| command.is_for_subscribers) {
             return Err(format!(
@@ -230,7 +236,7 @@ impl Connection {
 }
 
 /// Whether a command would be encoded for level 0, and otherwise for a higher one. The old form is right only
-/// while there is one database: FLUSHDB has the opcode of FLUSHALL then.
+/// while there is one database: FLUSHALL has the opcode of FLUSHDB then.
 pub(super) fn takes_old_form(info: &CommandInfo, arguments: &[Bytes], step: &Step<'_>) -> bool {
     let encoded = |level| info.encode(arguments, level, &mut BytesMut::new());
     info.old_pack.is_some() && step.context.process.version.machine == 0 && encoded(0) != encoded(1)

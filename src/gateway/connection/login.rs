@@ -152,11 +152,13 @@ impl Connection {
         "ERR max number of clients reached"
     }
 
-    /// Checks the login and the rights for a command, and writes its audit line.
+    /// Checks the login and the rights for a command, and writes its audit line. A command that
+    /// `was_allowed` before it waited for the level gets no second one, unless it is denied now.
     pub(super) fn authorize(
         &mut self,
         row: Row,
         arguments: &[Bytes],
+        was_allowed: bool,
         step: &mut Step<'_>,
     ) -> Result<(), String> {
         if row.has(Flag::NoAuth) {
@@ -180,7 +182,9 @@ impl Connection {
                 self.check_rights(user, row, arguments).map_err(|denial| self.denied(&denial, words, step))
             }
         };
-        self.audit_command(audited, words, verdict.is_ok(), step);
+        if !was_allowed || verdict.is_err() {
+            self.audit_command(audited, words, verdict.is_ok(), step);
+        }
         verdict
     }
 
