@@ -541,13 +541,13 @@ mod tests {
     }
 
     #[test]
-    fn flushdb_is_sent_as_flushall_only_to_a_store_that_has_one_database() {
+    fn flushall_is_sent_as_flushdb_only_to_a_store_that_has_one_database() {
         for level in [0, 1] {
             let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
             let mut calls = Calls { inbox, next: FIRST, under_way, again: Vec::new(), again_at: None };
             let (mut store, mut events) = (kv::KvStore::empty(1), Vec::<Event<kv::KvStore>>::new());
             store.raised(level);
-            let words = [Bytes::from("FLUSHDB")];
+            let words = [Bytes::from("FLUSHALL")];
             let form = |level| match Commands::KEY_VALUE.parse_at(level, &words, || 0) {
                 Ok(kv::Call::Write(command)) => Request::Write(command),
                 other => panic!("{other:?}"),
@@ -565,7 +565,7 @@ mod tests {
                 calls.answer(0, id, Outcome::Reply(reply.into()), &mut events);
                 calls.retry(PAUSE, 0, &mut events);
             }
-            assert_eq!(sent, ["FLUSHDB", "FLUSHALL"][..2 - level as usize]);
+            assert_eq!(sent, ["FLUSHALL", "FLUSHDB"][..2 - level as usize]);
             assert!(call.wait().is_ok());
         }
     }

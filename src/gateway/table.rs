@@ -162,7 +162,7 @@ impl Commands {
         self.parse_by(arguments, draw, |info| info.encode_oldest(arguments))
     }
 
-    /// Like [`parse`](Self::parse), for a cluster at this [level](StateMachine::LEVEL). FLUSHDB and COPY with
+    /// Like [`parse`](Self::parse), for a cluster at this [level](StateMachine::LEVEL). FLUSHALL and COPY with
     /// DB have another encoding from level 1 on.
     ///
     /// # Errors

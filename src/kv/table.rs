@@ -239,8 +239,8 @@ impl CommandInfo {
 
 /// Checks the arguments of a command, whose first is its name, and encodes it for database 0.
 ///
-/// The cluster's level is not known here, so a command gets the oldest encoding that it has. That of FLUSHDB
-/// is FLUSHALL, which empties all databases. [`Commands::parse_at`](crate::gateway::Commands::parse_at) takes
+/// The cluster's level is not known here, so a command gets the oldest encoding that it has. That of FLUSHALL
+/// is FLUSHDB, which leaves other databases as they are. [`Commands::parse_at`](crate::gateway::Commands::parse_at) takes
 /// the level.
 ///
 /// ```

@@ -111,22 +111,24 @@ fn below_level_1_only_database_0_works() {
 }
 
 #[test]
-fn a_node_that_lags_learns_the_level_before_select_copy_and_flushdb() {
-    for (command, reply) in [("select 1", "+OK|"), ("copy k k db 2", ":1|"), ("flushdb", "+OK|")] {
+fn a_node_that_lags_learns_the_level_before_select_copy_and_flushall() {
+    for (command, reply, left) in
+        [("select 1", "+OK|", 1), ("copy k k db 2", ":1|", 1), ("flushall", "+OK|", 0)]
+    {
         let mut h = at_level(1);
         run(&mut h, "set k v;copy k k db 1");
         h.process.version = Version::new(5, 0);
         h.feed(format!("{command}\r\n").as_bytes());
         assert_eq!(h.waiting(), "A", "{command}");
         raise(&mut h, 1);
-        assert_eq!(run(&mut h, "select 1;dbsize"), format!("{reply}+OK|:1|"), "{command}");
+        assert_eq!(run(&mut h, "select 1;dbsize"), format!("{reply}+OK|:{left}|"), "{command}");
     }
 }
 
 #[test]
-fn flushdb_that_was_queued_before_the_upgrade_does_not_empty_other_databases() {
+fn flushall_that_was_queued_before_the_upgrade_does_not_pass_for_done() {
     let mut h = at_level(0);
-    assert_eq!(run(&mut h, "multi;flushdb"), "+OK|+QUEUED|");
+    assert_eq!(run(&mut h, "multi;flushall"), "+OK|+QUEUED|");
     raise(&mut h, 1);
     assert!(run(&mut h, "exec").starts_with("-EXECABORT Transaction discarded because of: the cluster was"));
 }

@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::keyspace::{flush_all, flush_mode};
 use crate::command::{
     Categories, CommandError, CommandInfo, Group, KeyPositions, WRITE, WRITE_FAST, command,
 };
@@ -15,11 +14,10 @@ use crate::kv::store::{Classes, DbIndex, DbMut};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    command("flushdb", -1, WRITE, KeyPositions::NONE, flushdb)
+    command("flushdb", -1, WRITE, KeyPositions::NONE, flush_db)
         .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
         .docs(Group::Server, "1.0.0", "Remove all keys from the current database")
-        .complexity("O(N) where N is the number of keys in the selected database")
-        .at_level_0(flush_all),
+        .complexity("O(N) where N is the number of keys in the selected database"),
     command("move", 3, WRITE_FAST, KeyPositions::ONE, positional::<Move>)
         .with_arguments("key db:int")
         .docs(Group::Generic, "1.0.0", "Move a key to another database").from_level(1),
@@ -63,11 +61,12 @@ fn existing(number: i32) -> Result<DbIndex, CommandError> {
     DbIndex::new(number).ok_or(CommandError::Database)
 }
 
+/// At level 0 there is one database, and FLUSHALL has this opcode too. So a command that was encoded for
+/// that level never removes more than it should.
 struct FlushDb;
 
 impl Operation for FlushDb {
-    const OPCODE: u8 = 0x19;
-    const LEVEL: u64 = 1;
+    const OPCODE: u8 = 0x16;
     const NAME: &'static str = "FLUSHDB";
     type Arguments<'a> = ();
 
@@ -136,7 +135,7 @@ impl Write for SwapDb {
     }
 }
 
-fn flushdb(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+pub(super) fn flush_db(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     flush_mode(args).and_then(|()| FlushDb::encode((), space))
 }
 
@@ -146,4 +145,11 @@ fn swapdb(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let one = int32(&mut args).or(Err(CommandError::Text("ERR invalid first DB index")))?;
     let other = int32(&mut args).or(Err(CommandError::Text("ERR invalid second DB index")))?;
     SwapDb::encode((existing(one)?, existing(other)?), space)
+}
+
+/// Checks `[ASYNC | SYNC]`. Both modes free the keys in the background.
+pub(super) fn flush_mode(args: &[Bytes]) -> Result<(), CommandError> {
+    let mut args = Parser::new(args);
+    args.one_of(&[("ASYNC", ()), ("SYNC", ())]);
+    args.end()
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
+use super::databases::{flush_db, flush_mode};
 use crate::command::{
     Call, Categories, CommandError, CommandInfo, Group, KeyPositions, Needs, READ, READ_FAST, WRITE, command,
 };
@@ -20,7 +21,7 @@ use crate::rng::Rng;
 const COMMANDS: &[CommandInfo] = &[
     command("dbsize", 1, READ_FAST, KeyPositions::NONE, positional::<DbSize>)
         .docs(Group::Server, "1.0.0", "Return the number of keys in the selected database"),
-    command("flushall", -1, WRITE, KeyPositions::NONE, flush_all)
+    command("flushall", -1, WRITE, KeyPositions::NONE, flush_all).at_level_0(flush_db)
         .with_arguments("[ASYNC|SYNC]").also_in(Categories::DANGEROUS)
         .docs(Group::Server, "1.0.0", "Remove all keys from all databases")
         .complexity("O(N) where N is the total number of keys in all databases"),
@@ -179,11 +180,11 @@ impl Read for DbSize {
     }
 }
 
-/// At level 0 there is one database, and FLUSHDB has this opcode too.
 struct FlushAll;
 
 impl Operation for FlushAll {
-    const OPCODE: u8 = 0x16;
+    const OPCODE: u8 = 0x19;
+    const LEVEL: u64 = 1;
     const NAME: &'static str = "FLUSHALL";
     type Arguments<'a> = ();
 
@@ -202,13 +203,6 @@ impl Write for FlushAll {
     }
 }
 
-pub(super) fn flush_all(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+fn flush_all(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     flush_mode(args).and_then(|()| FlushAll::encode((), space))
-}
-
-/// Checks `[ASYNC | SYNC]`. Both modes free the keys in the background.
-pub(super) fn flush_mode(args: &[Bytes]) -> Result<(), CommandError> {
-    let mut args = Parser::new(args);
-    args.one_of(&[("ASYNC", ()), ("SYNC", ())]);
-    args.end()
 }

@@ -25,10 +25,9 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::sync::atomic::AtomicUsize;
 
-#[allow(unused_imports)]
 pub(super) use collection::{
-    Built, Collection, Element, Field, HashMut, HashRef, Kind, ListMut, ListRef, SetMut, SetRef, Shared,
-    SortedSetMut, SortedSetRef,
+    Collection, Element, Field, HashRef, Kind, ListMut, ListRef, SetMut, SetRef, Shared, SortedSetMut,
+    SortedSetRef,
 };
 use database::Database;
 pub(super) use database::Db;
@@ -42,8 +41,6 @@ pub use snapshot::{Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, Store
 pub(crate) use sources::{Sha, Sources, sha_of};
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
-
-pub(crate) use super::reply::Protocol;
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {

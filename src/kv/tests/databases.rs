@@ -57,7 +57,7 @@ fn a_prefix_has_two_bytes_and_database_0_has_none() {
     assert_eq!(bytes("0 get k"), packed("get k"));
     assert_eq!(&bytes("15 get k")[..], b"\xc7\x0f\x81\x01k");
     let for_resp2 = database("2").with_resp2(true).wrap(call("0 flushdb"), &mut BytesMut::new());
-    assert_eq!(for_resp2, Call::Write(Bytes::from_static(b"\x47\x12\x19")));
+    assert_eq!(for_resp2, Call::Write(Bytes::from_static(b"\x47\x12\x16")));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn below_level_1_a_prefix_is_an_unknown_opcode() {
     client.store.limit_memory(MemoryLimit::new(1, false));
     client.say("set k v");
     check(&mut client, &[("1 set k v", &unknown("0x47")), ("1 get k", &unknown("0xc7"))]);
-    check(&mut client, &[("0 flushdb", &unknown("0x19")), ("0 copy k k db 1", &unknown("0x1c"))]);
+    check(&mut client, &[("0 flushall", &unknown("0x19")), ("0 copy k k db 1", &unknown("0x1c"))]);
     let joined = pipeline(&[bytes("1 set k v")], &mut BytesMut::new());
     assert_eq!(send(&mut client, Call::Write(joined)), unknown("0x47"));
     assert!(send(&mut client, exec(&[], &["0 del k", "1 del k"])).starts_with("-ERR malformed arguments"));

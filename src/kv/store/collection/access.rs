@@ -11,7 +11,7 @@ use crate::command::CommandError;
 use crate::kv::store::KvStore;
 use crate::kv::store::database::Db;
 use crate::kv::store::events::Classes;
-use crate::kv::store::record::{Meta, Record};
+use crate::kv::store::record::Record;
 use crate::kv::store::value::{Entry, Value};
 use crate::kv::store::writing::DbMut;
 

@@ -89,10 +89,6 @@ impl<'a> Collection<'a> {
 pub(crate) struct HashRef<'a>(pub(super) Collection<'a>, pub(super) &'a KeyHasher);
 
 impl<'a> HashRef<'a> {
-    pub(crate) const fn collection(self) -> Collection<'a> {
-        self.0
-    }
-
     pub(crate) fn len(self) -> usize {
         self.0.len()
     }
@@ -131,10 +127,6 @@ pub(crate) struct HashMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
 impl HashMut<'_, '_> {
     pub(crate) fn view(&self) -> HashRef<'_> {
         HashRef(self.0.collection(), self.0.hasher)
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.view().len()
     }
 
     /// Queues a keyspace event.
