@@ -1,7 +1,7 @@
 //! The manual, one page a module. Read the pages of a part in this order:
 //!
-//! * **Using the store:** [Redis compatibility](redis_compatibility), [Exactly once](exactly_once),
-//!   [Scripts](scripts), [Messages](messages), [Time](time).
+//! * **Using the store:** [Redis compatibility](redis_compatibility), [Collections](collections),
+//!   [Exactly once](exactly_once), [Scripts](scripts), [Messages](messages), [Time](time).
 //! * **Running it:** [Operations](operations), [Settings](settings), [Security](security),
 //!   [Users and limits](users), [Backup](backup), [Upgrading](upgrading), [Faults of disks](storage_rows),
 //!   [Performance](performance), [Measuring](measuring).
@@ -30,6 +30,7 @@ macro_rules! page {
 
 page!(architecture);
 page!(backup);
+page!(collections);
 page!(exactly_once);
 page!(invariants);
 page!(io_contract);

@@ -20,9 +20,12 @@
 //! transaction          commands that run as one entry
 //! effects, scripted    what a script did, as an entry; commands for the runner of scripts
 //! table                all commands and operations, by name and by opcode
-//! keys/, strings/      commands for any type, and for strings: one file a family
+//! prefix               the database and the protocol of a command
+//! keys/, generic/      commands for any key, and those that look into any value: one file a family
+//! strings/, hashes/, lists/, sets/, sorted_sets/      the commands of each type
+//! collections/         what the last four share: listings, scans, scores, random ranks
 //! encoding/            opcodes, arguments and costs
-//! store/               databases, values, deadlines, events, the digest and snapshots
+//! store/               databases, values, collections, deadlines, events, the digest and snapshots
 //! reply, number, limits
 //! ```
 //!
@@ -44,11 +47,10 @@
 //!
 //! # A new type
 //!
-//! Add a variant to `Value` in `store/value.rs`, with its tag and its name. The compiler then asks for
-//! its size, digest, snapshot form, copy and drop there, and for its export in
-//! `store/snapshot/scanner.rs`. Its commands get a folder beside `strings/`, and their lines in
-//! `table.rs`. They read with `Entry::typed` and write with `DbMut::put`. A type that changes in place
-//! adds those changes to the store, as `store/string.rs` does. The commands in `keys/` stay as they are.
+//! A type with many elements is a `Kind` of collection: see `store/collection/mod.rs`. It gets the tree, the
+//! digest, snapshots, copies and drops from there, and adds a file with what it reads and changes. Any other
+//! type is a variant of `Value` in `store/value.rs`. Its commands get a folder beside `strings/`, and one line
+//! in `table.rs`. The commands in `keys/` stay as they are.
 
 mod collections;
 mod effects;
