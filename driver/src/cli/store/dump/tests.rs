@@ -110,10 +110,14 @@ fn wrong_collections_are_refused_with_the_cause() {
 fn an_aof_gives_what_its_commands_leave() {
     for (commands, expected) in [
         ("RPUSH l 2 1 3; RPOP l 1; SORT l STORE l", "{key:l,list:[1,2]}"),
+        ("HSET h a 5; HGETDEL h FIELDS 1 a; HINCRBY h a 1", "{key:h,hash:[[a,1]]}"),
         ("RPUSH l a; LPOP l; INCR l", "{key:l,value:1}"),
         ("SADD s a; MOVE s 1; SWAPDB 1 2; SELECT 2; COPY s t DB 3; FLUSHDB", "{db:3,key:t,set:[a]}"),
         ("SELECT 17; SET k v; SWAPDB 0 1; SELECT 1; FLUSHDB", "{db:17,key:k,value:v}"),
-        ("RPUSH l a; PEXPIREAT l 5; RPUSH l b; LMOVE l m LEFT LEFT", "{key:m,list:[a]}"),
+        (
+            "RPUSH l a; PEXPIREAT l 5; RPUSH l b; LMOVE l m LEFT LEFT",
+            "{key:l,list:[b],expires_at_ms:5} {key:m,list:[a]}",
+        ),
         (
             "HSET h a 1 b 2; HPEXPIREAT h 5 FIELDS 2 a b; HINCRBY h a 1; HPERSIST h FIELDS 1 a",
             "{key:h,hash:[[a,2]]}",

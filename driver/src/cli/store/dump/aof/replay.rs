@@ -31,8 +31,9 @@ const HARMLESS: &str = "xack xackdel xcfgset xclaim xdel xdelex xidmprecord xnac
 /// SREM, GEOADD as ZADD, and a blocking pop as a plain one.
 const UNREPEATABLE: &str = "spop geoadd georadius georadiusbymember geosearchstore";
 
-/// While commands run, it is 1970: as in Redis, nothing expires before all have.
-const THEN: Context = Context::at(1, 0);
+/// While commands run, it is 1970: as in Redis, nothing expires before all have. Log time is 1,
+/// because at 0 a lifetime cannot end at once, as HGETDEL needs.
+const THEN: Context = Context::at(1, 1);
 
 type Done<T = ()> = Result<T, String>;
 
@@ -50,7 +51,9 @@ impl Replay {
     /// Dates stay as they are, and lifetimes begin now.
     pub(super) fn at(mut self, now: Millis) -> Self {
         for store in self.stores.values_mut() {
-            store.correct_unix_time(now.cast_signed());
+            store.correct_unix_time(now.cast_signed() - 1);
+            // At log time 0 the store still shows expired keys, so the import can count them.
+            store.expire(Context::at(1, 0), 0);
         }
         self
     }
@@ -197,7 +200,7 @@ impl Replay {
         let store = self.stores.entry(self.selected / DATABASES).or_insert_with(|| {
             let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
             store.raised(KvStore::LEVEL);
-            store.correct_unix_time(0);
+            store.correct_unix_time(-1);
             store
         });
         let (Call::Write(packed) | Call::Read(packed)) =
