@@ -41,7 +41,8 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::Set, "1.0.0", "Return the members that all given sets have")
         .complexity(BY_SMALLEST)
         .from_level(1),
-    command("sintercard", -3, &["readonly", "movablekeys"], COUNTED, sintercard)
+    command("sintercard", -3, &["readonly", "movablekeys"], KeyPositions::NONE, sintercard)
+        .with_key_specs(const { &[KeySpec::new(COUNTED, KeyAccess::RO_ACCESS)] })
         .with_arguments("numkeys:int key... [LIMIT limit:int]")
         .docs(Group::Set, "7.0.0", "Count the members that all given sets have")
         .complexity(BY_SMALLEST)
