@@ -261,8 +261,11 @@ fn split<'a>(
             let words = count(&mut args)?;
             fields = Some(args.split_off(words).ok_or(CommandError::Text("ERR wrong number of arguments"))?);
         } else if !option(&mut args)? {
-            // Redis shows the word as a C string, which ends at a NUL.
-            let shown = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
+            // Redis shows the word as a C string, which ends at a NUL, and drops line ends behind it.
+            let mut shown = args.word()?.split(|&byte| byte == 0).next().unwrap_or_default();
+            while let [rest @ .., b'\r' | b'\n'] = shown {
+                shown = rest;
+            }
             return Err(CommandError::Unknown([b"ERR unknown argument: ", shown].concat()));
         }
     }
@@ -314,6 +317,8 @@ mod tests {
         ] {
             assert_eq!(client.say(line), format!("-ERR {error}|"), "{line}");
         }
+        let words = ["hgetex", "h", "a\nb\r\n", "1", "a"].map(bytes::Bytes::from);
+        assert_eq!(client.run(&words), b"-ERR unknown argument: a b\r\n");
         assert_eq!(client.store.digest(), digest);
     }
 
