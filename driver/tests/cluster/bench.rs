@@ -82,24 +82,29 @@ fn a_connection_goes_where_it_is_pointed_to_and_the_errors_are_counted() {
         let errors: u64 = errors.sum();
         assert_eq!(number(&object, "\"writes\":", "commands") + errors, 400, "{object}");
     }
+    // So does the connection that fills collections.
+    let object = measured(&bench(
+        cluster.directory.path(),
+        follower,
+        "--command hget --keys 1 --connections 1 --requests 50",
+    ));
+    assert_eq!(number(&object, "\"reads\":", "not_found"), 0, "{object}");
 }
 
 #[test]
 fn collections_are_filled_first_and_an_empty_list_ends_the_measurement() {
-    let cluster = Cluster::start(3, &["--redirect=moved"]);
-    let run = |id, line: &str| {
+    let cluster = Cluster::start(1, &[]);
+    let run = |line: &str| {
         let line = format!("--keys 2 --elements 300 --connections 1 --pipeline 8 --command {line}");
-        measured(&bench(cluster.directory.path(), cluster.address(id), &line))
+        measured(&bench(cluster.directory.path(), cluster.address(1), &line))
     };
-    let leader = cluster.leader();
-    let count = |command: &str, key: &str| ask(&mut cluster.connection(leader), &[command, key]);
+    let count = |command: &str, key: &str| ask(&mut cluster.connection(1), &[command, key]);
 
-    // The fill follows MOVED too.
-    let object = run(cluster.follower(), "hget,zscore,lrange --requests 90");
+    let object = run("hget,zscore,lrange --requests 90");
     assert!(object.contains(r#""command":"hget,zscore,lrange","elements":300"#), "{object}");
     assert_eq!(number(&object, "\"reads\":", "not_found"), 0, "{object}");
 
-    let object = run(leader, "hset,zadd,sadd,srem,lpush,lpop --requests 600");
+    let object = run("hset,zadd,sadd,srem,lpush,lpop --requests 600");
     assert_eq!(number(&object, "\"writes\":", "commands"), 600, "{object}");
     for (command, key) in [("HLEN", "hsh"), ("ZCARD", "zst"), ("SCARD", "set"), ("LLEN", "lst")] {
         assert_eq!(count(command, &format!("{key}:000000000001")), Value::Integer(300), "{command}");
@@ -107,11 +112,11 @@ fn collections_are_filled_first_and_an_empty_list_ends_the_measurement() {
 
     // The second run starts from the same size as the first.
     for _ in 0..2 {
-        run(leader, "sadd --distribution sequential --requests 100");
+        run("sadd --distribution sequential --requests 100");
         assert_eq!(count("SCARD", "set:000000000000"), Value::Integer(350));
     }
 
-    let object = run(leader, "lpop --distribution sequential --seconds 600");
+    let object = run("lpop --distribution sequential --seconds 600");
     assert_eq!(number(&object, "\"writes\":", "commands"), 600, "{object}");
 }
 

@@ -2,6 +2,7 @@
 //! of the same size. A key that has this size already stays as it is.
 
 use std::io;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::codec::resp::{Value, write};
@@ -25,8 +26,10 @@ const KEYS_AT_ONCE: u64 = 1000;
 const COMMAND_BYTES: usize = 16 << 10;
 const BATCH_BYTES: usize = 128 << 10;
 
-/// How many `MOVED` replies are followed.
-const REDIRECTS: usize = 3;
+/// The fill starts anew after `MOVED` and after these errors: so often, and after such a pause.
+const TRANSIENT: [&str; 4] = ["CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNDETERMINED"];
+const RETRIES: usize = 25;
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// Fills the keys on each server. Nodes of one cluster find them filled by the first.
 pub(super) fn run(options: &Options) -> Result<(), Failure> {
@@ -35,7 +38,7 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     }
     let connector = options.credentials.connector()?;
     for address in &options.addresses {
-        following_redirects(options, &connector, address).map_err(|error| Failure::Failed {
+        with_retries(options, &connector, address).map_err(|error| Failure::Failed {
             code: NOT_DONE,
             text: format!("{address}: the keys cannot be filled: {error}"),
         })?;
@@ -43,8 +46,8 @@ pub(super) fn run(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-fn following_redirects(options: &Options, connector: &Connector, address: &str) -> io::Result<()> {
-    let (mut address, mut redirects) = (address.to_owned(), 0);
+fn with_retries(options: &Options, connector: &Connector, address: &str) -> io::Result<()> {
+    let (mut address, mut retries) = (address.to_owned(), 0);
     loop {
         let connection = BlockingConnection::connect_with(connector, &address, Instant::now() + TIMEOUT)?;
         let (rng, value) = (Rng::stream(options.seed, 1), value_of(options.value_bytes));
@@ -52,9 +55,14 @@ fn following_redirects(options: &Options, connector: &Connector, address: &str) 
         let Err(error) = options.commands.iter().try_for_each(|command| filler.fill(command.of)) else {
             return Ok(());
         };
-        let target = moved_to(format!("-{error}").as_bytes(), &address);
-        address = target.filter(|_| redirects < REDIRECTS).ok_or(error)?;
-        redirects += 1;
+        let text = error.to_string();
+        match moved_to(format!("-{text}").as_bytes(), &address) {
+            _ if retries == RETRIES => return Err(error),
+            Some(target) => address = target,
+            None if TRANSIENT.iter().any(|code| text.starts_with(code)) => thread::sleep(PAUSE),
+            None => return Err(error),
+        }
+        retries += 1;
     }
 }
 
