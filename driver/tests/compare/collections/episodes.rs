@@ -1,0 +1,274 @@
+//! Episodes of commands on collections: valid and not, alone, in transactions and in scripts, between
+//! commands on strings, keys and databases.
+
+use std::collections::BTreeSet;
+
+use quorate::rng::Rng;
+
+use super::forms::{
+    BESIDE_NEWER, BY_NAME, Family, GENERIC, HASHES, LISTS, NEWER_HASHES, NEWER_SORTED_SETS, SETS, SORTED_SETS,
+};
+use super::replies::{SCRIPTS, is_decided, is_for_one_step, way_to_compare};
+use super::values::{Drawn, Values, is_option};
+use crate::arguments::{Arg, pick, recased, stray};
+use crate::commands::{Compare, DATA};
+use crate::generate::{Command, Generator, going_back};
+
+/// An episode has at least so many commands of the types, and others between them.
+pub(super) const OF_THE_TYPES: u64 = 250;
+
+/// What is compared.
+#[derive(Debug)]
+pub(super) struct Subject {
+    /// An episode has one or two of these.
+    families: &'static [&'static Family],
+    others: &'static [&'static str],
+    /// Whether the other server is Redis 8. Then only the forms of the families get wrong arguments.
+    is_newer: bool,
+}
+
+pub(super) const OF_REDIS_7: Subject = Subject {
+    families: &[&HASHES, &LISTS, &SETS, &SORTED_SETS, &SORTED_SETS],
+    others: GENERIC,
+    is_newer: false,
+};
+
+pub(super) const OF_REDIS_8: Subject = Subject {
+    families: &[&NEWER_HASHES, &NEWER_HASHES, &NEWER_HASHES, &NEWER_HASHES, &NEWER_SORTED_SETS],
+    others: BESIDE_NEWER,
+    is_newer: true,
+};
+
+impl Subject {
+    /// Every command and option that is counted.
+    pub(super) fn labels(&self) -> BTreeSet<String> {
+        let forms = self.families.iter().flat_map(|family| family.forms).chain(self.others);
+        forms.flat_map(|form| labels(form, form.split(' ').filter(|token| is_option(token)))).collect()
+    }
+
+    pub(super) fn episode(&self, seed: u64, protocol: &str) -> Vec<Command> {
+        let mut values = Values::new(Rng::stream(seed, 0xc1));
+        let families = [0, 1].map(|_| pick(&mut values.rng, self.families));
+        let has_events = values.rng.chance(1, 2);
+        let strings = Generator::new(seed);
+        let mut episode = Episode { subject: self, values, strings, families, has_events, out: Vec::new() };
+        if has_events {
+            episode.out.push(Command::plain(&["CONFIG", "SET", "notify-keyspace-events", "EAn"]));
+        }
+        for connection in [0, 1] {
+            let hello = Command::plain(&["HELLO", protocol]);
+            episode.out.push(Command { connection, ..hello });
+        }
+        episode.fill_all();
+        let mut of_the_types = 0;
+        while of_the_types < OF_THE_TYPES {
+            of_the_types += episode.step();
+        }
+        episode.read_all();
+        let meets_large = episode.values.may_be_large();
+        episode.out.into_iter().flat_map(going_back).map(|it| Command { meets_large, ..it }).collect()
+    }
+}
+
+fn labels<'a>(form: &str, options: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let name = form.split(' ').next().unwrap_or_default();
+    options.map(|option| format!("{name} {option}")).chain([name.to_owned()]).collect()
+}
+
+struct Episode<'s> {
+    subject: &'s Subject,
+    values: Values,
+    strings: Generator,
+    families: [&'static Family; 2],
+    /// Keyspace events are compared. Nothing expires then, because each server announces that in its own time.
+    has_events: bool,
+    out: Vec<Command>,
+}
+
+impl Episode<'_> {
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.values.rng
+    }
+
+    /// Adds some commands, and returns how many of them are of the types.
+    fn step(&mut self) -> u64 {
+        match self.rng().below(200) {
+            0..6 => return self.transaction(),
+            6..12 => return self.watch(),
+            12 if !self.has_events => self.let_expire(),
+            13..19 if !self.has_events && !self.subject.is_newer => self.on_a_string(),
+            19..49 => {
+                let command = self.other();
+                let may_empty = ["flushdb", "select", "swapdb"].iter().any(|name| command.is(name));
+                self.push(command);
+                if may_empty && self.rng().chance(2, 3) {
+                    self.fill_all();
+                }
+            }
+            _ => {
+                let command = self.of_a_type();
+                self.push(command);
+                return 1;
+            }
+        }
+        0
+    }
+
+    /// Gives most keys a good part of the elements.
+    fn fill_all(&mut self) {
+        for family in self.families {
+            for key in family.keys {
+                self.values.keys = vec![key];
+                let fills = [(); 4].map(|()| self.command(family.fill, false));
+                let longest = fills.into_iter().max_by_key(|fill| fill.words.len());
+                self.out.extend(longest.filter(|_| self.values.rng.chance(3, 4)));
+            }
+        }
+    }
+
+    /// Adds a command, now and then within a script or on the second connection.
+    fn push(&mut self, mut command: Command) {
+        command.connection = usize::from(self.rng().chance(1, 20));
+        let fits = is_for_one_step(&command) && command.words.len() < 1000;
+        if fits && self.rng().chance(1, 10) {
+            let head = ["EVAL", pick(self.rng(), SCRIPTS), "0"];
+            command.words.splice(..0, head.map(|word| word.as_bytes().to_vec()));
+            command.counts.clear();
+        }
+        self.out.push(command);
+    }
+
+    fn of_a_type(&mut self) -> Command {
+        let family = pick(&mut self.values.rng, &self.families);
+        self.values.keys = family.keys.to_vec();
+        if self.rng().chance(1, 7) {
+            return self.command(family.fill, false);
+        }
+        let (form, is_spoiled) = (pick(self.rng(), family.forms), self.rng().chance(1, 6));
+        self.command(form, is_spoiled)
+    }
+
+    fn other(&mut self) -> Command {
+        let family = if self.subject.is_newer { &HASHES } else { pick(&mut self.values.rng, &self.families) };
+        self.values.keys = family.keys.to_vec();
+        let form = pick(&mut self.values.rng, self.subject.others);
+        let is_spoiled = !self.subject.is_newer && self.rng().chance(1, 6);
+        self.command(form, is_spoiled)
+    }
+
+    fn command(&mut self, form: &'static str, is_spoiled: bool) -> Command {
+        loop {
+            let Drawn { mut words, options } = self.values.draw(form);
+            let mut counts = labels(form, options.into_iter());
+            if is_spoiled {
+                (0..1 + self.rng().below(2)).for_each(|_| self.spoil(form, &mut words));
+                counts.clear();
+                // Redis 8 reads odd cursors in another way than Redis 7.0, which Quorate follows.
+                if self.subject.is_newer && words[0] == b"hscan" && words.len() > 2 {
+                    words[2] = b"0".to_vec();
+                }
+            }
+            words[0] = recased(&words[0], self.rng());
+            let mut command = Command { words, counts, ..Command::plain(&[]) };
+            command.compare = way_to_compare(&command);
+            if is_decided(&command) {
+                return command;
+            }
+        }
+    }
+
+    /// Makes something odd about the arguments: one of them, their number, their order, or an option.
+    fn spoil(&mut self, form: &'static str, words: &mut Vec<Vec<u8>>) {
+        let another = self.values.draw(form).words;
+        let options: Vec<_> = form.split(' ').filter(|token| is_option(token)).collect();
+        let rng = self.rng();
+        let [at, other] = [0, 1].map(|_| 1 + usize::try_from(rng.below(words.len() as u64 - 1)).unwrap());
+        match rng.below(10) {
+            _ if at >= words.len() => words.push(stray(rng)),
+            0 => drop(words.remove(at)),
+            1 => words.truncate(at),
+            2 => words.swap(at, other),
+            3 => words.push(stray(rng)),
+            4 => words.extend_from_slice(&another[another.len().saturating_sub(at).max(1)..]),
+            5 if !options.is_empty() => words.insert(at + 1, pick(rng, &options).into()),
+            6 => {
+                words[at] =
+                    pick(rng, &["0", "-1", "16", "(", "[", "(nan", "(1", "[a", "WITHSCORES", "LIMIT"]).into()
+            }
+            _ => words[at] = Arg::Integer.odd(rng),
+        }
+    }
+
+    /// A command of the comparison of strings, on the keys of the collections.
+    fn on_a_string(&mut self) {
+        let mut command = self.strings.one(DATA);
+        self.values.keys = self.families[0].keys.to_vec();
+        for word in command.words.iter_mut().filter(|word| matches!(&word[..], b"a" | b"b")) {
+            *word = self.values.one("key");
+        }
+        self.out.push(Command { counts: Vec::new(), ..command });
+    }
+
+    /// A key or some fields expire. Redis counts them until it has looked at them, so a read follows.
+    fn let_expire(&mut self) {
+        self.values.keys = self.families[0].keys.to_vec();
+        let (form, read, fields) = match self.subject.is_newer {
+            true => ("hpexpire <key> 2 FIELDS #( <member> )", "hmget", 5),
+            false => ("pexpire <key> 2", "exists", 3),
+        };
+        let words = self.values.draw(form).words;
+        let read = [&[read.into(), words[1].clone()], &words[fields..]].concat();
+        self.out.push(Command { words, compare: Compare::Mortal, ..Command::plain(&[]) });
+        self.out.push(Command { words: read, ..Command::plain(&[]) });
+    }
+
+    fn transaction(&mut self) -> u64 {
+        self.out.push(Command::plain(&["MULTI"]));
+        let mut of_the_types = 0;
+        for _ in 0..self.rng().below(7) {
+            let is_other = self.rng().chance(1, 4);
+            let command = if is_other { self.other() } else { self.of_a_type() };
+            // Redis 7.0 does not queue a ZRANK with a third argument, so the others would run on one server only.
+            let is_rank = (command.is("zrank") || command.is("zrevrank")) && command.words.len() > 3;
+            if is_for_one_step(&command) && (self.subject.is_newer || !is_rank) {
+                self.out.push(command);
+                of_the_types += u64::from(!is_other);
+            }
+        }
+        self.out.push(Command::plain(&["EXEC"]));
+        of_the_types
+    }
+
+    /// Shows whether one command counts as a change of a key.
+    fn watch(&mut self) -> u64 {
+        let is_other = self.rng().chance(1, 3);
+        let command = if is_other { self.other() } else { self.of_a_type() };
+        if !is_for_one_step(&command) {
+            return 0;
+        }
+        let watch = vec![b"WATCH".to_vec(), self.values.one("key")];
+        self.out.push(Command { words: watch, ..Command::plain(&[]) });
+        let connection = usize::from(self.rng().chance(1, 2));
+        let name = String::from_utf8_lossy(&command.words[0]).to_lowercase();
+        self.out.push(Command { connection, ..command });
+        // The reply names the command, for the exceptions.
+        self.out.extend([&["MULTI"][..], &["ECHO", &name], &["EXEC"]].map(Command::plain));
+        u64::from(!is_other)
+    }
+
+    /// Reads what the episode has left, so that a wrong write does not pass unseen.
+    fn read_all(&mut self) {
+        for database in ["0", "1", "15"] {
+            self.out.push(Command::plain(&["SELECT", database]));
+            let keys = self.command("keys *", false);
+            self.out.push(keys);
+            for family in self.families {
+                for key in family.keys.iter().chain(family.keys.contains(&"z1").then_some(&BY_NAME)) {
+                    let line = family.read.replace("<key>", key);
+                    let read = Command::plain(&line.split(' ').collect::<Vec<_>>());
+                    self.out.push(Command { compare: way_to_compare(&read), ..read });
+                }
+            }
+        }
+    }
+}

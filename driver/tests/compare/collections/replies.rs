@@ -1,0 +1,233 @@
+//! How replies are compared that depend on a server's order or on its dice.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use super::forms::BY_NAME;
+use crate::commands::{Compare, SKEW};
+use crate::generate::{Command, Kind};
+use crate::run::{Pair, Tally, is_covered};
+use crate::wire::{Wire, elements, integer, is_error, is_null, leaves, text};
+
+/// Scripts that run their arguments as a command.
+pub(super) const SCRIPTS: &[&str] = &[
+    "return redis.call(unpack(ARGV))",
+    "return redis.pcall(unpack(ARGV))",
+    "redis.setresp(3) return redis.call(unpack(ARGV))",
+    "redis.call('select', 1) return redis.pcall(unpack(ARGV))",
+];
+
+/// The command that a script of [`SCRIPTS`] runs, or the command itself.
+pub(crate) fn inner(command: &Command) -> Command {
+    let is_wrapped = command.is("eval") && command.words.len() > 3;
+    let is_wrapped = is_wrapped && SCRIPTS.iter().any(|script| script.as_bytes() == command.words[1]);
+    Command { words: command.words[if is_wrapped { 3 } else { 0 }..].to_vec(), ..command.clone() }
+}
+
+/// What a server is free to choose in a reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freedom {
+    /// The order of the key's elements, where Redis keeps them in a hash table.
+    Order,
+    /// The same, for a whole iteration.
+    Scan,
+    /// The order of a result, which Redis builds as a set.
+    Result,
+    /// The elements.
+    Sample,
+    /// The elements, which are removed.
+    Pop,
+}
+
+fn is_any(command: &Command, names: &str) -> bool {
+    names.split(' ').any(|name| command.is(name))
+}
+
+fn has(command: &Command, option: &str) -> bool {
+    command.words.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+/// The words that follow each `option`.
+fn behind<'c>(command: &'c Command, option: &str) -> Vec<&'c [u8]> {
+    let pairs = command.words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(option.as_bytes()));
+    pairs.map(|pair| &pair[1][..]).collect()
+}
+
+fn is_unsorted(command: &Command) -> bool {
+    is_any(command, "sort sort_ro") && behind(command, "by").iter().any(|by| !by.contains(&b'*'))
+}
+
+pub(super) fn way_to_compare(command: &Command) -> Compare {
+    let name = String::from_utf8_lossy(&command.words[0]).to_lowercase();
+    match &name[..] {
+        "hgetall" | "hkeys" | "hvals" | "smembers" => Compare::Free(Freedom::Order),
+        _ if is_unsorted(command) => Compare::Free(Freedom::Order),
+        "hscan" | "sscan" | "zscan" => Compare::Free(Freedom::Scan),
+        "sdiff" | "sinter" | "sunion" | "keys" => Compare::Free(Freedom::Result),
+        "hrandfield" | "srandmember" | "zrandmember" => Compare::Free(Freedom::Sample),
+        "spop" => Compare::Free(Freedom::Pop),
+        "scan" => Compare::Scan,
+        "httl" | "hexpiretime" => Compare::Near(SKEW),
+        "hpttl" | "hpexpiretime" | "pexpiretime" => Compare::Near(1000 * SKEW),
+        _ => Compare::Exact,
+    }
+}
+
+/// Whether the reply can be judged without further commands, as that of a transaction or a script must be.
+pub(super) fn is_for_one_step(command: &Command) -> bool {
+    !matches!(command.compare, Compare::Scan | Compare::Free(Freedom::Scan | Freedom::Pop))
+}
+
+/// Whether Redis defines what the command does. Two servers of Redis may answer others differently.
+pub(super) fn is_decided(command: &Command) -> bool {
+    // A lifetime that may end during the episode, or that may be drawn twice and be compared with itself.
+    let is_close = |word: &[u8], unit: i64| {
+        let number = str::from_utf8(word).ok().and_then(|text| text.parse::<i64>().ok());
+        number.is_some_and(|it| {
+            it > 0 && (it % (1000 * unit) != 0 || it > 1_000_010_000 * unit) && it < 1 << 48
+        })
+    };
+    let third = |names| command.words.get(2).filter(|_| is_any(command, names)).map(|word| &word[..]);
+    let has_close_lifetime =
+        [("ex", "expire hexpire", 1), ("px", "hpexpire", 1000)].into_iter().any(|(option, names, unit)| {
+            behind(command, option).into_iter().chain(third(names)).any(|it| is_close(it, unit))
+        });
+    // Weights that are equal as text leave the order open, unless they are all that is returned.
+    let by = behind(command, "by");
+    let has_ties = !by.is_empty() && has(command, "alpha") && (by.len() > 1 || behind(command, "get") != by);
+    // Ranges of names need equal scores.
+    let goes_by_name =
+        is_any(command, "zlexcount zrangebylex zremrangebylex zrevrangebylex") || has(command, "bylex");
+    let at = 1 + usize::from(command.is("zrangestore"));
+    let is_at = |at: usize| command.words.get(at).is_some_and(|key| key == BY_NAME.as_bytes());
+    let has_other_scores = match command.is("zadd") && is_at(1) {
+        true => {
+            command.words.len() % 2 == 0 && command.words[2..].iter().step_by(2).any(|score| score != b"0")
+        }
+        false => goes_by_name && !is_at(at) || command.is("zrangestore") && is_at(1),
+    };
+    !(has_close_lifetime || has_ties || has_other_scores)
+}
+
+/// The elements of a reply, each with its value or score if it has one. Scores are compared by value.
+fn rows(command: &Command, reply: &[u8]) -> Vec<Vec<Vec<u8>>> {
+    let with = |name, option| command.is(name) && has(command, option);
+    let has_scores = is_any(command, "zscan zrange") || with("zrandmember", "withscores");
+    let has_values =
+        is_any(command, "hgetall hscan") && !with("hscan", "novalues") || with("hrandfield", "withvalues");
+    let gets = if is_unsorted(command) { behind(command, "get").len() } else { 0 };
+    let width = if has_scores || has_values { 2 } else { gets.max(1) };
+    let part = |(at, leaf): (usize, &&[u8])| match str::from_utf8(text(leaf)).map(str::parse::<f64>) {
+        Ok(Ok(score)) if has_scores && at == 1 => (score + 0.0).to_string().into_bytes(),
+        _ => leaf.to_vec(),
+    };
+    leaves(reply).chunks(width).map(|row| row.iter().enumerate().map(part).collect()).collect()
+}
+
+fn sorted<T: Ord>(mut all: Vec<T>) -> Vec<T> {
+    all.sort_unstable();
+    all
+}
+
+/// Whether both replies are of one type and length, and so is each of their parts.
+fn have_one_shape(redis: &[u8], ours: &[u8]) -> bool {
+    let (theirs, mine) = (elements(redis), elements(ours));
+    let alike = |(a, b): (&&[u8], &&[u8])| is_null(a) || is_null(b) || have_one_shape(a, b);
+    let is_plain = |reply: &[u8]| is_error(reply) || is_null(reply) || integer(reply).is_some();
+    if is_plain(redis) || is_plain(ours) {
+        return redis == ours;
+    }
+    redis[0] == ours[0] && theirs.len() == mine.len() && theirs.iter().zip(&mine).all(alike)
+}
+
+/// Compares replies as far as that is possible without the servers.
+pub(crate) fn equal(freedom: Freedom, command: &Command, redis: &[u8], ours: &[u8]) -> bool {
+    let command = &inner(command);
+    // Which elements a LIMIT takes of a set depends on its order.
+    let is_drawn =
+        matches!(freedom, Freedom::Sample | Freedom::Pop) || is_unsorted(command) && has(command, "limit");
+    have_one_shape(redis, ours) && (is_drawn || sorted(rows(command, redis)) == sorted(rows(command, ours)))
+}
+
+/// Compares replies, and asks the servers what that needs. No other command is under way.
+pub(crate) fn judge(
+    pair: &mut Pair,
+    freedom: Freedom,
+    command: &Command,
+    [redis, ours]: [&[u8]; 2],
+    tally: &mut Tally,
+) -> io::Result<bool> {
+    if is_error(redis) || is_error(ours) || command.is("eval") {
+        return Ok(equal(freedom, command, redis, ours));
+    }
+    match freedom {
+        Freedom::Scan => {
+            let theirs = iterate(&mut pair.redis, command, redis)?;
+            let is_whole = theirs == iterate(&mut pair.ours, command, ours)?;
+            let page = |reply| elements(reply).split_first().map(|(at, rest)| (*at, rows(command, rest[0])));
+            Ok(is_whole && (page(redis) == page(ours) || has_no_order(pair, command, tally)?))
+        }
+        _ if !equal(freedom, command, redis, ours) => Ok(false),
+        _ if redis == ours => Ok(true),
+        Freedom::Result => Ok(true),
+        Freedom::Order => has_no_order(pair, command, tally),
+        Freedom::Sample => is_a_sample(pair, command, ours),
+        Freedom::Pop => pop_the_same(pair, &command.words[1], redis, ours),
+    }
+}
+
+/// Whether Redis keeps the key in a hash table, or an exception covers the other order.
+fn has_no_order(pair: &mut Pair, command: &Command, tally: &mut Tally) -> io::Result<bool> {
+    let redis = pair.redis.ask(&[b"OBJECT", &b"ENCODING"[..], &command.words[1]])?;
+    let is_hashed = text(&redis) == b"hashtable" || text(&redis) == b"skiplist" && command.is("zscan");
+    let order = Command {
+        words: vec![b"(order)".to_vec(), command.words[0].to_ascii_lowercase()],
+        ..command.clone()
+    };
+    Ok(is_hashed || is_covered(Kind::Collections, &order, &redis, &redis, tally))
+}
+
+/// All that an iteration gives whose first reply is `first`.
+fn iterate(wire: &mut Wire, command: &Command, first: &[u8]) -> io::Result<BTreeSet<Vec<Vec<u8>>>> {
+    let (mut words, mut reply, mut found) = (command.words.clone(), first.to_vec(), BTreeSet::new());
+    loop {
+        let [cursor, page] = elements(&reply)[..] else { return Err(io::Error::other("a scan has no page")) };
+        found.extend(rows(command, page));
+        if text(cursor) == b"0" {
+            return Ok(found);
+        }
+        words[2] = text(cursor).to_vec();
+        reply = wire.ask(&words)?;
+    }
+}
+
+/// Whether Redis has each element of our reply, and none comes twice unless the count is negative.
+fn is_a_sample(pair: &mut Pair, command: &Command, ours: &[u8]) -> io::Result<bool> {
+    let mut read = Command::plain(match () {
+        () if command.is("hrandfield") => &["hgetall"],
+        () if command.is("srandmember") => &["smembers"],
+        () => &["zrange", "0", "-1", "withscores"],
+    });
+    read.words.insert(1, command.words[1].clone());
+    let all = sorted(rows(&read, &pair.redis.ask(&read.words)?));
+    let is_there = |row: &Vec<Vec<u8>>| {
+        all.get(all.partition_point(|it| it < row)).is_some_and(|it| it.starts_with(row))
+    };
+    let drawn = rows(command, ours);
+    let may_repeat = command.words.get(2).is_some_and(|count| count.starts_with(b"-"));
+    Ok(drawn.iter().all(is_there)
+        && (may_repeat || drawn.iter().collect::<BTreeSet<_>>().len() == drawn.len()))
+}
+
+/// Puts back what either server has popped, and removes from both what Quorate chose. The replies are equal
+/// only if each server had popped distinct members, and those that it named.
+fn pop_the_same(pair: &mut Pair, key: &[u8], redis: &[u8], ours: &[u8]) -> io::Result<bool> {
+    let [theirs, mine] = [redis, ours].map(|reply| leaves(reply).into_iter().map(text).collect::<Vec<_>>());
+    if sorted(theirs.clone()) == sorted(mine.clone()) {
+        return Ok(true);
+    }
+    let added = pair.both(&[&[b"SADD", key], &theirs[..], &mine].concat())?;
+    let removed = pair.both(&[&[b"SREM", key], &mine[..]].concat())?;
+    let count = format!(":{}\r\n", mine.len()).into_bytes();
+    Ok([added.0, added.1, removed.0, removed.1].iter().all(|reply| *reply == count))
+}
