@@ -85,6 +85,20 @@ fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
             if name.starts_with("eval") {
                 words[2] = if words.len() > 3 { "1" } else { "0" };
             }
+            match name.as_str() {
+                // Without a valid count Redis finds no key, not even the destination. The command fails anyway.
+                "zdiffstore" | "zinterstore" | "zunionstore" => words[2] = "1",
+                "lmpop" | "sintercard" | "zdiff" | "zinter" | "zintercard" | "zmpop" | "zunion" => {
+                    words[1] = "1"
+                }
+                // Redis judges the patterns of GET only when the command runs.
+                "sort" | "sort_ro" => {
+                    words.iter_mut().filter(|word| **word == "get").for_each(|word| *word = "c")
+                }
+                // The page's `zrank-withscore`.
+                "zrank" | "zrevrank" => words.truncate(3),
+                _ => {}
+            }
             let reply = both.agree(&format!("acl dryrun u{user} {}", words.join(" ")), &definition);
             *verdicts.entry((char::from(reply[0]), reply.ends_with(b"key\r\n"))).or_default() += 1;
         }

@@ -224,14 +224,15 @@ impl Arg {
             Self::FieldValue if rng.chance(1, 8) => number(pick(rng, &[i64::MIN, i64::MAX, -1, 0])),
             Self::FieldValue => number(rng.next_u64().cast_signed() >> rng.below(64)),
             Self::Pattern => pick(rng, PATTERNS).to_vec(),
-            Self::Cursor | Self::Database => b"0".to_vec(),
+            Self::Cursor => b"0".to_vec(),
+            Self::Database => number(pick(rng, &[0, 0, 0, 1])),
             Self::Count => number(1 + rng.below(20)),
             Self::Length => number(rng.below(6)),
             Self::Type => pick(rng, &[&b"string"[..], b"list", b"zset", b"STRING", b"stream"]).to_vec(),
             Self::Name => pick(rng, &[&b"worker"[..], b"w-1", b"", b"a:b"]).to_vec(),
             Self::Slot => number(rng.below(16_384)),
             Self::CommandName => {
-                pick(rng, &[&b"get"[..], b"SET", b"mget", b"del", b"incr", b"ping", b"lpush", b"nonsense"])
+                pick(rng, &[&b"get"[..], b"SET", b"mget", b"del", b"incr", b"ping", b"pfadd", b"nonsense"])
                     .to_vec()
             }
             Self::Word(word) => word.as_bytes().to_vec(),

@@ -1,6 +1,7 @@
 //! The table of commands: how each is drawn, and how its replies are compared.
 
 use super::arguments::Arg::{self, *};
+use super::collections::replies::Freedom;
 
 /// How two replies to one command are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub(crate) enum Compare {
     Quit,
     /// The key is dead soon: both servers are given the time.
     Mortal,
+    /// A reply about a collection, in which each server has some freedom.
+    Free(Freedom),
 }
 
 /// An option, with what follows it.
@@ -238,7 +241,7 @@ pub(crate) const CONTROL: &[Form] = &[
     form("command", &[]).weight(8),
     form("command count", &[]),
     form("command docs", &[CommandName]).more(&[CommandName]).weight(8),
-    form("command getkeys", &[OneOf(&["get", "SET", "mset", "del", "ping", "mget", "lpush"])])
+    form("command getkeys", &[OneOf(&["get", "SET", "mset", "del", "ping", "mget", "pfadd"])])
         .more(&[Key])
         .weight(20),
     form("command info", &[CommandName]).more(&[CommandName]),
@@ -298,10 +301,10 @@ pub(crate) const UNKNOWN: &[Form] = &[
     form("", &[]).more(&[Value]).fails(),
 ];
 
-/// Commands of Redis that are about something else than strings.
+/// Commands of Redis that are about types that Quorate lacks, or that other tests compare.
 pub(crate) const OTHERS: &[Form] = &[
-    form("llen", &[Key]).fails(),
-    form("hget", &[Key, Key]).fails(),
+    form("xlen", &[Key]).fails(),
+    form("geohash", &[Key, Key]).fails(),
     form("publish", &[Key, Value]).fails(),
     form("eval", &[Value, Word("0")]).fails(),
 ];

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use super::collections;
 use super::generate::{Command, Kind};
 use super::wire::{elements, integer, is_null, text};
 
@@ -18,7 +19,7 @@ pub(crate) struct Exception {
     pub(crate) covers: Covers,
 }
 
-type Covers = fn(&Command, &[u8], &[u8]) -> bool;
+pub(crate) type Covers = fn(&Command, &[u8], &[u8]) -> bool;
 
 const fn mixed(name: &'static str, covers: Covers) -> Exception {
     Exception { name, kind: Kind::Mixed, covers }
@@ -33,7 +34,11 @@ const fn bytes(name: &'static str, covers: Covers) -> Exception {
 }
 
 /// All of them, in the page's order.
-pub(crate) const EXCEPTIONS: &[Exception] = &[
+pub(crate) fn all_exceptions() -> impl Iterator<Item = &'static Exception> {
+    EXCEPTIONS.iter().chain(collections::exceptions::EXCEPTIONS)
+}
+
+const EXCEPTIONS: &[Exception] = &[
     mixed("hello-fields", hello_fields),
     mixed("hello-refused-sets-no-name", hello_refused),
     mixed("client-id-number", client_id_number),
@@ -69,7 +74,7 @@ pub(crate) const EXCEPTIONS: &[Exception] = &[
 ];
 
 /// Commands of Redis that are asked for, and are none here.
-const OTHERS: &[&[u8]] = &[b"lpush"];
+const OTHERS: &[&[u8]] = &[b"pfadd"];
 
 /// A map of either protocol.
 fn map(reply: &[u8]) -> Option<BTreeMap<&[u8], &[u8]>> {
@@ -87,7 +92,10 @@ fn names(reply: &[u8]) -> Vec<&[u8]> {
 fn hello_fields(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     const OWN: [&[u8]; 4] = [b"version", b"id", b"mode", b"role"];
     let (Some(theirs), Some(mine)) = (map(redis), map(ours)) else { return false };
-    let same = |name: &&[u8]| theirs.get(name) == mine.get(name) || OWN.contains(name);
+    // Redis 8 comes with a module.
+    let has_no_modules = |name: &[u8]| name == b"modules" && mine.get(name) == Some(&&b"*0\r\n"[..]);
+    let same =
+        |name: &&[u8]| theirs.get(name) == mine.get(name) || OWN.contains(name) || has_no_modules(name);
     command.is("hello") && redis[0] == ours[0] && names(redis) == names(ours) && names(redis).iter().all(same)
 }
 
@@ -195,7 +203,7 @@ fn command_getkeys_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool 
 }
 
 fn commands_of_other_types(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let other = ["llen", "hget", "publish", "eval"].iter().any(|name| command.is(name));
+    let other = ["xlen", "geohash", "publish", "eval"].iter().any(|name| command.is(name));
     other && !redis.starts_with(b"-ERR unknown command") && ours.starts_with(b"-ERR unknown command")
 }
 
@@ -219,9 +227,13 @@ fn getex_of_nothing(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 
 /// A cursor that no iteration gave: what comes behind it is in the order of each server.
 fn scan_from_anywhere(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let begins = command.words.get(1).is_none_or(|cursor| cursor.iter().all(|byte| b"+-0".contains(byte)));
+    let of_a_key = ["hscan", "sscan", "zscan"].iter().any(|name| command.is(name));
+    let begins = command
+        .words
+        .get(1 + usize::from(of_a_key))
+        .is_none_or(|cursor| cursor.iter().all(|byte| b"+-0".contains(byte)));
     let form = |reply: &[u8]| reply.starts_with(b"*2\r\n");
-    command.is("scan") && !begins && form(redis) && form(ours)
+    (command.is("scan") || of_a_key) && !begins && form(redis) && form(ours)
 }
 
 fn command_info_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool {

@@ -19,6 +19,8 @@ pub(crate) struct Command {
     /// What its success counts for.
     pub(crate) counts: Vec<String>,
     pub(crate) compare: Compare,
+    /// Whether the collections of its episode may outgrow a record.
+    pub(crate) meets_large: bool,
 }
 
 impl Command {
@@ -29,6 +31,7 @@ impl Command {
             inline: false,
             counts: Vec::new(),
             compare: Compare::Exact,
+            meets_large: false,
         }
     }
 
@@ -36,9 +39,15 @@ impl Command {
         Self { counts: vec![words[0].to_lowercase()], ..Self::plain(words) }
     }
 
+    /// Whether the servers are asked about its reply, so that nothing may be under way behind it.
+    pub(crate) fn is_last(&self) -> bool {
+        matches!(self.compare, Compare::Free(_))
+    }
+
     /// Whether nothing else may be under way beside it.
     pub(crate) fn is_alone(&self) -> bool {
         !matches!(self.compare, Compare::Exact | Compare::Near(_) | Compare::Time | Compare::Set)
+            && !self.is_last()
     }
 
     pub(crate) fn is(&self, name: &str) -> bool {
@@ -97,6 +106,8 @@ pub(crate) enum Kind {
     Mixed,
     /// Keys and transactions alone.
     Keys,
+    /// Hashes, lists, sets, sorted sets and databases.
+    Collections,
     /// A key under WATCH.
     Watch,
     /// What a server that is part of a cluster answers.
@@ -107,10 +118,11 @@ pub(crate) enum Kind {
 
 /// Behind a SELECT of a database that is not there Redis goes on in the last one, and Quorate writes nothing, as the page says. So
 /// each is followed by one of database 0.
-fn going_back(command: Command) -> impl Iterator<Item = Command> {
+pub(crate) fn going_back(command: Command) -> impl Iterator<Item = Command> {
     let database = command.words.get(1).and_then(|word| std::str::from_utf8(word).ok()?.parse::<i32>().ok());
-    let strays =
-        command.is("select") && command.words.len() == 2 && database.is_some_and(|number| number != 0);
+    let strays = command.is("select")
+        && command.words.len() == 2
+        && database.is_some_and(|number| !(0..16).contains(&number));
     let back = strays.then(|| Command { connection: command.connection, ..Command::plain(&["SELECT", "0"]) });
     std::iter::once(command).chain(back)
 }
@@ -132,7 +144,8 @@ impl Generator {
         }
         while commands.len() < length {
             match kind {
-                Kind::Cluster | Kind::Bytes | Kind::Watch => commands.push(self.one(CLUSTER)),
+                Kind::Collections | Kind::Bytes | Kind::Watch => panic!("{kind:?} has episodes of its own"),
+                Kind::Cluster => commands.push(self.one(CLUSTER)),
                 Kind::Mixed | Kind::Keys if self.rng.chance(1, 60) => self.transaction(&mut commands),
                 Kind::Keys => commands.push(self.one(DATA)),
                 Kind::Mixed => commands.push(self.anything()),
@@ -152,7 +165,7 @@ impl Generator {
     }
 
     /// A command of these forms.
-    fn one(&mut self, forms: &[Form]) -> Command {
+    pub(crate) fn one(&mut self, forms: &[Form]) -> Command {
         let total = forms.iter().map(|form| form.weight).sum();
         let mut left = self.rng.below(total);
         let drawn = forms.iter().find(|form| match left.checked_sub(form.weight) {
@@ -213,7 +226,7 @@ impl Generator {
         let mut words: Vec<_> = form.name.split(' ').map(|word| word.as_bytes().to_vec()).collect();
         words.extend(form.arguments.iter().map(|argument| argument.good(&mut self.rng)));
         let counts = if form.fails { Vec::new() } else { vec![form.label.to_owned()] };
-        Command { connection: 0, words, inline: false, counts, compare: form.compare }
+        Command { words, counts, compare: form.compare, ..Command::plain(&[]) }
     }
 
     /// A command with something odd about it: an argument, their number, or options that exclude each other or come twice.

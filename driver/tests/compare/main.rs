@@ -3,10 +3,12 @@
 //!
 //! `cargo test` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` compares so many, prints how often
 //! each command and each option was done, and fails where that is too seldom; `QUORATE_SEED` gives it other commands.
-//! Without a redis-server in `PATH` the comparison is left out, and says so.
+//! Without a `redis-server` in `PATH` the comparison is left out, and says so. So is that with Redis 8 without a
+//! `redis-server-8`. `redis_server.sh` installs both.
 
 mod acl;
 mod arguments;
+mod collections;
 mod commands;
 mod cuts;
 mod exceptions;
@@ -25,7 +27,8 @@ use std::collections::BTreeSet;
 use std::env;
 use std::time::Instant;
 
-use exceptions::{EXCEPTIONS, Exception};
+use collections::replies::inner;
+use exceptions::{Exception, all_exceptions};
 use generate::{Command, Generator, Kind};
 use quorate::rng::Rng;
 use redis::Redis;
@@ -53,21 +56,25 @@ fn number(name: &str) -> Option<u64> {
 
 /// Compares `length` commands; what was met, and what differs.
 fn compare(servers: &Servers, kind: Kind, length: u64) -> Tally {
-    let seed = number("QUORATE_SEED").unwrap_or(1);
+    compare_episodes(servers, |seed, _, tally| {
+        (tally.commands < length).then(|| Generator::new(seed).episode(kind, EPISODE))
+    })
+}
+
+/// Compares episodes as long as `next` gives one. It gets a seed, the number of episodes so far, and the tally.
+fn compare_episodes(servers: &Servers, next: impl Fn(u64, u64, &Tally) -> Option<Vec<Command>>) -> Tally {
+    let first = number("QUORATE_SEED").unwrap_or(1);
     let (mut tally, mut differences) = (Tally::default(), 0);
     let mut seen = BTreeSet::new();
-    for seed in seed.. {
-        if tally.commands >= length {
-            break;
-        }
-        let commands = Generator::new(seed).episode(kind, EPISODE);
+    for seed in first.. {
+        let Some(commands) = next(seed, seed - first, &tally) else { break };
         let Some(difference) =
             play(servers, &commands, &mut tally).unwrap_or_else(|error| panic!("seed {seed}: {error}"))
         else {
             continue;
         };
         differences += 1;
-        let label = difference.command.words.first().map(|word| word.to_ascii_lowercase());
+        let label = inner(&difference.command).words.first().map(|word| word.to_ascii_lowercase());
         if seen.insert(label) {
             println!("seed {seed}:");
             shrink(servers, &commands, &difference)
@@ -143,7 +150,7 @@ fn redis_differs_in_nothing_from_redis() {
 fn the_page_and_the_exceptions_name_the_same_differences() {
     let named = |line: &'static str| Some(line.strip_prefix("* **")?.split_once("**:")?.0);
     let page: Vec<_> = PAGE.lines().filter_map(named).collect();
-    let names: Vec<_> = EXCEPTIONS.iter().map(|exception| exception.name).collect();
+    let names: Vec<_> = all_exceptions().map(|exception| exception.name).collect();
     assert_eq!(page, names);
 }
 
@@ -279,7 +286,7 @@ fn assert_met(tally: &Tally, kind: Kind, enough: u64) {
     let seldom: Vec<_> = labels(kind).into_iter().map(count).filter(|(count, _)| is_seldom(count)).collect();
     assert!(seldom.is_empty(), "done too seldom: {seldom:?}");
     let met = |exception: &&Exception| tally.exceptions.contains_key(exception.name);
-    let here = EXCEPTIONS.iter().filter(|exception| exception.kind == kind);
+    let here = all_exceptions().filter(|exception| exception.kind == kind);
     let unmet: Vec<_> = here.filter(|exception| !met(exception)).map(|exception| exception.name).collect();
     assert!(unmet.is_empty(), "differences that were not met: {unmet:?}");
 }

@@ -22,8 +22,17 @@ pub(crate) struct Redis {
 impl Redis {
     /// Starts a server; says that it is not there, and gives nothing, on a machine without one.
     pub(crate) fn start(flags: &[&str]) -> Option<Self> {
-        let Some(executable) = find() else {
-            println!("redis-server is not installed: the comparison with it is left out");
+        Self::start_named("redis-server", flags)
+    }
+
+    /// Like [`start`](Self::start), for Redis 8.
+    pub(crate) fn start_newer() -> Option<Self> {
+        Self::start_named("redis-server-8", &[])
+    }
+
+    fn start_named(name: &str, flags: &[&str]) -> Option<Self> {
+        let Some(executable) = find(name) else {
+            println!("{name} is not installed: the comparison with it is left out");
             return None;
         };
         // Between the look for a free port and its use another process may take it.
@@ -51,7 +60,9 @@ impl Redis {
         let child = Command::new(executable)
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
             .arg(directory.path())
-            .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "8mb", "--databases", "1"])
+            .args(["--save", "", "--appendonly", "no", "--proto-max-bulk-len", "8mb"])
+            // SORT … ALPHA follows the locale.
+            .env("LC_ALL", "C")
             .args(flags)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -78,7 +89,7 @@ impl Drop for Redis {
     }
 }
 
-fn find() -> Option<PathBuf> {
+fn find(name: &str) -> Option<PathBuf> {
     let path = env::var_os("PATH")?;
-    env::split_paths(&path).map(|directory| directory.join("redis-server")).find(|file| file.exists())
+    env::split_paths(&path).map(|directory| directory.join(name)).find(|file| file.exists())
 }

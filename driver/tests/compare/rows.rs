@@ -44,7 +44,12 @@ fn rows_are_those_of_redis() {
     assert!(shared.len() > 140, "{}", shared.len());
 
     for name in shared.iter().map(|name| str::from_utf8(name.text().unwrap()).unwrap()) {
-        let [theirs, ours] = ask(&["COMMAND", "INFO", name]).map(|reply| items(&items(&reply)[0]).to_vec());
+        let [mut theirs, ours] =
+            ask(&["COMMAND", "INFO", name]).map(|reply| items(&items(&reply)[0]).to_vec());
+        if matches!(name, "zrank" | "zrevrank") {
+            // The page's `zrank-withscore`.
+            theirs[1] = Value::Integer(-3);
+        }
         assert_eq!(theirs[..7], ours[..7], "name, arity, flags, positions of keys, categories");
         // Redis adds notes to some key specifications.
         let specs = |info: &[Value]| {

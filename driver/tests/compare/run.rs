@@ -6,8 +6,10 @@ use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::collections::events::Listeners;
+use super::collections::replies;
 use super::commands::{CLUSTER, CONTROL, Compare, DATA, Form, MORTAL, SKEW, TRANSACTIONS};
-use super::exceptions::EXCEPTIONS;
+use super::exceptions::all_exceptions;
 use super::generate::{Command, Kind};
 use super::wire::{Wire, elements, integer, is_error, is_null, shown, text};
 use crate::support::PATIENCE;
@@ -27,13 +29,20 @@ pub(crate) struct Servers {
 #[derive(Debug)]
 pub(crate) struct Difference {
     pub(crate) command: Command,
-    redis: Vec<u8>,
-    ours: Vec<u8>,
+    pub(crate) redis: Vec<u8>,
+    pub(crate) ours: Vec<u8>,
 }
 
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}\n    redis: {}\n    ours:  {}", self.command, shown(&self.redis), shown(&self.ours))
+        // Long replies are shown from a little before the first byte that differs.
+        let from = self.redis.iter().zip(&self.ours).take_while(|(a, b)| a == b).count().saturating_sub(100);
+        let [redis, ours] = [&self.redis, &self.ours].map(|reply| shown(&reply[from..]));
+        write!(
+            f,
+            "{}\n    redis, from byte {from}: {redis}\n    ours,  from byte {from}: {ours}",
+            self.command
+        )
     }
 }
 
@@ -72,9 +81,9 @@ impl Tally {
 }
 
 /// One connection to each server.
-struct Pair {
-    redis: Wire,
-    ours: Wire,
+pub(crate) struct Pair {
+    pub(crate) redis: Wire,
+    pub(crate) ours: Wire,
     is_resp3: bool,
     /// The commands that are queued by MULTI.
     queued: Option<Vec<Command>>,
@@ -86,7 +95,7 @@ impl Pair {
         Ok(Self { redis, ours, is_resp3: false, queued: None })
     }
 
-    fn both(&mut self, words: &[&[u8]]) -> io::Result<(Vec<u8>, Vec<u8>)> {
+    pub(crate) fn both(&mut self, words: &[&[u8]]) -> io::Result<(Vec<u8>, Vec<u8>)> {
         Ok((self.redis.ask(words)?, self.ours.ask(words)?))
     }
 }
@@ -128,11 +137,19 @@ pub(crate) fn play(
     tally: &mut Tally,
 ) -> io::Result<Option<Difference>> {
     clear(servers)?;
+    let listeners = Listeners::of(servers, commands)?;
+    let in_replies = send(servers, commands, tally)?;
+    let in_events = listeners.map(|listeners| listeners.finish(servers)).transpose()?;
+    Ok(in_replies.or(in_events.flatten()))
+}
+
+fn send(servers: &Servers, commands: &[Command], tally: &mut Tally) -> io::Result<Option<Difference>> {
     let mut pairs = [Pair::connect(servers, 0)?, Pair::connect(servers, 1)?];
     let mut rest = commands;
     while let Some(first) = rest.first() {
         let fits = |command: &&Command| !command.is_alone() && command.connection == first.connection;
         let length = rest.iter().take(BATCH).take_while(fits).count().max(1);
+        let length = rest[..length].iter().position(Command::is_last).map_or(length, |last| last + 1);
         let batch;
         (batch, rest) = rest.split_at(length);
         let pair = &mut pairs[first.connection];
@@ -204,8 +221,7 @@ pub(crate) fn is_covered(
     tally: &mut Tally,
 ) -> bool {
     let is_apart = |kind| matches!(kind, Kind::Bytes | Kind::Watch);
-    let mut those = EXCEPTIONS
-        .iter()
+    let mut those = all_exceptions()
         .filter(|exception| exception.kind == kind || !is_apart(exception.kind) && !is_apart(kind));
     let found = those.find(|exception| (exception.covers)(command, redis, ours));
     if let Some(exception) = found {
@@ -256,7 +272,8 @@ fn judge(
             pair.both(&[b"DEL", b"no such key"])?;
             redis == ours
         }
-        compare => equal(compare, redis, ours),
+        Compare::Free(freedom) => replies::judge(pair, freedom, command, [redis, ours], tally)?,
+        _ => equal(command, redis, ours),
     };
     if equal {
         tally.count(command, redis, pair.is_resp3);
@@ -277,7 +294,7 @@ fn judge_exec(
     }
     let replies = || queued.iter().zip(theirs.iter().zip(&mine));
     let equal = replies().all(|(command, (redis, ours))| {
-        equal(command.compare, redis, ours) || is_covered(Kind::Mixed, command, redis, ours, tally)
+        equal(command, redis, ours) || is_covered(Kind::Mixed, command, redis, ours, tally)
     });
     if equal {
         tally.count(exec, redis, is_resp3);
@@ -286,11 +303,17 @@ fn judge_exec(
     equal
 }
 
-fn equal(compare: Compare, redis: &[u8], ours: &[u8]) -> bool {
+fn equal(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     if redis == ours {
         return true;
     }
-    match compare {
+    match command.compare {
+        Compare::Free(freedom) => replies::equal(freedom, command, redis, ours),
+        Compare::Near(_) if redis[0] == b'*' && ours[0] == b'*' && !is_null(redis) => {
+            let (theirs, mine) = (elements(redis), elements(ours));
+            let is_near = |(redis, ours): (&&[u8], &&[u8])| equal(command, redis, ours);
+            !is_null(ours) && theirs.len() == mine.len() && theirs.iter().zip(&mine).all(is_near)
+        }
         Compare::Near(bound) => match (integer(redis), integer(ours)) {
             (Some(redis), Some(ours)) => {
                 redis >= 0 && ours >= 0 && redis.abs_diff(ours) <= bound.unsigned_abs()
@@ -313,7 +336,7 @@ fn equal(compare: Compare, redis: &[u8], ours: &[u8]) -> bool {
                 all
             };
             // With the same first byte and the same number of elements.
-            redis[0] == ours[0] && sorted(redis) == sorted(ours)
+            redis[0] == ours[0] && !is_error(redis) && sorted(redis) == sorted(ours)
         }
         _ => false,
     }
@@ -375,7 +398,7 @@ fn forms(kind: Kind) -> &'static [&'static [Form]] {
         Kind::Mixed => &[DATA, CONTROL, MORTAL],
         Kind::Keys => &[DATA],
         Kind::Cluster => &[CLUSTER],
-        Kind::Bytes | Kind::Watch => &[],
+        Kind::Collections | Kind::Bytes | Kind::Watch => &[],
     }
 }
 

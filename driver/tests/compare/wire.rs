@@ -117,6 +117,14 @@ pub(crate) fn elements(reply: &[u8]) -> Vec<&[u8]> {
     found
 }
 
+/// The replies at any depth inside this one that contain no others; the reply itself if it is such a one.
+pub(crate) fn leaves(reply: &[u8]) -> Vec<&[u8]> {
+    if is_null(reply) || !b"*~%".contains(&reply[0]) {
+        return vec![reply];
+    }
+    elements(reply).into_iter().flat_map(leaves).collect()
+}
+
 /// The text of a bulk string, or of a line; nothing for a null.
 pub(crate) fn text(reply: &[u8]) -> &[u8] {
     if is_null(reply) {

@@ -1,0 +1,89 @@
+//! Hashes, lists, sets, sorted sets and databases, beside Redis 7.0. What is newer is compared with Redis 8.
+//!
+//! `QUORATE_COMPARE` is the number of commands of these types in each version of the protocol. Commands on keys,
+//! strings and databases come on top.
+
+mod episodes;
+pub(crate) mod events;
+pub(crate) mod exceptions;
+mod forms;
+pub(crate) mod replies;
+mod values;
+
+use episodes::{OF_REDIS_7, OF_REDIS_8, OF_THE_TYPES, Subject};
+
+use crate::redis::Redis;
+use crate::run::{Servers, Tally};
+use crate::support::Cluster;
+use crate::{compare_episodes, number, print};
+
+/// In a full run every command and option succeeds at least so often in each version of the protocol.
+const ENOUGH: u64 = 20;
+
+/// Compares at least `length` commands of the types in each version of the protocol.
+fn compare(servers: &Servers, subject: &Subject, length: u64) -> Tally {
+    let episodes = 2 * length.div_ceil(OF_THE_TYPES);
+    let tally = compare_episodes(servers, |seed, played, _| {
+        (played < episodes).then(|| subject.episode(seed, if seed % 2 == 0 { "2" } else { "3" }))
+    });
+    println!("{} commands, at least {length} of collections in each version of the protocol", tally.commands);
+    print(&tally);
+    tally
+}
+
+fn assert_all_was_done(tally: &Tally, subject: &Subject) {
+    let is_seldom = |label: &String| {
+        tally.counts.get(label).is_none_or(|count| count.resp3.min(count.done - count.resp3) < ENOUGH)
+    };
+    let seldom: Vec<_> = subject.labels().into_iter().filter(is_seldom).collect();
+    assert!(seldom.is_empty(), "done too seldom: {seldom:?}");
+}
+
+fn servers(redis: &Redis, cluster: &Cluster, nodes: [u64; 2]) -> Servers {
+    Servers { redis: redis.address.clone(), ours: nodes.map(|id| cluster.address(id).to_owned()) }
+}
+
+#[test]
+fn replies_and_events_are_those_of_redis() {
+    let Some(redis) = Redis::start(&[]) else { return };
+    let (cluster, full) = (Cluster::start(1, &[]), number("QUORATE_COMPARE"));
+    let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_7, full.unwrap_or(2000));
+    if full.is_some() {
+        assert_all_was_done(&tally, &OF_REDIS_7);
+        let listed = exceptions::EXCEPTIONS.iter().map(|it| it.name);
+        let unmet: Vec<_> = listed.filter(|name| !tally.exceptions.contains_key(name)).collect();
+        assert!(unmet.is_empty(), "differences that were not met: {unmet:?}");
+    }
+}
+
+/// Through a node that forwards, while another connection asks the leader.
+#[test]
+fn forwarded_replies_and_events_are_those_of_redis() {
+    let Some(redis) = Redis::start(&[]) else { return };
+    let cluster = Cluster::start(3, &[]);
+    let servers = servers(&redis, &cluster, [cluster.follower(), cluster.leader()]);
+    compare(&servers, &OF_REDIS_7, number("QUORATE_COMPARE").map_or(500, |full| full / 20));
+    cluster.converged();
+}
+
+#[test]
+fn newer_commands_answer_as_in_redis_8() {
+    let Some(redis) = Redis::start_newer() else { return };
+    let (cluster, full) = (Cluster::start(1, &[]), number("QUORATE_COMPARE"));
+    let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_8, full.map_or(750, |full| full / 5));
+    if full.is_some() {
+        assert_all_was_done(&tally, &OF_REDIS_8);
+    }
+}
+
+/// The tool itself: it sends nothing whose reply depends on the seed of a hash table or on the clock.
+#[test]
+fn redis_differs_in_nothing_from_redis() {
+    let older: fn() -> Option<Redis> = || Redis::start(&[]);
+    for (start, subject) in [(older, &OF_REDIS_7), (Redis::start_newer, &OF_REDIS_8)] {
+        let (Some(redis), Some(other)) = (start(), start()) else { continue };
+        let ours = [other.address.clone(), other.address.clone()];
+        let servers = Servers { redis: redis.address.clone(), ours };
+        compare(&servers, subject, number("QUORATE_COMPARE").map_or(500, |full| full / 5));
+    }
+}
