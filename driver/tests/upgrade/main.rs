@@ -1,5 +1,7 @@
 //! A cluster changes its build node by node while it serves. `.ci/upgrade` builds the released one and runs this.
 
+mod newer;
+#[path = "../support/mod.rs"]
 mod support;
 
 use std::collections::BTreeMap;
@@ -10,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
+use newer::Newer;
 use quorate::codec::resp::Value;
 use quorate::raft::CLUSTER_VERSION;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
@@ -193,13 +196,14 @@ impl Kept {
     }
 }
 
+fn asks_for_retry(reply: &Value) -> bool {
+    let codes = ["LOADING", "TRYAGAIN", "CLUSTERDOWN", "UNDETERMINED"];
+    matches!(reply, Value::Error(text) if codes.iter().any(|code| text.starts_with(code.as_bytes())))
+}
+
 /// The first reply that does not ask for a retry.
 fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&str]) -> Value {
-    let codes = ["LOADING", "TRYAGAIN", "CLUSTERDOWN", "UNDETERMINED"];
-    cluster.wait_for(command[0], || match ask(connection, command) {
-        Value::Error(text) if codes.iter().any(|code| text.starts_with(code.as_bytes())) => None,
-        reply => Some(reply),
-    })
+    cluster.wait_for(command[0], || Some(ask(connection, command)).filter(|reply| !asks_for_retry(reply)))
 }
 
 #[test]
@@ -208,6 +212,7 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
     for order in orders() {
         let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
         let kept = (released_version() >= Kept::SINCE).then(|| Kept::store(&cluster));
+        cluster.client().write(&["SET", "old:kept", "0"]).unwrap();
         let [first, second, third] = *order;
         let new = Path::new(QUORATE);
         let steps = [(first, new), (second, new), (first, &released), (third, new), (first, new)];
@@ -223,6 +228,9 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
             cluster.fleet.set_executable(id, build);
             cluster.restart(id);
             cluster.leader();
+            if build == new {
+                Newer(&cluster).are_refused(id);
+            }
             load.finish(&cluster, step);
             kept.iter().for_each(|kept| kept.check(&cluster));
         }
@@ -230,21 +238,23 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
             continue;
         }
         let load = Load::start(&cluster, steps.len());
+        cluster.ids().into_iter().for_each(|id| Newer(&cluster).are_refused(id));
+        Newer(&cluster).are_not_imported();
         cluster.wait_for("a cluster that is raised", || {
             let output = cluster.run(&["upgrade", "--yes"]);
             (output.stdout == format!("done, the cluster is at version {CLUSTER_VERSION}\n").as_bytes())
                 .then_some(())
         });
+        Newer(&cluster).work();
         load.finish(&cluster, steps.len());
-        // The raise may change how it is kept, so it is read from the disks once more.
-        if let Some(kept) = kept {
-            kept.check(&cluster);
-            for id in cluster.ids() {
-                cluster.fleet.stop(id, PATIENCE);
-                cluster.restart(id);
-            }
-            kept.check(&cluster);
+        // The raise may change how data is kept, so it is read from the disks once more.
+        kept.iter().for_each(|kept| kept.check(&cluster));
+        for id in cluster.ids() {
+            cluster.fleet.stop(id, PATIENCE);
+            cluster.restart(id);
         }
+        kept.iter().for_each(|kept| kept.check(&cluster));
+        Newer(&cluster).are_kept();
     }
 }
 
