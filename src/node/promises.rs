@@ -11,7 +11,7 @@
 //! data, so messages may be arbitrarily late. Release 0.1.0 neither sends nor understands promises.
 //! For such a node the other side checks the handshake ([`Node::legacy_rollback`]).
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 
@@ -46,6 +46,8 @@ pub(super) struct Promises {
     began_alone: bool,
     /// The first connection of this process to each disk, up to [`MAX_FIRST_LINKS`] of them.
     first_links: BTreeMap<DiskId, LinkId>,
+    /// The disks that were members when this process accepted them.
+    met_as_members: BTreeSet<DiskId>,
     /// The fault with which this node halts as soon as the broken promise is stored.
     pending_fault: Option<Fault>,
 }
@@ -101,10 +103,11 @@ impl Promises {
 
     /// Whether the disk `witness` may belong to a member that this node has forgotten. A sole voter
     /// that was rolled back looks healthy to itself, so it cannot distinguish that from a removal
-    /// before its start.
+    /// before its start. A connection as a guest proves nothing: a node accepts any peer that may be
+    /// newer, as most are while its commit index catches up after a start.
     pub(super) fn may_have_forgotten(&self, witness: DiskId) -> bool {
         planted!("sole-voter-stops-its-witnesses" => return false);
-        self.began_alone && self.is_first(witness, None)
+        self.began_alone && !self.met_as_members.contains(&witness)
     }
 
     /// Whether this node has found a broken promise, and only waits for it to be stored.
@@ -153,6 +156,9 @@ impl<S: StateMachine> Node<S> {
     ) {
         if self.promises.is_first(disk, None) {
             self.promises.first_links.insert(disk, link);
+        }
+        if self.promises.began_alone && self.is_known_member(peer) {
+            self.promises.met_as_members.insert(disk);
         }
         if let Some(&promise) = self.promises.of(disk).filter(|_| !planted!("promises-are-not-given-back")) {
             self.send(peer, &PeerMessage::Promised { disk, promise }, out);

@@ -276,6 +276,69 @@ fn a_leader_has_time_to_tell_a_node_that_it_was_added_again() {
     assert!(matches!(world.machines[&node].halted, Some(Fault::Fenced(_))));
 }
 
+/// Node 1 is set back to before it added node 2 with its present disk. It outgrows its promises and
+/// is restarted, so it cannot tell. Node 2 greets it before it has committed its log again, and later.
+fn a_forgotten_member_keeps_running(had_another_disk: bool) {
+    let mut world = World::running(1);
+    if had_another_disk {
+        assert!(changed(&change(&mut world, vec![add(2, 66)])));
+    }
+    let copy = world.machines[&1].disk.clone();
+    if had_another_disk {
+        assert!(changed(&change(&mut world, vec![MemberChange::Remove(NodeId(2))])));
+    }
+    world.add(2, joiner(2, 77, &[1]));
+    world.start(2);
+    assert!(changed(&change(&mut world, vec![add(2, 77)])));
+    world.run_for(3_000_000);
+    assert!(changed(&change(&mut world, vec![MemberChange::Promote(NodeId(2))])));
+    world.crash(1);
+    world.isolate(1, true);
+    world.machine(1).disk = copy;
+    world.start(1);
+    world.run_until(3_000_000, |world| world.node(1).leads());
+    // These writes share a record, so the disk does not know that they are committed.
+    (0..20).for_each(|_| _ = world.write(1, b"a"));
+    world.write_through(1, b"a");
+    world.crash(1);
+    world.start(1);
+    world.run_until(1_000_000, |world| world.node(1).member.is_some());
+    world.machine(1).disk_stalls = true;
+    world.isolate(1, false);
+    world.run_for(2_000_000);
+    world.machine(1).disk_stalls = false;
+    world.run_for(1_000_000);
+    world.break_links(1, 2);
+    world.run_for(15_000_000);
+    assert_eq!([1, 2].map(|id| world.machines[&id].halted.clone()), [None, None]);
+    assert!(world.machines[&2].notes.iter().any(|note| note.starts_with("node 1 refuses this node")));
+}
+
+/// Found by the simulator (seed 74 of the whole server).
+#[test]
+fn a_sole_voter_that_was_set_back_halts_no_member_that_was_its_guest() {
+    a_forgotten_member_keeps_running(false);
+}
+
+#[test]
+fn a_sole_voter_that_was_set_back_halts_no_member_whose_former_disk_it_knows() {
+    a_forgotten_member_keeps_running(true);
+}
+
+#[test]
+fn a_sole_voter_halts_a_member_that_it_has_met_and_removed() {
+    let mut world = World::running(1);
+    world.add(2, joiner(2, 77, &[1]));
+    world.start(2);
+    assert!(changed(&change(&mut world, vec![add(2, 77)])));
+    world.run_for(3_000_000);
+    world.isolate(2, true);
+    assert!(changed(&change(&mut world, vec![MemberChange::Remove(NodeId(2))])));
+    world.isolate(2, false);
+    world.run_until(20_000_000, |world| world.machines[&2].halted.is_some());
+    assert!(matches!(world.machines[&2].halted, Some(Fault::Fenced(_))));
+}
+
 #[test]
 pub(super) fn trap_25_the_word_of_another_disk_does_not_count() {
     let mut world = World::running(3);
