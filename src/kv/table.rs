@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
 use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
-use super::{generic, hashes, keys, lists, sets, sorted_sets, strings};
+use super::{collections, generic, hashes, keys, lists, sets, sorted_sets, strings};
 use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 use crate::time::Millis;
@@ -15,6 +15,7 @@ use crate::time::Millis;
 /// The families of each folder.
 const FOLDERS: &[&[Family]] = &[
     KEYS_AND_STRINGS,
+    &[collections::FAMILY],
     generic::FAMILIES,
     hashes::FAMILIES,
     lists::FAMILIES,

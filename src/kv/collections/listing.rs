@@ -73,6 +73,8 @@ pub(crate) enum Form {
     Map,
     /// Pairs of name and score.
     Scored(Protocol),
+    /// Pairs of name and value.
+    Fields(Protocol),
 }
 
 impl Form {
@@ -82,18 +84,39 @@ impl Form {
         match self {
             Self::Names | Self::Set | Self::Scored(_) => element.name.len(),
             Self::Values => element.value.len(),
-            Self::Map => element.name.len() + element.value.len(),
+            Self::Map | Self::Fields(_) => element.name.len() + element.value.len(),
         }
     }
 
+    pub(crate) fn write_head(self, len: usize, out: &mut Vec<u8>) {
+        match self {
+            Self::Names | Self::Values => reply::array(out, len),
+            Self::Set => reply::set(out, len),
+            Self::Map => reply::map(out, len),
+            Self::Scored(protocol) | Self::Fields(protocol) => reply::pairs(out, protocol, len),
+        }
+    }
+
+    /// Appends a whole reply.
+    pub(crate) fn write_all(self, elements: &[Element<'_>], out: &mut Vec<u8>) {
+        self.write_head(elements.len(), out);
+        elements.iter().for_each(|element| self.write(*element, out));
+    }
+
+    fn write_field(element: Element<'_>, out: &mut Vec<u8>) {
+        reply::bulk(out, element.name);
+        reply::bulk(out, element.value);
+    }
+
     #[inline(always)]
-    fn write(self, element: Element<'_>, out: &mut Vec<u8>) {
+    pub(crate) fn write(self, element: Element<'_>, out: &mut Vec<u8>) {
         match self {
             Self::Names | Self::Set => reply::bulk(out, element.name),
             Self::Values => reply::bulk(out, element.value),
-            Self::Map => {
-                reply::bulk(out, element.name);
-                reply::bulk(out, element.value);
+            Self::Map => Self::write_field(element, out),
+            Self::Fields(protocol) => {
+                reply::pair(out, protocol);
+                Self::write_field(element, out);
             }
             Self::Scored(protocol) => {
                 reply::pair(out, protocol);
@@ -171,13 +194,7 @@ impl<'a> Listing<'a> {
     }
 
     fn write_head(&self, out: &mut Vec<u8>) {
-        let len = self.ranks.len().min(self.collection.len());
-        match self.form {
-            Form::Names | Form::Values => reply::array(out, len),
-            Form::Set => reply::set(out, len),
-            Form::Map => reply::map(out, len),
-            Form::Scored(protocol) => reply::pairs(out, protocol, len),
-        }
+        self.form.write_head(self.ranks.len().min(self.collection.len()), out);
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the commands for lists, sets, sorted sets and hashes have in common.
 
 mod listing;
+pub(super) mod refusal;
 pub(super) mod sample;
 pub(super) mod scan;
 mod score;
@@ -11,8 +12,51 @@ pub(super) use listing::{Form, Listing, Lists};
 pub(super) use sample::Draw;
 pub(super) use score::Score;
 
+use super::encoding::{Byte, Family, Row, Words};
 use super::limits::{MAX_ELEMENT_BYTES, MAX_ELEMENTS};
+use super::store::Kind;
 use crate::command::CommandError;
+
+/// The operations that commands of several types are encoded as. Their rows are with the types.
+pub(super) const FAMILY: Family = Family {
+    commands: &[],
+    operations: &[Row::read::<refusal::Refusal>(), Row::read::<sample::Sample>(), Row::read::<scan::Scan>()],
+    #[cfg(test)]
+    examples: &[],
+};
+
+/// Any type but a list.
+impl Byte for Kind {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Set, Self::SortedSet, Self::Hash].into_iter().find(|kind| *kind as u8 == byte)
+    }
+
+    fn show(self, words: Words) -> Words {
+        words
+    }
+}
+
+/// The name of a command for a set, a sorted set or a hash.
+const fn by_kind(kind: Kind, [set, sorted_set, hash]: [&'static str; 3]) -> &'static str {
+    match kind {
+        Kind::Set | Kind::List => set,
+        Kind::SortedSet => sorted_set,
+        Kind::Hash => hash,
+    }
+}
+
+pub(super) const POPS_TOO_MUCH: &str =
+    "ERR the reply would be longer than 16 MiB, and nothing was done: pop fewer elements";
+
+/// Refuses a pop whose reply, from `start` on, is too long. That of a write cannot travel in pieces, so call
+/// this before the elements are removed.
+pub(super) fn check_popped(out: &[u8], start: usize) -> Result<(), CommandError> {
+    super::reply::check_length(out, start).map_err(|_| CommandError::Text(POPS_TOO_MUCH))
+}
 
 /// The ranks from `start` to `stop`, both included, among `len` elements. A negative one counts from the end.
 pub(super) fn ranks(start: i64, stop: i64, len: usize) -> Range<usize> {

@@ -1,10 +1,24 @@
-//! Random ranks, for SPOP, SRANDMEMBER and their like.
+//! Random elements: SRANDMEMBER, ZRANDMEMBER and HRANDFIELD, and the choice of SPOP.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::iter::repeat_with;
 
-use crate::kv::encoding::{Argument, Packer, Unpacker, Words};
+use bytes::{Bytes, BytesMut};
+
+use super::{Form, by_kind, check_work};
+use crate::command::CommandError;
+use crate::kv::encoding::meter::touching;
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Collection, Db, Element, Kind};
 use crate::rng::Rng;
+
+pub(crate) const NO_MAGNITUDE: &str =
+    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
+
+/// While most fields of a hash have expired, a sample is drawn from at least this many of the others.
+const POOL: usize = 1_024;
 
 /// The random number that the sender of a command has drawn. It is the first argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,47 +40,162 @@ impl Argument<'_> for Draw {
     }
 }
 
-/// `count` different ranks below `len`, or all of them, in random order: the start of a Fisher-Yates shuffle.
-pub(crate) fn distinct(Draw(draw): Draw, len: usize, count: usize) -> Vec<usize> {
-    let (mut rng, count) = (Rng::new(draw), count.min(len));
-    let mut pick = |at: usize| at + rng.below((len - at) as u64) as usize;
-    if count > len / 16 {
-        let mut all: Vec<usize> = (0..len).collect();
-        (0..count).for_each(|at| all.swap(at, pick(at)));
-        all.truncate(count);
-        return all;
-    }
-    // Only the positions that the shuffle has changed.
-    let mut moved = BTreeMap::new();
-    let swap = |at| {
-        let (own, other) = (moved.get(&at).copied().unwrap_or(at), pick(at));
-        moved.insert(other, own).unwrap_or(other)
-    };
-    (0..count).map(swap).collect()
+/// How many of `len` elements a client's `count` asks for. A negative count lets them repeat.
+pub(crate) fn wanted(count: i64, len: usize) -> usize {
+    let most = if count < 0 && len > 0 { usize::MAX } else { len };
+    usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX).min(most)
 }
 
-/// Ranks below `len` without end. Nothing if `len` is 0.
-pub(crate) fn repeated(Draw(draw): Draw, len: usize) -> impl Iterator<Item = usize> {
-    let mut rng = Rng::new(draw);
-    core::iter::from_fn(move || (len > 0).then(|| rng.below(len as u64) as usize))
+/// Draws the elements that `count` asks for, unless that is too much work.
+pub(crate) fn choose(
+    from: Collection<'_>,
+    Draw(draw): Draw,
+    count: i64,
+) -> Result<Vec<Element<'_>>, CommandError> {
+    let (mut rng, len, slots) = (Rng::new(draw), from.len(), from.slots());
+    let (wanted, may_repeat) = (wanted(count, len), count < 0);
+    check_work(wanted, 0)?;
+    let chosen: Vec<_> = if wanted == len && !may_repeat {
+        // Redis returns a whole sorted set from its highest score down.
+        check_work(slots - len, 0)?;
+        from.walk(0..slots, from.kind() == Kind::SortedSet).collect()
+    } else if 2 * len >= slots && 2 * wanted <= len {
+        // At least one draw in four finds an element that lives and was not drawn before.
+        let (mut drawn, ranks) = (BTreeSet::new(), repeat_with(|| rng.below(slots as u64) as usize));
+        let ranks = ranks.filter(|rank| may_repeat || wanted == 1 || drawn.insert(*rank));
+        ranks.filter_map(|rank| from.walk(rank..rank + 1, false).next()).take(wanted).collect()
+    } else {
+        // Fields are ordered by a keyed hash, so the expired ones are spread evenly among the others.
+        let size = POOL.max(2 * wanted).min(len);
+        check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
+        let mut pool: Vec<_> = from.iter().take(size).collect();
+        let size = pool.len();
+        let pick = |at: usize| {
+            let first = if may_repeat { 0 } else { at };
+            let other = first + rng.below(size.checked_sub(first)? as u64) as usize;
+            let chosen = *pool.get(other)?;
+            pool.swap(first, other);
+            Some(chosen)
+        };
+        (0..wanted).map_while(pick).collect()
+    };
+    check_work(
+        wanted,
+        chosen.iter().fold(0, |sum, it| (it.name.len() + it.value.len()).saturating_add(sum)),
+    )?;
+    Ok(chosen)
+}
+
+/// The form of the reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Shape {
+    Name = 0,
+    Names = 1,
+    Pairs = 2,
+}
+
+impl Byte for Shape {
+    fn to_byte(self) -> u8 {
+        self as u8
+    }
+
+    fn from_byte(byte: u8) -> Option<Self> {
+        [Self::Name, Self::Names, Self::Pairs].get(usize::from(byte)).copied()
+    }
+
+    fn show(self, words: Words) -> Words {
+        words
+    }
+}
+
+/// The option that asks for pairs. A set has none.
+const fn with(kind: Kind) -> &'static str {
+    by_kind(kind, ["", "WITHSCORES", "WITHVALUES"])
+}
+
+/// `key [count [WITHSCORES | WITHVALUES]]`
+pub(crate) fn parse(kind: Kind, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let key = args.take()?;
+    match args.len() {
+        0 => return Sample::encode((Draw(0), kind, key, 1, Shape::Name), space),
+        2.. if kind == Kind::Set => return Err(CommandError::Syntax),
+        _ => {}
+    }
+    let count = args.take::<i64>()?;
+    let magnitude = count.checked_abs().ok_or(CommandError::Text(NO_MAGNITUDE))?;
+    let shape = if args.flag(with(kind)) { Shape::Pairs } else { Shape::Names };
+    args.end()?;
+    if shape == Shape::Pairs && magnitude > i64::MAX / 2 {
+        return Err(CommandError::Text("ERR value is out of range"));
+    }
+    Sample::encode((Draw(0), kind, key, count, shape), space)
+}
+
+pub(super) struct Sample;
+
+impl Operation for Sample {
+    const OPCODE: u8 = 0xa5;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "HRANDFIELD";
+    const DRAWS: bool = true;
+    /// The count is 1 if the client gave none.
+    type Arguments<'a> = (Draw, Kind, Key<'a>, i64, Shape);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (.., Key(key), count, _): Self::Arguments<'a>) -> u64 {
+        touching(wanted(count, meter.elements(key)))
+    }
+
+    fn is_valid((.., count, shape): Self::Arguments<'_>) -> bool {
+        shape != Shape::Name || count == 1
+    }
+
+    fn words((_, kind, key, count, shape): Self::Arguments<'_>) -> Words {
+        let words = key.words(Words::of(by_kind(kind, ["SRANDMEMBER", "ZRANDMEMBER", Self::NAME])));
+        if shape == Shape::Name { words } else { words.signed(count).flag(shape == Shape::Pairs, with(kind)) }
+    }
+}
+
+impl Read for Sample {
+    fn run(
+        db: Db<'_>,
+        (draw, kind, Key(key), count, shape): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        let chosen = choose(db.collection(key, kind)?, draw, count)?;
+        match shape {
+            Shape::Name => reply::bulk_or_null(out, chosen.first().map(|it| it.name)),
+            Shape::Names => Form::Names.write_all(&chosen, out),
+            Shape::Pairs if kind == Kind::Hash => Form::Fields(db.protocol()).write_all(&chosen, out),
+            Shape::Pairs => Form::Scored(db.protocol()).write_all(&chosen, out),
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::collections::BTreeSet;
+    use alloc::format;
+    use alloc::string::String;
 
     use super::*;
+    use crate::kv::store::DbIndex;
+    use crate::kv::tests::Client;
 
     #[test]
-    fn distinct_ranks_differ_and_each_has_its_chance() {
-        for count in [1, 6, 7, 100, 500] {
+    fn elements_differ_unless_they_may_repeat_and_each_has_its_chance() {
+        let mut client = Client::at_level(1);
+        client.say(&(0..200).fold(String::from("sadd k"), |line, member| format!("{line} {member}")));
+        let set = client.store.db(DbIndex::DEFAULT).collection(b"k", Kind::Set).unwrap();
+        for count in [1_i64, 100, 101, 200, 500, -7, -500] {
             let mut seen = BTreeSet::new();
-            for draw in 0..2_000 / count as u64 {
-                let ranks: BTreeSet<_> = distinct(Draw(draw), 100, count).into_iter().collect();
-                assert_eq!(ranks.len(), count.min(100));
-                seen.extend(ranks);
+            for draw in 0..4_000 / count.unsigned_abs() {
+                let chosen = choose(set, Draw(draw), count).unwrap();
+                let names: BTreeSet<_> = chosen.iter().map(|it| it.name).collect();
+                assert_eq!(if count < 0 { chosen.len() } else { names.len() }, wanted(count, 200));
+                seen.extend(names);
             }
-            assert!(seen.into_iter().eq(0..100), "{count}");
+            assert_eq!(seen.len(), 200, "{count}");
         }
     }
 }

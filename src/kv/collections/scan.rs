@@ -1,86 +1,126 @@
-//! What HSCAN, SSCAN and ZSCAN share. A cursor is the hash of a name, so it means the same on every node.
+//! HSCAN, SSCAN and ZSCAN. A cursor is the hash of a name, so it means the same on every node.
 
 use alloc::vec::Vec;
 
+use bytes::{Bytes, BytesMut};
+
+use super::refusal::refuse;
+use super::{Score, by_kind};
 use crate::command::CommandError;
 use crate::glob;
-use crate::kv::encoding::meter::matching;
+use crate::kv::encoding::meter::{FIND, matching};
 use crate::kv::encoding::*;
 use crate::kv::limits::MAX_SCAN_KEYS;
 use crate::kv::number::{Decimal, parse_cursor};
 use crate::kv::reply;
-use crate::kv::store::Element;
+use crate::kv::store::{Db, Kind};
 
 /// The most steps of pattern matching in one call: some milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
 
-/// The cursor, COUNT and MATCH.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Page<'a> {
-    cursor: u64,
-    count: u64,
-    pattern: Option<Blob<'a>>,
-}
-
-impl<'a> Page<'a> {
-    /// Reads the cursor and all options. Also returns whether `flag` is among them.
-    pub(crate) fn parse(args: &mut Parser<'a>, flag: Option<&str>) -> Result<(Self, bool), CommandError> {
-        let cursor = parse_cursor(args.word()?).ok_or(CommandError::Cursor)?;
-        let (mut page, mut has_flag) = (Self { cursor, count: 10, pattern: None }, false);
+/// `key cursor [MATCH pattern] [COUNT count]`, and `[NOVALUES]` for a hash.
+pub(crate) fn parse(kind: Kind, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let mut args = Parser::new(args);
+    let (key, cursor) = (args.take()?, parse_cursor(args.word()?).ok_or(CommandError::Cursor)?);
+    let (mut page, mut omits_values) = (Page { cursor, count: 10, pattern: None }, false);
+    let mut options = || {
         while !args.is_empty() {
             if args.flag("COUNT") {
                 let count = u64::try_from(args.take::<i64>()?).ok().filter(|count| *count > 0);
                 page.count = count.ok_or(CommandError::Syntax)?;
             } else if args.flag("MATCH") {
-                page.pattern = Some(Blob::checked(args.word()?)?);
-            } else if flag.is_some_and(|flag| args.flag(flag)) {
-                has_flag = true;
+                page.pattern = Some(args.take()?);
+            } else if kind == Kind::Hash && args.flag("NOVALUES") {
+                omits_values = true;
             } else {
                 return Err(CommandError::Syntax);
             }
         }
-        Ok((page, has_flag))
+        Ok(())
+    };
+    match options() {
+        Ok(()) => Scan::encode((kind, key, page, omits_values), space),
+        Err(error) => refuse(kind, key, &error, true, space),
     }
+}
 
-    fn count(self) -> usize {
-        self.count.min(MAX_SCAN_KEYS as u64) as usize
-    }
+pub(super) struct Scan;
+
+impl Operation for Scan {
+    const OPCODE: u8 = 0xa7;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "HSCAN";
+    /// The flag is NOVALUES.
+    type Arguments<'a> = (Kind, Key<'a>, Page<'a>, bool);
 
     /// A page ends with a whole leaf.
-    pub(crate) fn cost(self) -> u64 {
-        matching(self.count() + 64, self.pattern)
+    fn cost<'a>(_: &mut Meter<'a>, (.., page, _): Self::Arguments<'a>) -> u64 {
+        FIND + matching(page.count() + 64, page.pattern)
     }
 
-    /// Appends the reply. `scan` reads a page, and `write` appends the `width` values of an element.
-    pub(crate) fn reply<'e>(
-        self,
+    fn words((kind, key, page, omits_values): Self::Arguments<'_>) -> Words {
+        (key, page)
+            .words(Words::of(by_kind(kind, ["SSCAN", "ZSCAN", Self::NAME])))
+            .flag(omits_values, "NOVALUES")
+    }
+}
+
+impl Read for Scan {
+    fn run(
+        db: Db<'_>,
+        (kind, Key(key), page, omits_values): Self::Arguments<'_>,
         out: &mut Vec<u8>,
-        width: usize,
-        scan: impl Fn(u64, usize, &mut dyn FnMut(Element<'e>)) -> u64,
-        mut write: impl FnMut(&mut Vec<u8>, Element<'e>),
     ) -> Replied {
-        let page = |count| {
+        let collection = db.collection(key, kind)?;
+        let read = |count| {
             let (mut found, mut steps, mut is_whole) = (Vec::new(), MAX_STEPS, true);
-            let next = scan(self.cursor, count, &mut |element| {
+            let next = db.scan(collection, page.cursor, count, &mut |element| {
                 let matches =
-                    self.pattern.map_or(Some(true), |it| glob::matches(it.0, element.name, &mut steps));
+                    page.pattern.map_or(Some(true), |it| glob::matches(it.0, element.name, &mut steps));
                 is_whole &= matches.is_some();
                 found.extend(matches.filter(|matches| *matches).map(|_| element));
             });
             is_whole.then_some((next, found))
         };
-        let (next, found) = page(self.count())
-            .or_else(|| page(1))
+        let (next, found) = read(page.count())
+            .or_else(|| read(1))
             .ok_or(CommandError::Text("ERR MATCH pattern is too expensive for these elements"))?;
+        let has_pairs = kind != Kind::Set && !omits_values;
         reply::array(out, 2);
         reply::bulk(out, Decimal::unsigned(next).as_bytes());
-        reply::array(out, width * found.len());
-        found.into_iter().for_each(|element| write(out, element));
+        reply::array(out, found.len() << u8::from(has_pairs));
+        for element in found {
+            reply::bulk(out, element.name);
+            match kind {
+                _ if !has_pairs => {}
+                // Scores are strings here, also in RESP3.
+                Kind::SortedSet => reply::bulk(out, &Score(element.score).to_text()),
+                Kind::Hash | Kind::Set | Kind::List => reply::bulk(out, element.value),
+            }
+        }
         Ok(())
     }
 }
 
+/// The cursor, COUNT and MATCH.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Page<'a> {
+    cursor: u64,
+    count: u64,
+    pattern: Option<Blob<'a>>,
+}
+
+impl Page<'_> {
+    fn count(self) -> usize {
+        self.count.min(MAX_SCAN_KEYS as u64) as usize
+    }
+}
+
 impl<'a> Argument<'a> for Page<'a> {
+    fn check(self) -> Result<(), CommandError> {
+        self.pattern.map_or(Ok(()), Blob::check)
+    }
+
     fn room(self) -> usize {
         2 * Packer::VARINT + 1 + self.pattern.map_or(0, Blob::room)
     }

@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::Names;
 use super::get::returning;
 use super::options::{self, Condition, Expiry, only_fields, show_fields};
-use super::refusal::type_first;
+use super::type_first;
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, Pack, READ_FAST, WRITE_FAST, command};
 use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::touching;

@@ -1,16 +1,13 @@
-//! HKEYS, HVALS, HGETALL and HSCAN: commands that list the fields of a hash.
-
-use alloc::vec::Vec;
+//! HKEYS, HVALS, HGETALL, HSCAN and HRANDFIELD: commands that return fields that they do not name.
 
 use bytes::{Bytes, BytesMut};
 
-use super::refusal::refuse;
-use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
-use crate::kv::collections::scan::Page;
-use crate::kv::collections::{Form, Listing, Lists};
+use crate::command::{CommandError, CommandInfo, Group, KeyPositions, Needs, READ, command};
+
+use crate::kv::collections::{Form, Listing, Lists, sample, scan};
 use crate::kv::encoding::meter::{copying, walking};
 use crate::kv::encoding::*;
-use crate::kv::reply;
+
 use crate::kv::store::{Db, Kind};
 
 const BY_SIZE: &str = "O(N) for a hash of N fields.";
@@ -25,7 +22,11 @@ const COMMANDS: &[CommandInfo] = &[
         .with_arguments("key")
         .docs(Group::Hash, "2.0.0", "List the fields of a hash")
         .complexity(BY_SIZE).from_level(1),
-    command("hscan", -3, READ, KeyPositions::ONE, hscan)
+    command("hrandfield", -2, READ, KeyPositions::ONE, |args, space| sample::parse(Kind::Hash, args, space))
+        .with_arguments("key [count:int [WITHVALUES]]").needing(Needs::RandomNumber).by_protocol()
+        .docs(Group::Hash, "6.2.0", "Draw random fields of a hash")
+        .complexity(super::BY_FIELDS).from_level(1),
+    command("hscan", -3, READ, KeyPositions::ONE, |args, space| scan::parse(Kind::Hash, args, space))
         .with_arguments("key cursor:int [MATCH pattern:pattern] [COUNT count:int] [NOVALUES]")
         .docs(Group::Hash, "2.8.0", "List the fields of a hash page by page")
         .complexity("O(COUNT) for every call. O(N) for a complete iteration.").from_level(1),
@@ -37,9 +38,18 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::listing::<All>(), Row::read::<HScan>()],
+    operations: &[Row::listing::<All>()],
     #[cfg(test)]
-    examples: &["hgetall k", "hkeys k", "hvals k", "hscan k 0", "hscan k 7 match a* count 3 novalues"],
+    examples: &[
+        "hgetall k",
+        "hkeys k",
+        "hvals k",
+        "hrandfield k",
+        "hrandfield k 3",
+        "hrandfield k -3 withvalues",
+        "hscan k 0",
+        "hscan k 7 match a* count 3 novalues",
+    ],
 };
 
 /// What a reply has of each field.
@@ -102,51 +112,16 @@ fn all(part: Part, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     All::encode((Parser::new(args).take()?, part), space)
 }
 
-struct HScan;
-
-impl Operation for HScan {
-    const OPCODE: u8 = 0xa7;
-    const LEVEL: u64 = 1;
-    const NAME: &'static str = "HSCAN";
-    /// The flag is NOVALUES.
-    type Arguments<'a> = (Key<'a>, Page<'a>, bool);
-
-    fn cost<'a>(_: &mut Meter<'a>, (_, page, _): Self::Arguments<'a>) -> u64 {
-        page.cost()
-    }
-
-    fn words((key, page, omits_values): Self::Arguments<'_>) -> Words {
-        (key, page).words(Words::of(Self::NAME)).flag(omits_values, "NOVALUES")
-    }
-}
-
-impl Read for HScan {
-    fn run(db: Db<'_>, (Key(key), page, omits_values): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let hash = db.hash(key)?;
-        let width = if omits_values { 1 } else { 2 };
-        page.reply(
-            out,
-            width,
-            |cursor, count, visit| hash.scan(cursor, count, visit),
-            |out, field| [field.name, field.value][..width].iter().for_each(|part| reply::bulk(out, part)),
-        )
-    }
-}
-
-/// `HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]`
-fn hscan(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let mut args = Parser::new(args);
-    let key = args.take()?;
-    match Page::parse(&mut args, Some("NOVALUES")) {
-        Ok((page, omits_values)) => HScan::encode((key, page, omits_values), space),
-        Err(error @ (CommandError::Syntax | CommandError::NotInteger)) => refuse(key, &error, true, space),
-        Err(error) => Err(error),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use alloc::collections::BTreeSet;
+    use alloc::format;
+    use alloc::string::String;
+
+    use crate::kv::collections::sample::{self, NO_MAGNITUDE};
+    use crate::kv::collections::{Draw, check_work};
     use crate::kv::hashes::tests::{client, plain};
+    use crate::kv::store::{DbIndex, Kind};
 
     #[test]
     fn a_small_hash_lists_its_fields_in_order_of_arrival() {
@@ -184,5 +159,64 @@ mod tests {
             ("hscan h 0 count 0", "-ERR syntax error|"),
             ("hscan h 0 type hash", "-ERR syntax error|"),
         ]);
+    }
+
+    #[test]
+    fn random_fields_and_their_errors_are_those_of_redis() {
+        plain().check(&[
+            ("hrandfield none", "_|"),
+            ("hrandfield none -9223372036854775807", "*0|"),
+            ("hrandfield h 0", "*0|"),
+            ("hrandfield h 9223372036854775807", "*2|$1|a|$1|b|"),
+            ("hrandfield h 2 withvalues", "*2|*2|$1|a|$1|1|*2|$1|b|$1|2|"),
+            ("hdel h b", ":1|"),
+            ("hrandfield h", "$1|a|"),
+            ("hrandfield h -3", "*3|$1|a|$1|a|$1|a|"),
+            ("hrandfield h x y z", "-ERR value is not an integer or out of range|"),
+            ("hrandfield h 1 withvalues x", "-ERR syntax error|"),
+            ("hrandfield h -9223372036854775808", &format!("-{NO_MAGNITUDE}|")),
+            ("hrandfield h 4611686018427387904 withvalues", "-ERR value is out of range|"),
+        ]);
+    }
+
+    #[test]
+    fn a_huge_sample_is_refused() {
+        let mut client = client();
+        let refusal = format!("-{}|", check_work(usize::MAX, 0).unwrap_err());
+        client.say(&format!("hset long a {}", "x".repeat(1 << 20)));
+        client.check(&[
+            ("hrandfield h -9223372036854775807", &refusal),
+            ("hrandfield h -1000001 withvalues", &refusal),
+            ("hrandfield long -1000 withvalues", &refusal),
+        ]);
+    }
+
+    #[test]
+    fn every_live_field_is_drawn_about_equally_often() {
+        for expired in [0, 10, 500] {
+            let mut client = client();
+            let fields = |prefix, count| (0..count).map(|n| format!(" {prefix}{n} v")).collect::<String>();
+            client.say(&format!("hset k{}", fields("live", 10)));
+            client.say(&format!("hsetex k px 1 fields {expired}{}", fields("dead", expired)));
+            client.tick(1, 0);
+            let hash = client.store.db(DbIndex::DEFAULT).collection(b"k", Kind::Hash).unwrap();
+            assert_eq!((hash.len(), hash.slots()), (10, 10 + expired));
+            for (count, may_repeat) in [(1, false), (5, false), (8, false), (5, true), (20, true)] {
+                let mut times = [0; 10];
+                for draw in 0..1_000 / count {
+                    let fields = sample::choose(
+                        hash,
+                        Draw(draw as u64),
+                        if may_repeat { -(count as i64) } else { count as i64 },
+                    )
+                    .unwrap();
+                    let names: BTreeSet<_> = fields.iter().map(|field| field.name).collect();
+                    assert!(fields.len() == count && (may_repeat || names.len() == count));
+                    assert!(names.iter().all(|name| name.starts_with(b"live")));
+                    fields.iter().for_each(|field| times[usize::from(field.name[4] - b'0')] += 1);
+                }
+                assert!(times.iter().all(|n| (60..140).contains(n)), "{expired} {count}: {times:?}");
+            }
+        }
     }
 }

@@ -7,14 +7,16 @@ use bytes::{Bytes, BytesMut};
 
 use super::get::{HMGet, returning, write_values};
 use super::options::{self, Condition, only_fields, show_fields};
-use super::refusal::{refuse, type_first};
+use super::type_first;
 use super::{Names, expiry};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, KeyPositions, WRITE_FAST, command};
 use crate::kv::collections::check_work;
+use crate::kv::collections::refusal::refuse;
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
 use crate::kv::reply;
 use crate::kv::store::DbMut;
+use crate::kv::store::Kind;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -143,7 +145,7 @@ fn hgetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     match options::of_hgetex(args) {
         Ok((Some(lifetime), names)) => HGetEx::encode((key, lifetime, names), space),
         Ok((None, names)) => HMGet::encode((key, names), space),
-        Err(error) => refuse(key, &error, false, space),
+        Err(error) => refuse(Kind::Hash, key, &error, false, space),
     }
 }
 

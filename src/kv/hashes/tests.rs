@@ -99,3 +99,23 @@ fn no_damaged_command_panics() {
         }
     }
 }
+
+#[test]
+fn the_type_is_checked_before_the_options_except_by_hsetex() {
+    let mut client = client();
+    for (name, rest) in [
+        ("hexpire", "-1 fields 1 a"),
+        ("httl", "x 1 a"),
+        ("hpersist", "fields 0 a"),
+        ("hgetdel", "fields 2 a"),
+        ("hgetex", "x 1 a"),
+    ] {
+        assert_eq!(client.say(&format!("{name} string {rest}")), WRONG_TYPE);
+        assert!(client.say(&format!("{name} none {rest}")).starts_with("-ERR "), "{name}");
+    }
+    client.check(&[
+        ("hsetex string x 1 a b", "-ERR unknown argument: x|"),
+        ("hscan string 0 x", WRONG_TYPE),
+        ("hscan none 0 x", "*2|$1|0|*0|"),
+    ]);
+}

@@ -8,7 +8,7 @@ use super::end::{End, at_least, bytes_of, saturated};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, WRITE_FAST, command,
 };
-use crate::kv::collections::check_work;
+use crate::kv::collections::{check_popped, check_work};
 use crate::kv::encoding::meter::{FIND, copying, touching, walking};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -47,8 +47,6 @@ pub(super) const FAMILY: Family = Family {
     #[cfg(test)]
     examples: &["lmpop 2 a b left", "lmpop 1 a right count 3", "lpop k", "lpop k 0", "rpop k", "rpop k 2"],
 };
-
-const TOO_LONG: &str = "ERR the reply would be longer than 16 MiB, and nothing was done: pop fewer elements";
 
 /// Whether an encoded command is the pop that joins pipelines. These must limit its replies.
 pub(in crate::kv) fn is_pop(packed: &[u8]) -> bool {
@@ -89,8 +87,7 @@ impl Write for Pop {
     }
 }
 
-/// Pops up to `count` elements, and appends them as an array. The reply to a write cannot travel in pieces, so
-/// its length is checked before the elements leave the list.
+/// Pops up to `count` elements, and appends them as an array.
 fn pop_many(list: &mut ListMut<'_, '_>, end: End, count: u64, out: &mut Vec<u8>) -> Replied {
     let count = saturated(count).min(list.len());
     check_work(count, 0)?;
@@ -98,7 +95,7 @@ fn pop_many(list: &mut ListMut<'_, '_>, end: End, count: u64, out: &mut Vec<u8>)
     reply::array(out, count);
     for element in end.walk(list.view(), count) {
         reply::bulk(out, element);
-        reply::check_length(out, start).map_err(|_| CommandError::Text(TOO_LONG))?;
+        check_popped(out, start)?;
     }
     end.remove(list, count);
     Ok(())
@@ -271,7 +268,8 @@ mod tests {
     fn elements_stay_in_the_list_if_their_reply_would_be_too_long() {
         let mut client = client();
         client.say(&format!("rpush k{}", format!(" {}", "x".repeat(1 << 20)).repeat(16)));
-        let (digest, refusal) = (client.store.digest(), format!("-{}|", super::TOO_LONG));
+        let (digest, refusal) =
+            (client.store.digest(), format!("-{}|", crate::kv::collections::POPS_TOO_MUCH));
         client.check(&[("lpop k 16", &refusal), ("lmpop 1 k right count 99", &refusal)]);
         assert_eq!(client.store.digest(), digest);
         assert!(client.say("rpop k 15").starts_with("*15|"));

@@ -1,16 +1,12 @@
 //! SMEMBERS and SSCAN: all members of a set, at once or in several calls.
 
-use alloc::vec::Vec;
-
-use bytes::{Bytes, BytesMut};
-
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
-use crate::kv::collections::scan::Page;
-use crate::kv::collections::{Form, Listing, Lists};
-use crate::kv::encoding::meter::{FIND, copying, walking};
+
+use crate::kv::collections::{Form, Listing, Lists, scan};
+use crate::kv::encoding::meter::{copying, walking};
 use crate::kv::encoding::*;
-use crate::kv::reply;
-use crate::kv::store::Db;
+
+use crate::kv::store::{Db, Kind};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -19,7 +15,7 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::Set, "1.0.0", "Return all members of a set")
         .complexity("O(N) where N is the size of the set.")
         .from_level(1),
-    command("sscan", -3, READ, KeyPositions::ONE, sscan)
+    command("sscan", -3, READ, KeyPositions::ONE, |args, space| scan::parse(Kind::Set, args, space))
         .with_arguments("key cursor:int [MATCH pattern:pattern] [COUNT count:int]")
         .docs(Group::Set, "2.8.0", "Return the members of a set in several calls")
         .complexity("O(COUNT) for every call. O(N) for a complete iteration.")
@@ -28,7 +24,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::listing::<SMembers>(), Row::read::<SScan>()],
+    operations: &[Row::listing::<SMembers>()],
     #[cfg(test)]
     examples: &["smembers k", "sscan k 0", "sscan k 17 match a* count 3"],
 };
@@ -39,6 +35,7 @@ impl Operation for SMembers {
     const OPCODE: u8 = 0xb7;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SMEMBERS";
+    const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
@@ -50,37 +47,6 @@ impl Lists for SMembers {
     fn list<'d>(db: Db<'d>, Key(key): Key<'_>) -> Result<Listing<'d>, CommandError> {
         Ok(Listing::new(db.set(key)?.collection(), Form::Set))
     }
-}
-
-struct SScan;
-
-impl Operation for SScan {
-    const OPCODE: u8 = 0xb9;
-    const LEVEL: u64 = 1;
-    const NAME: &'static str = "SSCAN";
-    type Arguments<'a> = (Key<'a>, Page<'a>);
-
-    fn cost<'a>(_: &mut Meter<'a>, (_, page): Self::Arguments<'a>) -> u64 {
-        FIND + page.cost()
-    }
-}
-
-impl Read for SScan {
-    fn run(db: Db<'_>, (Key(key), page): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let set = db.set(key)?;
-        page.reply(
-            out,
-            1,
-            |cursor, count, visit| set.scan(cursor, count, visit),
-            |out, it| reply::bulk(out, it.name),
-        )
-    }
-}
-
-/// `SSCAN key cursor [MATCH pattern] [COUNT count]`
-fn sscan(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let mut args = Parser::new(args);
-    SScan::encode((args.take()?, Page::parse(&mut args, None)?.0), space)
 }
 
 #[cfg(test)]
@@ -103,7 +69,10 @@ mod tests {
             ("sscan k x", "-ERR invalid cursor|"),
             ("sscan k 0 count 0", "-ERR syntax error|"),
             ("sscan k 0 type set", "-ERR syntax error|"),
+            ("sscan k 0 count x", "-ERR value is not an integer or out of range|"),
+            ("sscan none 0 count x", "*2|$1|0|*0|"),
             ("set k x", "+OK|"),
+            ("sscan k 0 count x", WRONGTYPE),
             ("smembers k", WRONGTYPE),
             ("sscan k 0", WRONGTYPE),
         ]);

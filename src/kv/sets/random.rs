@@ -7,11 +7,11 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, Needs, READ, WRITE_FAST, command,
 };
-use crate::kv::collections::{Draw, check_work, sample};
+use crate::kv::collections::{Draw, Form, check_popped, sample};
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
 use crate::kv::reply;
-use crate::kv::store::{Classes, Db, DbMut, SetRef};
+use crate::kv::store::{Classes, DbMut, Kind};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -21,7 +21,7 @@ const COMMANDS: &[CommandInfo] = &[
         .complexity("O(log N) for each returned member, where N is the size of the set.")
         .needing(Needs::RandomNumber)
         .from_level(1),
-    command("srandmember", -2, READ, KeyPositions::ONE, srandmember)
+    command("srandmember", -2, READ, KeyPositions::ONE, |args, space| sample::parse(Kind::Set, args, space))
         .with_arguments("key [count:int]")
         .docs(Group::Set, "1.0.0", "Return random members of a set")
         .complexity("O(log N) for each returned member, where N is the size of the set.")
@@ -31,48 +31,15 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<SPop>(), Row::read::<SRandMember>()],
+    operations: &[Row::write::<SPop>()],
     #[cfg(test)]
     examples: &["spop k", "spop k 3", "srandmember k", "srandmember k 0", "srandmember k -3"],
 };
 
 const NEGATIVE: &str = "ERR value is out of range, must be positive";
-const NO_MAGNITUDE: &str =
-    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807";
 
-/// No count, or one. A negative count allows a member to repeat.
+/// No count, or one.
 type Count<'a> = List<'a, i64, 0>;
-
-/// How many members `count` chooses among `len`.
-fn chosen(count: Option<i64>, len: usize) -> usize {
-    let count = count.unwrap_or(1);
-    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-    if count < 0 && len > 0 { wanted } else { wanted.min(len) }
-}
-
-fn choose(set: SetRef<'_>, draw: Draw, count: Option<i64>) -> Result<Vec<&[u8]>, CommandError> {
-    let len = chosen(count, set.len());
-    check_work(len, 0)?;
-    let members: Vec<_> = if count.is_some_and(i64::is_negative) {
-        sample::repeated(draw, set.len()).take(len).filter_map(|rank| set.nth(rank)).collect()
-    } else if len == set.len() {
-        set.iter().collect()
-    } else {
-        sample::distinct(draw, set.len(), len).into_iter().filter_map(|rank| set.nth(rank)).collect()
-    };
-    check_work(len, members.iter().fold(0, |bytes, member| member.len().saturating_add(bytes)))?;
-    Ok(members)
-}
-
-/// Without a count, the reply is one member or null. With a count, it begins with `head`.
-fn answer(out: &mut Vec<u8>, members: &[&[u8]], count: Option<i64>, head: fn(&mut Vec<u8>, usize)) {
-    if count.is_some() {
-        head(out, members.len());
-    } else if members.is_empty() {
-        reply::null(out);
-    }
-    members.iter().for_each(|member| reply::bulk(out, member));
-}
 
 struct SPop;
 
@@ -84,7 +51,7 @@ impl Operation for SPop {
     type Arguments<'a> = (Draw, Key<'a>, Count<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, Key(key), mut count): Self::Arguments<'a>) -> u64 {
-        touching(chosen(count.next(), meter.elements(key))).saturating_mul(2)
+        touching(sample::wanted(count.next().unwrap_or(1), meter.elements(key))).saturating_mul(2)
     }
 
     fn is_valid((_, _, mut count): Self::Arguments<'_>) -> bool {
@@ -100,9 +67,13 @@ impl Write for SPop {
         (draw, Key(key), mut count): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let (set, count) = (db.set(key)?, count.next());
-        let members = choose(set, draw, count)?;
-        answer(out, &members, count, reply::set);
+        let (set, count, start) = (db.collection(key, Kind::Set)?, count.next(), out.len());
+        let members = sample::choose(set, draw, count.unwrap_or(1))?;
+        match count {
+            Some(_) => Form::Set.write_all(&members, out),
+            None => reply::bulk_or_null(out, members.first().map(|it| it.name)),
+        }
+        check_popped(out, start)?;
         if members.is_empty() {
             return Ok(());
         }
@@ -111,7 +82,7 @@ impl Write for SPop {
             db.delete(key);
             return Ok(());
         }
-        let members: Vec<Vec<u8>> = members.into_iter().map(Vec::from).collect();
+        let members: Vec<Vec<u8>> = members.iter().map(|it| it.name.to_vec()).collect();
         db.edit_set(key, |set| {
             members.iter().for_each(|member| _ = set.remove(member));
             set.notify("spop");
@@ -119,57 +90,20 @@ impl Write for SPop {
     }
 }
 
-struct SRandMember;
-
-impl Operation for SRandMember {
-    const OPCODE: u8 = 0xb8;
-    const LEVEL: u64 = 1;
-    const NAME: &'static str = "SRANDMEMBER";
-    const DRAWS: bool = true;
-    type Arguments<'a> = (Draw, Key<'a>, Count<'a>);
-
-    fn cost<'a>(meter: &mut Meter<'a>, (_, Key(key), mut count): Self::Arguments<'a>) -> u64 {
-        touching(chosen(count.next(), meter.elements(key)))
-    }
-
-    fn is_valid((_, _, mut count): Self::Arguments<'_>) -> bool {
-        count.len() <= 1 && count.next() != Some(i64::MIN)
-    }
-}
-
-impl Read for SRandMember {
-    fn run(db: Db<'_>, (draw, Key(key), mut count): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let count = count.next();
-        answer(out, &choose(db.set(key)?, draw, count)?, count, reply::array);
-        Ok(())
-    }
-}
-
 /// `SPOP key [count]`
 fn spop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    match key_and_count(args) {
-        Ok(arguments) if SPop::is_valid(arguments) => SPop::encode(arguments, space),
-        Err(CommandError::Syntax) => Err(CommandError::Syntax),
-        _ => Err(CommandError::Text(NEGATIVE)),
-    }
-}
-
-/// `SRANDMEMBER key [count]`
-fn srandmember(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    let arguments = key_and_count(args)?;
-    if !SRandMember::is_valid(arguments) {
-        return Err(CommandError::Text(NO_MAGNITUDE));
-    }
-    SRandMember::encode(arguments, space)
-}
-
-fn key_and_count(args: &[Bytes]) -> Result<(Draw, Key<'_>, Count<'_>), CommandError> {
     let mut args = Parser::new(args);
-    if args.len() > 2 { Err(CommandError::Syntax) } else { Ok((Draw(0), args.take()?, args.take()?)) }
+    if args.len() > 2 {
+        return Err(CommandError::Syntax);
+    }
+    let arguments =
+        args.take().map(|(key, count)| (Draw(0), key, count)).ok().filter(|it| SPop::is_valid(*it));
+    SPop::encode(arguments.ok_or(CommandError::Text(NEGATIVE))?, space)
 }
 
 #[cfg(test)]
 mod tests {
+    use crate::kv::collections::{check_work, sample::NO_MAGNITUDE};
     use alloc::collections::BTreeSet;
     use alloc::format;
 

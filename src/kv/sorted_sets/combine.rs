@@ -7,10 +7,11 @@ use bytes::{Bytes, BytesMut};
 
 use super::algebra::{Aggregate, Source, count_up_to, difference, intersection, union};
 use super::interval::size;
-use super::{counted, reply_head, reply_member, stored};
+use super::{counted, stored};
 use crate::command::{
     CommandError, CommandInfo, GROW_COUNTED, Group, KeyAccess, KeyPositions, KeySpec, Pack, command,
 };
+use crate::kv::collections::Form;
 use crate::kv::collections::Score;
 use crate::kv::encoding::meter::{FIND, STORE, combining, reading};
 use crate::kv::encoding::*;
@@ -219,9 +220,8 @@ impl Read for Combine {
         members.sort_unstable_by(|one, other| {
             (one.score, one.name).partial_cmp(&(other.score, other.name)).unwrap_or(Ordering::Equal)
         });
-        let scores = has_scores.then_some(db.protocol());
-        reply_head(out, scores, members.len());
-        members.into_iter().for_each(|member| reply_member(out, scores, member));
+        let form = if has_scores { Form::Scored(db.protocol()) } else { Form::Names };
+        form.write_all(&members, out);
         Ok(())
     }
 }

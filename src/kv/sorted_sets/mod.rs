@@ -16,14 +16,12 @@ mod sample;
 #[cfg(test)]
 mod tests;
 
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::command::{CommandError, KeyPositions};
 use crate::kv::collections::check_work;
 use crate::kv::encoding::Family;
-use crate::kv::reply::{self, Protocol};
-use crate::kv::store::{Element, SortedSetRef};
+use crate::kv::store::SortedSetRef;
 
 pub(super) const FAMILIES: &[Family] = &[
     add::FAMILY,
@@ -50,22 +48,6 @@ fn check_run(set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandEr
     // The size of the whole set usually decides, and saves the walk.
     check_work(len, set.collection().size())
         .or_else(|_| check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum()))
-}
-
-/// Writes the head of `len` members. With a protocol, each has its score.
-fn reply_head(out: &mut Vec<u8>, scores: Option<Protocol>, len: usize) {
-    match scores {
-        Some(protocol) => reply::pairs(out, protocol, len),
-        None => reply::array(out, len),
-    }
-}
-
-/// Writes one of the members behind [`reply_head`].
-fn reply_member(out: &mut Vec<u8>, scores: Option<Protocol>, member: Element<'_>) {
-    let Some(protocol) = scores else { return reply::bulk(out, member.name) };
-    reply::pair(out, protocol);
-    reply::bulk(out, member.name);
-    reply::double(out, member.score);
 }
 
 /// The positions of keys that start at `first`, behind their number.

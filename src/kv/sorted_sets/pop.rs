@@ -4,10 +4,11 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{check_run, reply_head, reply_member};
+use super::check_run;
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
 };
+use crate::kv::collections::{Form, check_popped};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
 use crate::kv::reply::{self, Protocol};
@@ -162,8 +163,12 @@ fn pop(set: &mut SortedSetMut<'_, '_>, end: End, count: u64, layout: Protocol, o
         End::Max => (view.len() - count..view.len(), "zpopmax"),
     };
     check_run(view, ranks.clone())?;
-    reply_head(out, Some(layout), count);
-    view.walk(ranks.clone(), end == End::Max).for_each(|member| reply_member(out, Some(layout), member));
+    let (form, start) = (Form::Scored(layout), out.len());
+    form.write_head(count, out);
+    for member in view.walk(ranks.clone(), end == End::Max) {
+        form.write(member, out);
+        check_popped(out, start)?;
+    }
     if count > 0 {
         set.remove_ranks(ranks);
         set.notify(event);

@@ -26,8 +26,7 @@ use core::fmt;
 use core::sync::atomic::AtomicUsize;
 
 pub(super) use collection::{
-    Collection, Element, Field, HashRef, Kind, ListMut, ListRef, SetMut, SetRef, Shared, SortedSetMut,
-    SortedSetRef,
+    Collection, Element, Kind, ListMut, ListRef, SetMut, SetRef, Shared, SortedSetMut, SortedSetRef,
 };
 use database::Database;
 pub(super) use database::Db;

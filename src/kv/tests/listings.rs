@@ -140,3 +140,15 @@ fn a_listing_above_16_mib_is_refused_unwritten_where_it_cannot_come_in_pieces() 
     assert!(at_once(&client, &packed("lrange l 0 14")).starts_with(b"*15\r\n"));
     assert!(ask(&client, &query).is_err());
 }
+
+/// A follower could not relay the reply, and the elements would be lost.
+#[test]
+fn no_pop_removes_more_than_a_reply_can_hold() {
+    for (add, pop) in [("rpush k", "lpop k 3"), ("sadd k", "spop k 3"), ("zadd k 0", "zpopmin k 3")] {
+        let mut client = Client::at_level(1);
+        ["a", "b", "c"].iter().for_each(|it| _ = client.say(&alloc::format!("{add} {}", it.repeat(6 << 20))));
+        let digest = client.store.digest();
+        assert!(client.say(pop).ends_with("pop fewer elements|"), "{pop}");
+        assert_eq!(client.store.digest(), digest);
+    }
+}

@@ -68,6 +68,23 @@ macro_rules! readers {
 impl<'a> Db<'a> {
     readers!('a);
 
+    /// Visits about `count` elements from `cursor` on. Returns the next cursor, or 0 at the end.
+    pub(crate) fn scan(
+        self,
+        of: Collection<'a>,
+        cursor: u64,
+        count: usize,
+        visit: &mut dyn FnMut(Element<'a>),
+    ) -> u64 {
+        let hasher = &self.store.hasher;
+        if of.kind == Kind::SortedSet {
+            return SortedSetRef(of, hasher).scan(cursor, count, visit);
+        }
+        let expired = of.expired();
+        let visit_live = |it| _ = (!expired.is_some_and(|expired| expired.has(it))).then(|| visit(it));
+        of.leaves().scan(cursor, count, |it| hasher.name(it.name), visit_live)
+    }
+
     /// Like [`sorted_set`](Self::sorted_set), but counts no hit or miss.
     pub(crate) fn peek_sorted_set(self, key: &[u8]) -> Result<SortedSetRef<'a>, CommandError> {
         Ok(SortedSetRef(typed(self.peek(key), Kind::SortedSet)?, &self.store.hasher))

@@ -93,32 +93,12 @@ impl<'a> HashRef<'a> {
         self.0.len()
     }
 
-    pub(crate) fn is_empty(self) -> bool {
-        self.len() == 0
-    }
-
     pub(crate) fn get(self, name: &[u8]) -> Option<Field<'a>> {
         self.0.live(by_name(self.0.leaves(), self.1, name).onward().next()?)
     }
 
     pub(crate) fn iter(self) -> impl Iterator<Item = Field<'a>> + Clone {
         self.0.iter().map(move |it| self.0.field(it))
-    }
-
-    /// The number of fields, with the expired ones that were not removed yet.
-    pub(crate) fn slots(self) -> usize {
-        self.0.slots()
-    }
-
-    /// The field of this rank, unless it has expired.
-    pub(crate) fn slot(self, rank: usize) -> Option<Field<'a>> {
-        self.0.live(self.0.leaves().get(rank)?)
-    }
-
-    /// Visits about `count` fields from `cursor` on. Returns the next cursor, or 0 at the end.
-    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
-        let visit_live = |it| _ = self.0.live(it).map(|_| visit(it));
-        self.0.leaves().scan(cursor, count, |it| self.1.name(it.name), visit_live)
     }
 }
 

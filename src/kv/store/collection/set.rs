@@ -33,17 +33,8 @@ impl<'a> SetRef<'a> {
         by_name(self.0.leaves(), self.1, member).len > 0
     }
 
-    pub(crate) fn nth(self, rank: usize) -> Option<&'a [u8]> {
-        self.0.leaves().get(rank).map(|it| it.name)
-    }
-
     pub(crate) fn iter(self) -> impl Iterator<Item = &'a [u8]> + Clone {
         self.0.leaves().walk(0..usize::MAX, false).map(|it| it.name)
-    }
-
-    /// Visits about `count` members from `cursor` on. Returns the next cursor, or 0 at the end.
-    pub(crate) fn scan(self, cursor: u64, count: usize, visit: impl FnMut(Element<'a>)) -> u64 {
-        self.0.leaves().scan(cursor, count, |it| self.1.name(it.name), visit)
     }
 }
 
@@ -52,10 +43,6 @@ pub(crate) struct SetMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
 impl SetMut<'_, '_> {
     pub(crate) fn view(&self) -> SetRef<'_> {
         SetRef(self.0.collection(), self.0.hasher)
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.view().len()
     }
 
     /// Queues a keyspace event.

@@ -87,9 +87,8 @@ impl<'a> SortedSetRef<'a> {
         self.0.leaves().partition_point(|it| is_before(it.score, it.name))
     }
 
-    /// Visits about `count` members from `cursor` on. Returns the next cursor, or 0 at the end. It walks the
-    /// index: by score it would miss a member whose score changes meanwhile.
-    pub(crate) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
+    /// It walks the index: by score it would miss a member whose score changes meanwhile.
+    pub(super) fn scan(self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
         let all = self.0.leaves();
         let source = if self.0.is_small() { all } else { self.0.index() };
         source.scan(
@@ -120,16 +119,7 @@ impl SortedSetMut<'_, '_> {
         self.0.events.push(event);
     }
 
-    /// Adds a member, or changes its score, which must be a number. Returns its old score.
-    pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
-        let old = self.view().score(member);
-        if old != Some(score) {
-            self.update(member, old, score);
-        }
-        old
-    }
-
-    /// Like [`insert`](Self::insert), for a caller that has just read the `old` score.
+    /// Adds a member, or changes its score, which must be a number. The caller has just read the `old` one.
     pub(crate) fn update(&mut self, member: &[u8], old: Option<f64>, score: f64) {
         if let Some(old) = old {
             self.0.patch(Part::Elements, None, |all| Some(all.by_score(old, member)));

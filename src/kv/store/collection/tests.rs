@@ -77,10 +77,12 @@ fn run<M: Clone + Default>(
 }
 
 /// The names of a whole scan, sorted.
-fn scanned<'a>(scan: impl Fn(u64, &mut dyn FnMut(Element<'a>)) -> u64) -> Vec<Vec<u8>> {
+fn scanned(store: &KvStore, kind: Kind) -> Vec<Vec<u8>> {
+    let db = store.db(DbIndex::DEFAULT);
     let (mut names, mut cursor) = (Vec::new(), 0);
     loop {
-        cursor = scan(cursor, &mut |it| names.push(it.name.to_vec()));
+        cursor =
+            db.scan(db.collection(KEY, kind).unwrap(), cursor, 10, &mut |it| names.push(it.name.to_vec()));
         if cursor == 0 {
             names.sort();
             return names;
@@ -123,8 +125,7 @@ fn a_set_is_a_set() {
                 if grows || rng.chance(1, 4) {
                     return assert_eq!(set.insert(&member), model.insert(member));
                 }
-                let member =
-                    set.view().nth(rng.below(1 + set.len() as u64) as usize).map_or(member, Vec::from);
+                let member = set.view().iter().nth(rng.below(9) as usize).map_or(member, Vec::from);
                 assert_eq!(set.remove(&member), model.remove(&member));
             };
             db(store).edit_set(KEY, edit).unwrap();
@@ -132,7 +133,7 @@ fn a_set_is_a_set() {
         |store, model| {
             let set = store.db(DbIndex::DEFAULT).set(KEY).unwrap();
             assert!(model.iter().all(|member| set.contains(member)) && set.len() == model.len());
-            assert!(scanned(|cursor, visit| set.scan(cursor, 10, visit)).iter().eq(model));
+            assert!(scanned(store, Kind::Set).iter().eq(model));
         },
     );
 }
@@ -156,7 +157,11 @@ fn a_sorted_set_is_a_sorted_map_of_scores() {
                     set.remove_ranks(ranks);
                 }
                 1..100 => assert_eq!(set.remove(&member), model.remove(&member)),
-                _ => assert_eq!(set.insert(&member, score), model.insert(member, score)),
+                _ => {
+                    let old = set.view().score(&member);
+                    set.update(&member, old, score);
+                    assert_eq!(old, model.insert(member, score));
+                }
             };
             db(store).edit_sorted_set(KEY, edit).unwrap();
         },
@@ -167,7 +172,7 @@ fn a_sorted_set_is_a_sorted_map_of_scores() {
             );
             assert!(all.iter().enumerate().all(|(rank, (_, member))| set.rank(member) == Some(rank)));
             assert_eq!(set.partition_point(|score, _| score <= 0.0), all.partition_point(|it| it.0 <= 0.0));
-            assert!(scanned(|cursor, visit| set.scan(cursor, 10, visit)).iter().eq(model.keys()));
+            assert!(scanned(store, Kind::SortedSet).iter().eq(model.keys()));
         },
     );
 }
@@ -207,7 +212,7 @@ fn a_hash_is_a_map_whose_fields_expire() {
                     .all(|(name, (value, at))| hash.get(name) == Some(Field { name, value, deadline: *at }))
             );
             assert_eq!((hash.len(), hash.iter().count()), (live().count(), live().count()));
-            assert!(scanned(|cursor, visit| hash.scan(cursor, 10, visit)).iter().eq(live().map(|it| it.0)));
+            assert!(scanned(store, Kind::Hash).iter().eq(live().map(|it| it.0)));
         },
     );
 }
@@ -254,7 +259,7 @@ fn no_changed_byte_of_a_snapshot_is_accepted_or_panics() {
     db(&mut store).edit_hash(b"h", |hash| hash.insert(b"f", b"v", 5_000)).unwrap();
     db(&mut store)
         .select(DbIndex::new(2).unwrap())
-        .edit_sorted_set(KEY, |set| set.insert(b"m", 0.5))
+        .edit_sorted_set(KEY, |set| set.update(b"m", None, 0.5))
         .unwrap();
     let bytes = snapshot(&store);
     for (at, bit) in (0..bytes.len()).flat_map(|at| [(at, 1), (at, 0x90)]) {
