@@ -17,6 +17,7 @@
 //! ```text
 //! machine              the StateMachine trait
 //! pipeline, maxmemory  short commands that travel together; the refusal of writes above the limit
+//! selection            a command for a database, for programs without a gateway
 //! transaction          commands that run as one entry
 //! effects, scripted    what a script did, as an entry; commands for the runner of scripts
 //! table                all commands and operations, by name and by opcode
