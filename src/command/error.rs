@@ -53,6 +53,8 @@ pub enum CommandError {
     ExpireTime(&'static str),
     /// EXPIRE does not have this option.
     UnsupportedOption(Vec<u8>),
+    /// A command for the lifetimes of fields does not have this option.
+    UnknownArgument(Vec<u8>),
     /// Another error, with the text of Redis.
     Text(&'static str),
     /// The command has no name.
@@ -104,6 +106,7 @@ impl CommandError {
                 let shown = name.split(|&byte| byte == 0).next().unwrap_or_default();
                 write::error_bytes(out, &[b"ERR Unsupported option ", shown]);
             }
+            Self::UnknownArgument(word) => write::error_bytes(out, &[b"ERR unknown argument: ", word]),
             other => write::error(out, &alloc::format!("{other}")),
         }
     }
@@ -148,6 +151,7 @@ impl fmt::Display for CommandError {
             Self::ValueTooLong => f.write_str("ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
             Self::ExpireTime(name) => write!(f, "ERR invalid expire time in '{name}' command"),
             Self::UnsupportedOption(name) => write!(f, "ERR Unsupported option {}", name.escape_ascii()),
+            Self::UnknownArgument(word) => write!(f, "ERR unknown argument: {}", word.escape_ascii()),
             Self::Text(text) => f.write_str(text),
             Self::Empty => f.write_str("ERR empty command"),
             Self::TooNew(name) => write!(

@@ -266,7 +266,7 @@ fn split<'a>(
             while let [rest @ .., b'\r' | b'\n'] = shown {
                 shown = rest;
             }
-            return Err(CommandError::Unknown([b"ERR unknown argument: ", shown].concat()));
+            return Err(CommandError::UnknownArgument(shown.to_vec()));
         }
     }
     fields.ok_or(CommandError::Text("ERR missing FIELDS argument"))

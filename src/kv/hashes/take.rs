@@ -124,12 +124,16 @@ impl Write for HGetEx {
     ) -> Replied {
         let hash = db.hash(key)?;
         let deadline = options::deadline(db, lifetime, "hgetex")?;
-        let is_over = deadline != 0 && db.time().is_over(deadline);
+        let is_over = lifetime == ENDED || (deadline != 0 && db.time().is_over(deadline));
+
         // A field that is named twice is gone the second time.
         let mut gone = BTreeSet::new();
         write_values(out, names, |name| {
             hash.get(name).filter(|_| !is_over || gone.insert(name)).map(|field| field.value)
         })?;
+        if is_over {
+            return remove(db, key, names.map(|Blob(name)| name)).map(drop);
+        }
         expiry::set_deadlines(db, key, names, Condition::Always, deadline, |_| {})
     }
 }

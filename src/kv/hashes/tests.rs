@@ -61,6 +61,22 @@ fn maxmemory_refuses_new_values_but_not_deadlines_or_removals() {
 }
 
 #[test]
+fn an_expired_field_makes_room_before_a_live_key_is_evicted() {
+    let mut client = client();
+    client.say("expire string 1000");
+    client.tick(100_000, 0);
+    client.store.limit_memory(MemoryLimit::new(client.store.bytes() - 1, true));
+    client.check(&[("hset h a 3", ":0|"), ("exists string", ":1|")]);
+}
+
+#[test]
+fn hgetdel_removes_a_field_at_log_time_0() {
+    let mut client = Client::at_level(1);
+    client.ms = 0;
+    client.check(&[("hset h a 1", ":1|"), ("hgetdel h fields 2 a a", "*2|$1|1|_|"), ("exists h", ":0|")]);
+}
+
+#[test]
 fn the_store_removes_expired_fields_with_an_event() {
     let mut client = client();
     client.store.keep_published(Some(b"AE"));

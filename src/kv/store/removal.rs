@@ -16,7 +16,7 @@ use super::events::Classes;
 use super::record::Record;
 use crate::time::Millis;
 
-/// The most keys that are removed to make room for one command.
+/// The most keys and fields that are removed to make room for one command.
 const MAX_EVICTIONS: usize = 64;
 
 /// A deadline, with the place and the database of its key.
@@ -63,10 +63,14 @@ impl KvStore {
             most -= 1;
         }
         while most > 0
-            && let Some(due) = self.first_of(|it| &it.field_deadlines).filter(|it| self.time.is_over(it.0))
+            && let Some(due) = self.due_field()
         {
             most = most.saturating_sub(self.remove_fields(due, most).max(1));
         }
+    }
+
+    fn due_field(&self) -> Option<Due> {
+        self.first_of(|it| &it.field_deadlines).filter(|it| self.time.is_over(it.0))
     }
 
     /// Removes at most `most` expired fields of one hash, or the hash if no other is left. Returns how many.
@@ -100,10 +104,12 @@ impl KvStore {
         self.max_bytes == u64::MAX || self.bytes() <= self.max_bytes
     }
 
-    /// Removes keys that have expired or may be evicted. Returns whether that was enough.
+    /// Removes what has expired, and keys that may be evicted. Returns whether that was enough.
     pub(in crate::kv) fn make_room(&mut self) -> bool {
         for _ in 0..MAX_EVICTIONS {
-            if !self.remove_soonest(self.evicts) {
+            if let Some(due) = self.due_field() {
+                self.remove_fields(due, 1);
+            } else if !self.remove_soonest(self.evicts) {
                 break;
             }
             if self.is_within_limit() {

@@ -42,7 +42,7 @@ use core::ops::Range;
 pub(crate) use element::Element;
 use element::Elements;
 use hash::Expired;
-pub(crate) use hash::{Field, HashMut, HashRef};
+pub(crate) use hash::{HashMut, HashRef};
 use leaves::Leaves;
 pub(crate) use list::{ListMut, ListRef};
 use order::{Layout, Order};

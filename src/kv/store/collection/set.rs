@@ -41,10 +41,6 @@ impl<'a> SetRef<'a> {
 pub(crate) struct SetMut<'a, 'e>(pub(super) &'e mut Editor<'a>);
 
 impl SetMut<'_, '_> {
-    pub(crate) fn view(&self) -> SetRef<'_> {
-        SetRef(self.0.collection(), self.0.hasher)
-    }
-
     /// Queues a keyspace event.
     pub(crate) fn notify(&mut self, event: &'static str) {
         self.0.events.push(event);

@@ -125,7 +125,10 @@ fn a_set_is_a_set() {
                 if grows || rng.chance(1, 4) {
                     return assert_eq!(set.insert(&member), model.insert(member));
                 }
-                let member = set.view().iter().nth(rng.below(9) as usize).map_or(member, Vec::from);
+                let member = SetRef(set.0.collection(), set.0.hasher)
+                    .iter()
+                    .nth(rng.below(9) as usize)
+                    .map_or(member, Vec::from);
                 assert_eq!(set.remove(&member), model.remove(&member));
             };
             db(store).edit_set(KEY, edit).unwrap();
@@ -207,10 +210,9 @@ fn a_hash_is_a_map_whose_fields_expire() {
         |store, model| {
             let hash = store.db(DbIndex::DEFAULT).hash(KEY).unwrap();
             let live = || model.iter().filter(|(_, (_, it))| *it == 0 || !store.time.is_over(*it));
-            assert!(
-                live()
-                    .all(|(name, (value, at))| hash.get(name) == Some(Field { name, value, deadline: *at }))
-            );
+            assert!(live().all(
+                |(name, (value, at))| hash.get(name) == Some(hash::Field { name, value, deadline: *at })
+            ));
             assert_eq!((hash.len(), hash.iter().count()), (live().count(), live().count()));
             assert!(scanned(store, Kind::Hash).iter().eq(live().map(|it| it.0)));
         },

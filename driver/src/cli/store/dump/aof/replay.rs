@@ -32,7 +32,7 @@ const HARMLESS: &str = "xack xackdel xcfgset xclaim xdel xdelex xidmprecord xnac
 const UNREPEATABLE: &str = "spop geoadd georadius georadiusbymember geosearchstore";
 
 /// While commands run, it is 1970: as in Redis, nothing expires before all have. Log time is 1,
-/// because at 0 a lifetime cannot end at once, as HGETDEL needs.
+/// because at 0 a lifetime cannot end at once.
 const THEN: Context = Context::at(1, 1);
 
 type Done<T = ()> = Result<T, String>;
