@@ -5,6 +5,7 @@
 
 mod alone;
 mod client;
+mod nodes;
 mod store;
 #[path = "../../cores/src/trio.rs"]
 mod trio;
@@ -14,6 +15,7 @@ use std::hint::black_box;
 
 use alone::{Follower, Leader};
 use client::Client;
+use nodes::Nodes;
 use quorate::codec::resp::write;
 use store::Store;
 use trio::Trio;
@@ -69,8 +71,8 @@ impl Meter {
     }
 }
 
-/// One core's steps, three cores together, a client's connection, and the store.
-const SCENARIOS: [(&str, Scenario); 31] = [
+/// One core's steps, three cores and three nodes together, a client's connection, and the store.
+const SCENARIOS: [(&str, Scenario); 36] = [
     ("leader-propose", |meter| {
         let mut leader = Leader::new();
         meter.repeat(|meter| {
@@ -171,6 +173,11 @@ const SCENARIOS: [(&str, Scenario); 31] = [
     }),
     ("cluster-entry", |meter| cluster(meter, 1)),
     ("cluster-entry-of-64", |meter| cluster(meter, MANY)),
+    ("node-set", |meter| nodes(meter, true, 1, &[b"SET", KEY, VALUE])),
+    ("node-set-64", |meter| nodes(meter, true, MANY, &[b"SET", KEY, VALUE])),
+    ("node-get-64", |meter| nodes(meter, true, MANY, &[b"GET", KEY])),
+    ("node-forwarded-set", |meter| nodes(meter, false, 1, &[b"SET", KEY, VALUE])),
+    ("node-forwarded-set-64", |meter| nodes(meter, false, MANY, &[b"SET", KEY, VALUE])),
     ("gateway-set", |meter| gateway(meter, 1, &[&b"SET"[..], KEY, VALUE])),
     ("gateway-set-16", |meter| gateway(meter, PIPELINE, &[&b"SET"[..], KEY, VALUE])),
     ("gateway-set-px", |meter| gateway(meter, 1, &[b"SET", KEY, VALUE, b"PX", b"30000"])),
@@ -276,6 +283,11 @@ fn gateway(meter: &mut Meter, count: u64, words: &[&[u8]]) {
         let written = meter.run(0, || client.answer(asked, outcome));
         assert!(written > 0);
     });
+}
+
+fn nodes(meter: &mut Meter, at_leader: bool, clients: u64, words: &[&'static [u8]]) {
+    let mut nodes = Nodes::new();
+    meter.repeat(|meter| nodes.serve(meter, at_leader, clients, words));
 }
 
 fn main() {
