@@ -49,10 +49,11 @@ impl Settings {
     /// redirects need it.
     #[inline(always)]
     pub(super) fn check(&self, info: &CommandInfo, arguments: &[Bytes]) -> Result<u16, CommandError> {
-        if arguments.iter().any(|argument| argument.len() > self.max_value) {
+        let longest = arguments.iter().map(Bytes::len).fold(0, usize::max);
+        if longest > self.max_value {
             return Err(CommandError::ValueTooLong);
         }
-        if self.redirect || arguments.iter().any(|argument| argument.len() > self.max_key) {
+        if self.redirect || longest > self.max_key {
             return self.check_keys(info, arguments);
         }
         Ok(0)

@@ -134,10 +134,12 @@ impl StateMachine for KvStore {
     }
 
     /// Prefetches the first key of each command, in the database of the first one.
-    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
-        let mut commands = commands.peekable();
-        let prefix = commands.peek().map_or(Prefix::NONE, |first| Prefix::strip(first).0);
-        prefix.db(self).prefetch(commands.filter_map(table::first_key));
+    fn prefetch<'a>(&self, mut commands: impl Iterator<Item = &'a [u8]>) {
+        // A single command has no other search to overlap with.
+        if let (Some(first), Some(second)) = (commands.next(), commands.next()) {
+            let keys = [first, second].into_iter().chain(commands).filter_map(table::first_key);
+            Prefix::strip(first).0.db(self).prefetch(keys);
+        }
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {

@@ -57,6 +57,7 @@ impl Argument<'_> for Lifetime {
         }
     }
 
+    #[inline(always)]
     fn unpack(from: &mut Unpacker<'_>) -> Option<Self> {
         Some(match from.byte()? {
             0 => Self::Forever,

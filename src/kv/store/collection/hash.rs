@@ -97,6 +97,7 @@ impl<'a> HashRef<'a> {
         self.0.live(by_name(self.0.leaves(), self.1, name).onward().next()?)
     }
 
+    #[cfg(test)]
     pub(crate) fn iter(self) -> impl Iterator<Item = Field<'a>> + Clone {
         self.0.iter().map(move |it| self.0.field(it))
     }

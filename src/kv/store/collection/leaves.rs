@@ -1,10 +1,11 @@
 //! Finds and walks the elements of a sequence, whether it is packed in a record or in a rope.
 
 use alloc::vec::Vec;
+use core::hint::black_box;
 use core::ops::Range;
 
 use super::element::{Element, Elements};
-use super::order::score_bound;
+use super::order::{LEAF, score_bound};
 use super::rope::{Leaf, Node, Rope};
 
 /// A page of a scan ends with the leaf that brings it to this many bytes.
@@ -51,9 +52,19 @@ impl<'a> Leaf<'a> {
         Elements(self.bytes)
     }
 
+    /// Loads it into the processor's cache. A search finds each element only through the one before, so it would wait
+    /// for one line after the other.
+    #[inline(always)]
+    fn prefetch(self) {
+        const LINE: usize = 64;
+        let lines = self.bytes[..self.bytes.len().min(LEAF)].as_chunks::<LINE>().0;
+        black_box(lines.iter().fold(0, |sum, line| sum ^ line[LINE - 1]));
+    }
+
     /// The first element that `is_it`, or the gap at the end.
     #[inline(always)]
     pub(super) fn find(self, mut is_it: impl FnMut(Element<'a>) -> bool) -> Spot<'a> {
+        self.prefetch();
         let (mut elements, mut rank, mut previous) = (self.elements(), self.start, 0);
         let (left, len) = loop {
             let left = elements.0.len();

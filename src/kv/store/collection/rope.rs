@@ -6,6 +6,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::hint::black_box;
 use core::mem;
 use core::ops::Range;
 
@@ -129,6 +130,8 @@ impl Rope {
     #[inline]
     pub(super) fn seek(&self, is_reached: impl Fn(&Node) -> bool) -> Leaf<'_> {
         self.descend(|children, _, _| {
+            // A binary search would wait for memory at each of its steps. These loads overlap.
+            black_box(children.iter().fold(0, |sum, child| sum ^ child.bound));
             let at = children.get(1..).unwrap_or_default().partition_point(&is_reached);
             (at, children[..at].iter().map(|child| child.sum.len).sum())
         })
