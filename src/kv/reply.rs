@@ -86,20 +86,23 @@ pub(super) fn simple(out: &mut Vec<u8>, text: &[u8]) {
 
 /// A string of any bytes.
 pub(super) fn bulk(out: &mut Vec<u8>, value: &[u8]) {
-    let digit = |unit: u32| b'0' + (value.len() as u32 / unit % 10) as u8;
+    let digit = |unit: u16| b'0' + (value.len() as u16 / unit % 10) as u8;
     // A head of a known length is written without a call.
     match value.len() {
         0..10 => out.extend_from_slice(&[b'$', digit(1), b'\r', b'\n']),
         10..100 => out.extend_from_slice(&[b'$', digit(10), digit(1), b'\r', b'\n']),
         100..1000 => out.extend_from_slice(&[b'$', digit(100), digit(10), digit(1), b'\r', b'\n']),
-        len => {
-            // Otherwise the last two bytes would double the buffer of a long value, and copy it.
-            out.reserve(len + 32);
-            line(out, b'$', Decimal::unsigned(len as u64).as_bytes());
-        }
+        len => long_head(out, len),
     }
     out.extend_from_slice(value);
     out.extend_from_slice(b"\r\n");
+}
+
+#[inline(never)]
+fn long_head(out: &mut Vec<u8>, len: usize) {
+    // Otherwise the last two bytes would double the buffer of a long value, and copy it.
+    out.reserve(len + 32);
+    line(out, b'$', Decimal::unsigned(len as u64).as_bytes());
 }
 
 /// A string, or null if there is none.

@@ -38,7 +38,7 @@ impl KeyHasher {
     }
 
     /// The *place* of a key: the hash by which all keys are ordered.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn place(&self, key: &[u8]) -> u64 {
         let hash = self.order.hash(key);
         let hash = if self.by_slot { u64::from(crate::slot::of_key(key)) << 50 | hash >> 14 } else { hash };

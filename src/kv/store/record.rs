@@ -245,12 +245,16 @@ impl Record {
     ///
     /// The digest of a record is the wrapping sum of its blocks' hashes, each keyed by `seed`, the key's own hash and
     /// the block's number. A large collection always gives its whole digest.
+    #[inline]
     pub(super) fn block_digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
-        if let Self::Exact(bytes) = self
-            && bytes.len() <= DIGEST_BLOCK
-        {
-            return checksum::wide(bytes, seed ^ key_hash);
+        match self {
+            Self::Exact(bytes) if bytes.len() <= DIGEST_BLOCK => checksum::wide(bytes, seed ^ key_hash),
+            Self::Exact(_) | Self::Long(_) => self.long_digest(seed, key_hash, changed),
         }
+    }
+
+    #[inline(never)]
+    fn long_digest(&self, seed: u64, key_hash: u64, changed: Range<usize>) -> u128 {
         if let Some(large) = self.large() {
             return large.digest(self.meta(), self.tag(), seed ^ key_hash);
         }

@@ -53,16 +53,19 @@ impl KvStore {
     /// Removes at most `most` expired keys and fields.
     #[inline]
     pub(in crate::kv) fn remove_expired(&mut self, most: usize) {
-        let is_due = |index: &Deadlines| {
-            index.len() > 0 && index.first(self.time).is_some_and(|(at, _)| self.time.is_over(at))
-        };
-        if self.databases.iter().any(|it| is_due(&it.deadlines) || is_due(&it.field_deadlines)) {
+        if self.databases.iter().any(|it| it.deadlines.len() + it.field_deadlines.len() > 0) {
             self.remove_due(most);
         }
     }
 
     #[inline(never)]
     fn remove_due(&mut self, mut most: usize) {
+        let is_due = |index: &Deadlines| {
+            index.len() > 0 && index.first(self.time).is_some_and(|(at, _)| self.time.is_over(at))
+        };
+        if !self.databases.iter().any(|it| is_due(&it.deadlines) || is_due(&it.field_deadlines)) {
+            return;
+        }
         while most > 0 && self.remove_soonest(false) {
             most -= 1;
         }

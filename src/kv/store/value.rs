@@ -103,7 +103,8 @@ impl<'a> Value<'a> {
 impl Record {
     #[inline]
     pub(super) fn value(&self) -> Value<'_> {
-        let Some(kind) = Kind::of_tag(self.tag() & !TREE) else { return Value::String(self.payload()) };
+        let kind = Some(self.tag()).filter(|tag| *tag != STRING).and_then(|tag| Kind::of_tag(tag & !TREE));
+        let Some(kind) = kind else { return Value::String(self.payload()) };
         let stored = self.large().map_or_else(|| Stored::Small(self.payload()), Stored::Large);
         Value::Collection(Collection::new(kind, stored))
     }

@@ -49,6 +49,7 @@ impl Operation for Get {
 }
 
 impl Read for Get {
+    #[inline(always)]
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
         reply::bulk_or_null(out, db.string(key)?);
         Ok(())
