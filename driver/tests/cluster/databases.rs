@@ -21,7 +21,7 @@ fn databases_outlast_a_snapshot_and_a_restart() {
         follower,
         &["SET k zero", "SELECT 2", "EVAL redis.call('COPY','k','k','DB',3) 0", "FLUSHDB"],
     );
-    cluster.ids().into_iter().for_each(|id| _ = cluster.fleet.kill(id));
+    cluster.ids().into_iter().for_each(|id| cluster.fleet.kill(id));
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
     cluster.converged();
     for id in cluster.ids() {

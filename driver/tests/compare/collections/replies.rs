@@ -102,7 +102,8 @@ pub(super) fn is_decided(command: &Command) -> bool {
     let is_at = |at: usize| command.words.get(at).is_some_and(|key| key == BY_NAME.as_bytes());
     let has_other_scores = match command.is("zadd") && is_at(1) {
         true => {
-            command.words.len() % 2 == 0 && command.words[2..].iter().step_by(2).any(|score| score != b"0")
+            command.words.len().is_multiple_of(2)
+                && command.words[2..].iter().step_by(2).any(|score| score != b"0")
         }
         false => goes_by_name && !is_at(at) || command.is("zrangestore") && is_at(1),
     };

@@ -128,14 +128,17 @@ impl<'a> Line<'a> {
     fn collection(&mut self, kind: Kind, first: &JsonEvent<'_>) -> Result<Collection, String> {
         let (mut all, (name, example)) = (Collection::new(kind), form_of(kind));
         let wrong = |n| format!("element {n} of {name} is wrong; it must look like {example}");
-        while *first == JsonEvent::StartArray {
+        let no_array = || format!("{name} must be an array with at least one element, such as {example}");
+        if *first != JsonEvent::StartArray {
+            return Err(no_array());
+        }
+        loop {
             match self.next()? {
-                JsonEvent::EndArray if all.is_empty() => break,
+                JsonEvent::EndArray if all.is_empty() => return Err(no_array()),
                 JsonEvent::EndArray => return Ok(all),
                 event => self.element(event, &mut all).ok_or_else(|| wrong(all.len() + 1))?,
             }
         }
-        Err(format!("{name} must be an array with at least one element, such as {example}"))
     }
 
     /// Adds the element that begins with `first`.
