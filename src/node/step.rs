@@ -197,6 +197,7 @@ impl<S: StateMachine> Node<S> {
             replica::Action::HandingOver { to, trouble } => {
                 out.warn(format!("{trouble}: transferring leadership to node {to}"));
             }
+            replica::Action::Yielding { .. } => {}
             replica::Action::RoleChanged(change) => self.role_changed(change, out),
             replica::Action::ConfigurationChanged => self.configuration_changed(out),
             replica::Action::Discard(garbage) => out.push(Action::Discard(garbage)),

@@ -78,6 +78,12 @@ pub enum Action {
         /// What is wrong with the disk.
         trouble: DiskTrouble,
     },
+    /// This leader transfers its leadership to a member of higher
+    /// [priority](super::Raft::set_priorities). For the log that people read.
+    Yielding {
+        /// The target.
+        to: NodeId,
+    },
     /// The read may be served once everything up to `index` is applied.
     ReadReady {
         /// The read.

@@ -26,6 +26,9 @@ impl Raft {
         // Each campaign draws a new timeout, so that two nodes do not collide again and again (trap
         // 8).
         self.draw_election_timeout(self.config.election_timeout);
+        if self.is_patient() {
+            return;
+        }
         self.leader = None;
         if self.is_voting() {
             // Counterexample: disks took longer than an election timeout. Each timeout began a new
@@ -307,7 +310,9 @@ impl Raft {
     /// before it was restarted (trap 6). Then it votes for no other.
     pub(crate) fn is_sticky(&self) -> bool {
         self.config.check_quorum
-            && (matches!(self.state, State::Leader(_)) || self.now.mono < self.sticky_until)
+            && (matches!(self.state, State::Leader(_))
+                || self.now.mono < self.sticky_until
+                || self.is_patient())
     }
 
     /// Sets a new term or vote. Pending replies of an earlier term are dropped.
@@ -321,10 +326,11 @@ impl Raft {
         self.vote_is_new = true;
     }
 
-    /// Draws the election timeout: from `timeout` to twice that.
-    fn draw_election_timeout(&mut self, timeout: Micros) {
+    /// Draws the election timeout: from `timeout` to twice that, after the turn of higher priorities.
+    pub(super) fn draw_election_timeout(&mut self, timeout: Micros) {
         let before = self.election_after;
-        self.election_after = timeout.saturating_add(self.rng.below(timeout));
+        self.election_after =
+            timeout.saturating_add(self.rng.below(timeout)).saturating_add(self.deference());
         planted!("election-timeout-is-drawn-once" => self.election_after = before);
         self.election_at = self.now.mono.saturating_add(self.election_after);
     }

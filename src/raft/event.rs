@@ -126,8 +126,8 @@ pub enum Event {
         /// The peer.
         peer: NodeId,
     },
-    /// Bytes of an incomplete message arrived from `peer`. If it leads, it is alive. An
-    /// optimization.
+    /// Bytes of an incomplete message arrived from `peer`, so it is alive. Without this event, a message
+    /// that takes longer than an election timeout costs an election.
     Contact {
         /// The peer.
         peer: NodeId,

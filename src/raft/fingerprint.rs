@@ -5,7 +5,7 @@
 //! decides (an age up to the limit that it is held against), a write by its place in the stream, a node by the name that
 //! the caller gives it. Left out entirely are
 //!
-//! * the settings, which do not change;
+//! * the settings, which do not change, and what only priorities and `Event::Contact` use: a caller must do without them;
 //! * the generator, and the deadlines drawn from it: a caller must let 32 election timeouts pass before the `Wake` that is
 //!   to end one, as a candidate whose own disk is slow waits for up to so long;
 //! * the clocks of log time: a caller must keep its wall clocks at 0, and a term of office shorter than a millisecond;
@@ -67,6 +67,8 @@ impl Raft {
             read_time: _,
             election_after: _,
             election_at: _,
+            slow_link: _,
+            preference: _,
             sticky_until,
             announced: _,
             armed: _,
@@ -188,6 +190,7 @@ impl Raft {
 
     fn fingerprint_peer<H: Hasher>(&self, peer: &Progress, hasher: &mut H) {
         let Progress {
+            excused_until: _,
             matched,
             next,
             sending,

@@ -129,6 +129,7 @@ impl Raft {
             return Err(Fault::CommitBeyondLog { leader: from, commit, last });
         }
         self.commit_to(commit);
+        self.note_heartbeat();
         // Round 0 needs no answer.
         self.replies.beat = self.replies.beat.max(Some(round).filter(|round| *round > 0));
         self.repeat_query(from, out);

@@ -79,6 +79,7 @@ mod message;
 mod packed;
 mod peers;
 mod persist;
+mod priority;
 mod progress;
 mod promise;
 mod queries;
@@ -87,6 +88,7 @@ mod reads;
 mod reconfigure;
 mod replication;
 mod role;
+mod slow_link;
 mod snapshot;
 mod stamp;
 mod step;
@@ -116,8 +118,10 @@ pub(crate) use log_time::{ReadTime, offset_of};
 pub use membership::{Configuration, ConfigurationError, DiskId, MAX_ADDRESS, MAX_MEMBERS, Member};
 pub use message::{Message, QueryId, Round, SnapshotId, SnapshotMeta, SnapshotProgress};
 pub(crate) use packed::Packed;
+pub use priority::{DEFAULT_PRIORITY, Priority};
 pub(crate) use promise::Forgotten;
 pub use promise::Promise;
+pub(crate) use quorum::is_majority;
 pub use transfer::{TransferFailed, TransferId};
 pub use version::{CLUSTER_VERSION, Version};
 
@@ -272,6 +276,10 @@ pub struct Raft {
     /// Until then this node votes for no other leader.
     sticky_until: Micros,
 
+    slow_link: slow_link::SlowLink,
+    /// Who should lead.
+    preference: Box<priority::Preference>,
+
     /// By how much Unix time is ahead of log time.
     offsets: Offsets,
     /// Which commands might prolong the life of something.
@@ -406,6 +414,8 @@ impl Raft {
             election_after,
             election_at: now.mono.saturating_add(election_after),
             sticky_until,
+            slow_link: slow_link::SlowLink::default(),
+            preference: Box::default(),
             offsets,
             prolongs: |_| true,
             heard: None,
@@ -599,6 +609,11 @@ impl Raft {
         if let State::Leader(lead) = &self.state { lead.uncommitted } else { 0 }
     }
 
+    /// Whether this node leads, or has heard its leader within an election timeout before `now`.
+    pub(crate) fn hears_leader(&self, now: Micros) -> bool {
+        matches!(self.state, State::Leader(_)) || (self.leader.is_some() && now < self.sticky_until)
+    }
+
     pub(crate) fn last_id(&self) -> LogId {
         self.log.last()
     }
@@ -653,6 +668,10 @@ impl Raft {
         // questions.
         self.abort_queries(Refusal::NotLeader(now.leader), out);
         self.announced = now;
+        if let Some(leader) = now.leader {
+            self.note_link_to(leader);
+            self.note_succession(leader);
+        }
         out.push(Action::RoleChanged(now));
     }
 

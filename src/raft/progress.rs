@@ -38,6 +38,8 @@ pub(super) struct Progress {
     pub(super) contact: Micros,
     /// When the first round after that was sent to it. Without meaning if it is earlier.
     pub(super) asked: Micros,
+    /// Until then its silence does not count, because its link is slow.
+    pub(super) excused_until: Micros,
     /// The last round of heartbeats that the peer answered.
     pub(super) round: Round,
     /// A round whose round trip is being measured, and when it was sent.
@@ -70,7 +72,7 @@ pub(super) enum Sending {
 pub(super) struct Window {
     pub(super) appends: VecDeque<(LogIndex, usize)>,
     bytes: usize,
-    /// When an answer last brought progress, or when the first of these appends was sent.
+    /// When an answer last showed progress, or when the first of these appends was sent.
     pub(super) since: Micros,
 }
 
@@ -148,6 +150,7 @@ impl Progress {
             told: 0,
             contact: now,
             asked: now,
+            excused_until: 0,
             round: 0,
             timed: None,
             trip: 0,
@@ -212,6 +215,9 @@ impl Progress {
             Sending::Replicate(window) => {
                 if news {
                     window.answered(matched, now);
+                } else if matched == 0 {
+                    // The peer is still receiving, so nothing was lost.
+                    window.since = now;
                 }
                 self.next = self.next.max(self.matched + 1);
             }
@@ -256,6 +262,7 @@ impl Progress {
 
     /// The connection broke, so everything in flight is probably lost.
     pub(super) fn unreachable(&mut self) {
+        self.excused_until = 0;
         match &mut self.sending {
             Sending::Replicate(_) => self.probe(self.matched + 1),
             Sending::Probe { sent, bare } => (*sent, *bare) = (None, true),

@@ -33,6 +33,11 @@ pub(super) fn agreed(configuration: &Configuration, mut value: impl FnMut(NodeId
     incoming.min(agreed_half(&configuration.outgoing, &mut value))
 }
 
+/// Whether the nodes that `counts` selects are a majority of each half.
+pub(crate) fn is_majority(configuration: &Configuration, counts: impl Fn(NodeId) -> bool) -> bool {
+    agreed(configuration, |id| u64::from(counts(id))) > 0
+}
+
 /// The state of an election. `vote` returns the vote of a node, if there is one. Without voters
 /// nothing is ever won.
 pub(super) fn verdict(

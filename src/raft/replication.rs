@@ -67,7 +67,7 @@ impl Raft {
         let State::Leader(lead) = &mut self.state else { return };
         // Counterexample: a leader was delayed for a while and had sent nothing meanwhile. It took
         // that time for silence of the others. A peer is silent only if it was asked.
-        let silent = |peer: &Progress| peer.silent_since().unwrap_or(Micros::MAX);
+        let silent = |peer: &Progress| peer.silent_since().unwrap_or(Micros::MAX).max(peer.excused_until);
         let silent = quorum::agreed(self.membership.latest(), |id| {
             if id == me { Micros::MAX } else { lead.peers.get(id).map_or(0, silent) }
         });
@@ -81,6 +81,7 @@ impl Raft {
         lead.beat_at = now.saturating_add(lead.beat_interval(&self.config));
         if self.tend_handover(out) {
             self.tend_own_disk(out);
+            self.tend_priorities(out);
             if self.snapshot.is_some() {
                 self.retry_snapshots(out);
                 self.let_go_of_the_log(out);
@@ -155,6 +156,8 @@ impl Raft {
         // An index that is already committed cannot help another entry to a majority.
         if peer.accepted(matched, base, now) && matched > self.commit {
             self.advance_commit();
+        } else if matched == 0 {
+            self.on_sign_of_life(from);
         }
         Ok(())
     }
@@ -196,6 +199,7 @@ impl Raft {
 
     /// The connection to a peer broke.
     pub(super) fn on_unreachable(&mut self, peer: NodeId) {
+        self.preference.interrupt(peer);
         let State::Leader(lead) = &mut self.state else { return };
         // Its process may have ended, and with it the lease that it granted.
         lead.lease.forget(peer);
@@ -206,6 +210,7 @@ impl Raft {
 
     /// A peer was restarted, so the leader finds out again which entries it has.
     pub(super) fn on_restarted(&mut self, peer: NodeId) {
+        self.preference.interrupt(peer);
         let (next, now) = (self.log.last().index + 1, self.now.mono);
         let State::Leader(lead) = &mut self.state else { return };
         lead.lease.forget(peer);

@@ -47,15 +47,15 @@ impl Raft {
             },
             Event::Unreachable { peer } => match &self.state {
                 Leader(_) => self.on_unreachable(*peer),
-                Follower | PreCandidate(_) | Candidate(_) => {}
+                Follower | PreCandidate(_) | Candidate(_) => self.lose_patience(*peer),
             },
             Event::Restarted { peer } => match &self.state {
                 Leader(_) => self.on_restarted(*peer),
                 Follower | PreCandidate(_) | Candidate(_) => {}
             },
             Event::Contact { peer } => match &self.state {
-                Follower if self.leader == Some(*peer) => self.note_leader(),
-                Follower | PreCandidate(_) | Candidate(_) | Leader(_) => {}
+                Leader(_) => self.on_sign_of_life(*peer),
+                Follower | PreCandidate(_) | Candidate(_) => self.on_bytes(*peer, out),
             },
             Event::DiskRoom(room) => self.on_disk_room(*room),
             Event::Wake => match &self.state {

@@ -61,7 +61,7 @@ pub(super) struct Handover {
     pub(super) deadline: Micros,
     /// Whether the successor was told to campaign, and that message was not lost as far as known.
     pub(super) told: bool,
-    /// The request. `None` if the leader lost its vote or its disk fails.
+    /// The request. `None` if the leader began it by itself.
     pub(super) transfer: Option<TransferId>,
 }
 
@@ -108,12 +108,14 @@ impl Raft {
         }
     }
 
-    /// The reachable voter with the most complete log. Of equal ones, the first.
+    /// The reachable voter that has all committed entries, then the highest priority, then the most complete
+    /// log. Of equal ones, the first.
     fn best_successor(&self) -> Option<NodeId> {
         let State::Leader(lead) = &self.state else { return None };
         let matched = |id: &NodeId| lead.peers.get(*id).map_or(0, |peer| peer.matched);
         let voters = self.membership.latest().voters.iter().copied();
-        voters.filter(|&id| self.is_in_contact(id)).rev().max_by_key(matched)
+        let rank = |id: &NodeId| (matched(id).min(self.commit), self.priority(*id), matched(id));
+        voters.filter(|&id| self.is_in_contact(id)).rev().max_by_key(rank)
     }
 
     pub(super) fn begin_handover(&mut self, to: NodeId, transfer: Option<TransferId>) {

@@ -101,6 +101,16 @@ impl Version {
     pub(crate) const fn has_identities(self) -> bool {
         self.cluster >= 6
     }
+
+    /// Version 6: the entry of a forwarded write names its origin.
+    pub(crate) const fn has_origins(self) -> bool {
+        self.cluster >= 6
+    }
+
+    /// Version 6: the catalog has priorities of members.
+    pub(crate) const fn has_priorities(self) -> bool {
+        self.cluster >= 6
+    }
 }
 
 impl Default for Version {

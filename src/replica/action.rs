@@ -104,6 +104,11 @@ pub enum Action<S: StateMachine> {
         /// What is wrong with the disk.
         trouble: DiskTrouble,
     },
+    /// This leader transfers its leadership to a member of higher priority. For the log that people read.
+    Yielding {
+        /// The target.
+        to: NodeId,
+    },
     /// The role, the term or the known leader changed.
     RoleChanged(RoleChange),
     /// The configuration changed or was committed, so the members and their addresses may be

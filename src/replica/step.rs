@@ -340,6 +340,7 @@ impl<S: StateMachine> Replica<S> {
             }
             raft::Action::ClockCorrected(correction) => out.push(Action::ClockCorrected(correction)),
             raft::Action::HandingOver { to, trouble } => out.push(Action::HandingOver { to, trouble }),
+            raft::Action::Yielding { to } => out.push(Action::Yielding { to }),
             raft::Action::SendSnapshotChunk { to, term, snapshot, offset, len } => {
                 out.push(Action::SendSnapshotChunk { to, term, snapshot, offset, len });
             }

@@ -437,7 +437,7 @@ impl Cluster {
             }
             Action::Proposed { .. }
             | Action::ProposalRefused { .. }
-            | Action::HandingOver { .. }
+            | Action::HandingOver { .. } | Action::Yielding { .. }
             | Action::ClockCorrected(_)
             | Action::RoleChanged(_)
             // The files here are in order.

@@ -127,6 +127,7 @@ pub(super) fn action(action: &Action) -> Option<String> {
         Action::SwitchSnapshot { snapshot } => format!("switches to {:?}", snapshot.id.last),
         Action::DropSnapshot { snapshot } => format!("drops {:?}", snapshot.last),
         Action::ClockCorrected(correction) => format!("corrects the clock by {}", correction.by_ms),
+        Action::Yielding { to } => format!("yields to {to:?}"),
         Action::HandingOver { to, trouble } => format!("hands over to {to:?}: {trouble}"),
         Action::RoleChanged(RoleChange { role, term, leader }) => {
             let leader = leader.map_or(String::new(), |l| format!(" of {l:?}"));

@@ -259,6 +259,7 @@ impl Cluster {
             Action::RoleChanged(_)
             | Action::ClockCorrected(_)
             | Action::HandingOver { .. }
+            | Action::Yielding { .. }
             | Action::CheckSnapshot { .. } => {}
             Action::LongReply { .. } => panic!("node {id} was not asked for pieces"),
             Action::Halt(fault) => panic!("node {id} halted: {fault}"),

@@ -299,6 +299,7 @@ impl Member {
             | Action::TransferEnded { .. }
             | Action::Discard(_)
             | Action::HandingOver { .. }
+            | Action::Yielding { .. }
             | Action::ClockCorrected(_)
             | Action::CheckSnapshot { .. }
             | Action::RoleChanged(_)

@@ -334,6 +334,7 @@ impl Bench {
                 Action::Proposed { .. }
                 | Action::ProposalRefused { .. }
                 | Action::HandingOver { .. }
+                | Action::Yielding { .. }
                 | Action::ClockCorrected(_)
                 | Action::RoleChanged(_)
                 | Action::WakeAt(_) => {}

@@ -189,5 +189,9 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("idle-mark-lacks-the-commit", Storage, "a lone survivor does not know that its last amendment is committed, and serves no backup", "backup"),
     bug("namesake-inherits-logins", Gateway, "the connection of a deleted user goes on as a new user of that name", "rights"),
     bug("owner-has-16-bits", Replica, "two users whose names have the same short hash share a session", "sessions"),
+    bug("receiver-is-silent", Raft, "a follower says nothing while a long message arrives, and its leader steps down", "silence"),
+    bug("sender-is-silent", Raft, "a leader takes a follower for silent while that sends it a long message", "silence"),
+    bug("slow-link-gets-no-patience", Raft, "a lost packet in a long message costs an election", "silence"),
+    bug("preferred-node-flaps", Raft, "a voter that keeps crashing gets the leadership back as fast each time", "transfer"),
     bug("own-refusal-leaves-a-gap", Gateway, "the gateway itself refuses a write, and the rest of its pipeline runs when the cause is over", "writes"),
 ];
