@@ -19,7 +19,7 @@ use super::peer::{PeerMessage, sealed};
 use crate::raft::{CLUSTER_VERSION, LogId, Version};
 
 /// The highest [`PeerMessage::level`] that this build supports.
-pub const LINK_LEVEL: u16 = 3;
+pub const LINK_LEVEL: u16 = 4;
 
 /// "QUOR", the first half of the first tag.
 const MARK: u64 = 0x5155_4f52 << 32;

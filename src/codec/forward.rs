@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::frame::FrameError;
 use crate::raft::NodeId;
-use crate::replica::{Outcome, Owned, Refused, Request, SessionError};
+use crate::replica::{Outcome, Refused, Request, SessionError, Signed, Wrapped};
 use crate::time::Micros;
 
 /// A client request, forwarded by the node that the client is connected to.
@@ -61,7 +61,7 @@ impl Forwarded {
 
     /// Appends the encoded request.
     pub fn pack(&self, out: &mut BytesMut) {
-        let (kind, session, seq, ack) = match self.request.unowned() {
+        let (kind, session, seq, ack) = match self.request.bare() {
             Request::Write(_) => (0, 0, 0, 0),
             Request::Once { session, seq, ack, .. } => (1, *session, *seq, *ack),
             Request::OpenSession { .. } => (2, 0, 0, 0),
@@ -79,7 +79,8 @@ impl Forwarded {
             | Request::Raise(_)
             | Request::Barrier
             | Request::ReadIndex
-            | Request::Owned(_) => (5, 0, 0, 0),
+            | Request::Signed(_)
+            | Request::Wrapped(_) => (5, 0, 0, 0),
         };
         let (owner, len) = (self.request.owner(), self.packed_len());
         out.reserve(len);
@@ -131,8 +132,8 @@ impl Forwarded {
                 8 if data.is_empty() => Request::DropPieces,
                 _ => return Err(MALFORMED),
             };
-            if let Some(owner) = owner {
-                request = Request::Owned(Box::new(Owned { owner, request }));
+            if owner.is_some() {
+                request = Request::Signed(Box::new(Signed { owner, origin: None, request }));
             }
             all.push(Self { id, connection, epoch, budget, request });
         }
@@ -142,9 +143,10 @@ impl Forwarded {
 
 /// The command or query in a request, as bytes.
 pub fn payload(request: &Request) -> &[u8] {
-    match request.unowned() {
+    match request.bare() {
         Request::Write(data) | Request::Read(data) | Request::ReadLocal(data) | Request::Amend(data) => data,
         Request::Once { command, .. } => command,
+        Request::Wrapped(Wrapped(data)) => data,
         Request::OpenSession { nonce } => nonce,
         Request::CloseSession { .. }
         | Request::Reconfigure(_)
@@ -154,7 +156,7 @@ pub fn payload(request: &Request) -> &[u8] {
         | Request::ReadIndex
         | Request::NextPiece
         | Request::DropPieces
-        | Request::Owned(_) => &[],
+        | Request::Signed(_) => &[],
     }
 }
 
@@ -295,8 +297,9 @@ mod tests {
         let all = [
             Request::Write(Bytes::from_static(b"set a 1")),
             Request::Once { session: 7, seq: 9, ack: 8, command: Bytes::from_static(b"incr") },
-            Request::Owned(Box::new(Owned {
-                owner: u128::MAX - 1,
+            Request::Signed(Box::new(Signed {
+                origin: None,
+                owner: Some(u128::MAX - 1),
                 request: Request::CloseSession { session: 7 },
             })),
             Request::OpenSession { nonce: Bytes::from_static(b"nonce") },

@@ -124,6 +124,23 @@ pub enum PeerMessage {
         /// The requests.
         requests: Vec<Forwarded>,
     },
+    /// Writes for the leader whose entries name their origin, from cluster version 6 on. Otherwise like
+    /// [`Forward`](Self::Forward).
+    Submit {
+        /// The term in which the sender believes the receiver to be the leader.
+        term: u64,
+        /// A number that no other process of any node has.
+        process: u64,
+        /// The writes. The receiver drops one if it has had a higher id from this process.
+        requests: Vec<Forwarded>,
+    },
+    /// The sender has no leader, and asks for a [`Sighting`](Self::Sighting).
+    Seeking,
+    /// The reply to [`Seeking`](Self::Seeking).
+    Sighting {
+        /// Whether the sender leads, or hears a leader.
+        has_leader: bool,
+    },
     /// The outcomes of forwarded requests.
     ForwardReply(Vec<Answered>),
     /// The digest of the sender's state machine at an applied index, to detect differences.
@@ -168,6 +185,7 @@ impl PeerMessage {
             Self::Raft(message) => message.level(),
             Self::Promised { .. } | Self::Ping(_) | Self::Pong(_) | Self::Stamped { .. } => 1,
             Self::Subscribers(_) => 3,
+            Self::Submit { .. } | Self::Seeking | Self::Sighting { .. } => 4,
             Self::Hello(_)
             | Self::Welcome(_)
             | Self::Refuse { .. }
@@ -206,10 +224,16 @@ impl PeerMessage {
             }
             Self::Raft(message) => seal_raft(message, pack),
             Self::Forward { term, requests } => {
-                let mut packed = BytesMut::with_capacity(requests.iter().map(Forwarded::packed_len).sum());
-                requests.iter().for_each(|request| request.pack(&mut packed));
-                with_packed(kind::FORWARD, &(term, packed.len()), packed.freeze())
+                let packed = pack_requests(requests);
+                with_packed(kind::FORWARD, &(term, packed.len()), packed)
             }
+            Self::Submit { term, process, requests } => {
+                let packed = pack_requests(requests);
+                let head = put_numbers(FRAME_HEADER, kind::SUBMIT, [*term, *process, packed.len() as u64]);
+                Frame::seal_in_place(head, packed.into())
+            }
+            Self::Seeking => numbers(kind::SEEKING, []),
+            Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
             Self::Subscribers(counts) => {
                 let packed = super::subscribers::pack(counts);
                 with_packed(kind::SUBSCRIBERS, &(packed.len(),), packed)
@@ -263,6 +287,12 @@ impl Message {
             _ => Err(FrameError::Malformed("the bytes are not a Raft message")),
         }
     }
+}
+
+fn pack_requests(requests: &[Forwarded]) -> Bytes {
+    let mut packed = BytesMut::with_capacity(requests.iter().map(Forwarded::packed_len).sum());
+    requests.iter().for_each(|request| request.pack(&mut packed));
+    packed.freeze()
 }
 
 fn seal_raft(message: &Message, pack: impl FnOnce(&Entries) -> Packed) -> Frame {

@@ -34,6 +34,9 @@ pub(super) mod kind {
     pub(in crate::codec) const PONG: u8 = 10;
     pub(in crate::codec) const STAMPED: u8 = 11;
     pub(in crate::codec) const SUBSCRIBERS: u8 = 12;
+    pub(in crate::codec) const SUBMIT: u8 = 13;
+    pub(in crate::codec) const SEEKING: u8 = 14;
+    pub(in crate::codec) const SIGHTING: u8 = 15;
     pub(in crate::codec) const PRE_VOTE: u8 = 16;
     pub(in crate::codec) const PRE_VOTE_REPLY: u8 = 17;
     pub(in crate::codec) const VOTE: u8 = 18;
@@ -102,6 +105,9 @@ pub(super) enum Wire {
     Formed((Halves,)),
     Forward((u64, u64)),
     ForwardReply((u64,)),
+    Submit((u64, u64, u64)),
+    Seeking([u64; 0]),
+    Sighting((bool,)),
     Subscribers((u64,)),
     Digest((u64, Halves)),
     Promised((Halves, u64, u64, u64)),
@@ -138,6 +144,7 @@ impl Wire {
             return None;
         }
         let wire = match u8::try_from(numbers::take(&mut rest)?).ok()? {
+            kind::SUBMIT => Self::Submit(numbers::take_all(&mut rest)?.into()),
             kind::APPEND => Self::Append(numbers::take_all(&mut rest)?.into()),
             kind::APPEND_ACCEPTED => Self::AppendAccepted(numbers::take_all(&mut rest)?.into()),
             kind::APPEND_REJECTED => Self::AppendRejected(numbers::take_all(&mut rest)?.into()),
@@ -168,6 +175,7 @@ impl Wire {
     pub(super) fn packed_len(&self) -> u64 {
         match self {
             Self::Forward((_, len))
+            | Self::Submit((_, _, len))
             | Self::ForwardReply((len,))
             | Self::Subscribers((len,))
             | Self::Append((_, _, _, _, len))
@@ -206,6 +214,11 @@ impl Wire {
             Self::Forward((term, _)) => {
                 return Ok(PeerMessage::Forward { term, requests: Forwarded::unpack(packed)? });
             }
+            Self::Submit((term, process, _)) => {
+                return Ok(PeerMessage::Submit { term, process, requests: Forwarded::unpack(packed)? });
+            }
+            Self::Seeking([]) => return Ok(PeerMessage::Seeking),
+            Self::Sighting((has_leader,)) => return Ok(PeerMessage::Sighting { has_leader }),
             Self::ForwardReply(_) => return Ok(PeerMessage::ForwardReply(Answered::unpack(packed)?)),
             Self::Subscribers(_) => {
                 let counts = super::subscribers::unpack(packed)
@@ -296,6 +309,9 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::FORWARD => Wire::Forward(next(&mut seq)?),
             kind::FORWARD_REPLY => Wire::ForwardReply(next(&mut seq)?),
             kind::SUBSCRIBERS => Wire::Subscribers(next(&mut seq)?),
+            kind::SUBMIT => Wire::Submit(next(&mut seq)?),
+            kind::SEEKING => Wire::Seeking(next(&mut seq)?),
+            kind::SIGHTING => Wire::Sighting(next(&mut seq)?),
             kind::DIGEST => Wire::Digest(next(&mut seq)?),
             kind::PROMISED => Wire::Promised(next(&mut seq)?),
             kind::PING => Wire::Ping(next(&mut seq)?),

@@ -169,7 +169,7 @@ pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Loo
             Reply::error(refusal(Refused::Busy))
         }
         Outcome::Undetermined => Reply::error(
-            "UNDETERMINED the command may have been done or not: the leader or the time was lost while it was under way",
+            "UNDETERMINED the command may have been done or not: its time was up, or this node lost track of it",
         ),
     }
 }

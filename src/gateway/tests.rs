@@ -159,7 +159,8 @@ impl Harness {
             }
             Request::ReadIndex => return Outcome::ReadIndex(self.applied),
             Request::NextPiece | Request::DropPieces => panic!("this store answers at once"),
-            Request::Owned(owned) => return self.outcome(&owned.request),
+            Request::Wrapped(_) => panic!("only nodes wrap"),
+            Request::Signed(signed) => return self.outcome(&signed.request),
             Request::OpenSession { .. } => return Outcome::SessionOpened(100),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
             Request::Reconfigure(_) => return Outcome::Reconfigured(self.applied),
@@ -227,7 +228,7 @@ impl Harness {
             Request::Write(_) => 'W',
             Request::Read(_) => 'R',
             Request::ReadLocal(_) => 'L',
-            Request::Once { .. } | Request::Owned(_) => 'O',
+            Request::Once { .. } | Request::Signed(_) | Request::Wrapped(_) => 'O',
             Request::OpenSession { .. } | Request::CloseSession { .. } => 'S',
             Request::Reconfigure(_)
             | Request::Transfer(_)

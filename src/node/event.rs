@@ -63,7 +63,7 @@ pub enum Event<S: StateMachine> {
         /// The payload. Its checksum is verified.
         frame: Bytes,
     },
-    /// Bytes of an incomplete frame arrived.
+    /// Bytes of an incomplete frame arrived. Without this event, a long value on a slow link costs an election.
     LinkProgress {
         /// The connection.
         link: LinkId,

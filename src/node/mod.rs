@@ -38,11 +38,10 @@
 //! read includes everything that was answered before it was sent. A client that wants a read to
 //! include a write waits for that write first, as the gateway does.
 //!
-//! While no leader is reachable, requests wait for at most four election timeouts or until their
-//! deadline. Then they are refused. A write that was sent to a leader is never sent again: if the
-//! link breaks or the leader changes, it is [undetermined](crate::replica::Outcome::Undetermined).
-//! If this node loses its leadership while writes of a connection are in progress, later requests
-//! of that connection wait for them.
+//! A failover only delays requests. A write is sent again once it is certain that it has not run and never
+//! will, and later writes wait behind it (`requests/writes.rs`). It is
+//! [undetermined](crate::replica::Outcome::Undetermined) only at its deadline, if a snapshot skips its entry,
+//! or if this node stops. Requests that were not sent are refused if no leader is to be expected (`reach.rs`).
 //!
 //! After a refused write, all later writes of the same connection and epoch are refused too, here
 //! and at the leader (`requests/refusals.rs`). This holds within one batch as well: if the core
@@ -56,7 +55,7 @@ mod duplicates;
 mod event;
 mod fault;
 mod formation;
-mod forward;
+
 mod handshake;
 mod job;
 mod links;
@@ -64,6 +63,7 @@ mod notices;
 mod packing;
 mod peers;
 mod promises;
+mod reach;
 mod requests;
 mod roster;
 mod space;
@@ -109,6 +109,7 @@ use links::Links;
 use notices::Notices;
 use packing::Packing;
 use promises::Promises;
+use reach::Search;
 use requests::Requests;
 use space::Space;
 use standing::Standing;
@@ -197,7 +198,7 @@ impl Config {
     pub const fn max_frame_bytes(&self) -> usize {
         let entry = self.raft.max_entry_bytes + PACKED_HEADER + FORWARDED_HEADER + ANSWERED_HEADER;
         let append = if self.raft.max_append_bytes > entry { self.raft.max_append_bytes } else { entry };
-        let forward = forward::BATCH_BYTES + entry;
+        let forward = requests::BATCH_BYTES + entry;
         let chunk = self.raft.snapshot_chunk_bytes as usize;
         let packed = if append > forward { append } else { forward };
         MAX_HEADER + if packed > chunk { packed } else { chunk }
@@ -295,6 +296,10 @@ pub struct Node<S: StateMachine> {
     role: Role,
     term: Term,
     leader: Option<NodeId>,
+    /// While this member has no leader, or no link to it.
+    search: Option<Search>,
+    /// Names this process in the entries of the writes that it forwards.
+    process_number: u64,
 
     // Start and stop.
     startup: Startup<S>,
@@ -370,6 +375,8 @@ impl<S: StateMachine> Node<S> {
             role: Role::Follower,
             term: 0,
             leader: None,
+            search: None,
+            process_number: 0,
             startup: Startup::new(),
             founding,
             stopping: None,
@@ -426,6 +433,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Steps a batch of events and adds the actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
+        self.note_stall(now.mono, out);
         self.now = Now::new(now.mono.max(self.now.mono), now.wall);
         for event in events {
             self.handle_event(event, out);
@@ -436,6 +444,12 @@ impl<S: StateMachine> Node<S> {
     /// Whether its phase is [`Phase::Recovering`].
     pub const fn is_recovering(&self) -> bool {
         matches!(self.phase, Phase::Recovering)
+    }
+
+    /// Whether its phase is [`Phase::Running`].
+    #[cfg(feature = "sim")]
+    pub(crate) const fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Running)
     }
 
     /// Whether this node leads, as far as it knows.

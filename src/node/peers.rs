@@ -29,14 +29,19 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// A number that no other process of any node has. The seed differs at each start. If it does not, the boot
+    /// count does.
+    pub(super) fn name_process(&self) -> u64 {
+        let boots = self.identity.map_or(0, |identity| identity.boots);
+        let name = u128::from(self.config.raft.id.0) << 64 | u128::from(boots);
+        xxh3_64_with_seed(&name.to_le_bytes(), self.config.raft.seed)
+    }
+
     /// Sends a message of the handshake, with the announcement of this build.
     #[cold]
     fn send_handshake(&mut self, link: LinkId, message: &PeerMessage, out: &mut Actions<S>) {
-        let boots = self.identity.map_or(0, |identity| identity.boots);
-        // The seed differs at each start of a process. If it does not, the boot count does.
-        let process = xxh3_64_with_seed(&boots.to_le_bytes(), self.config.raft.seed);
         self.counters.frames_out += 1;
-        let amendment = self.newest_amendment();
+        let (process, amendment) = (self.name_process(), self.newest_amendment());
         let announcement = Announcement { amendment, ..Announcement::of_this_build(process, S::LEVEL) };
         out.push(Action::Send { link, frame: announcement.seal(message) });
     }
@@ -81,6 +86,7 @@ impl<S: StateMachine> Node<S> {
     fn link_lost(&mut self, peer: NodeId, link: LinkId, out: &mut Actions<S>) {
         self.record_match(peer);
         self.forwards_lost(link, out);
+        self.check_reach();
         if self.member.is_some() {
             self.inbox.push(replica::Event::Unreachable { peer });
         }
@@ -243,6 +249,7 @@ impl<S: StateMachine> Node<S> {
             self.inbox.push(replica::Event::Restarted { peer });
         }
         self.standing.accepted_by(peer);
+        self.check_reach();
         self.notices.forget_warnings();
         if !self.founding.is_complete {
             self.founding.learn(peer, facts.disk, facts.cluster);
@@ -288,8 +295,15 @@ impl<S: StateMachine> Node<S> {
     ) {
         match message {
             PeerMessage::Raft(message) => self.receive(peer, message, packed, out),
-            PeerMessage::Forward { term, requests } => self.forwarded(link, term, requests, out),
-            PeerMessage::ForwardReply(answers) => self.answered(link, answers, out),
+            PeerMessage::Forward { term, requests } => {
+                self.forwarded((peer, link), term, None, requests, out)
+            }
+            PeerMessage::Submit { term, process, requests } => {
+                self.forwarded((peer, link), term, Some(process), requests, out)
+            }
+            PeerMessage::ForwardReply(answers) => self.answered((peer, link), answers, out),
+            PeerMessage::Seeking => self.answer_seeker(link, out),
+            PeerMessage::Sighting { has_leader } => self.sighted(peer, has_leader, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),
             PeerMessage::Formed { cluster } => {
                 self.founding.formed(peer, cluster);

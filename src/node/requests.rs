@@ -1,28 +1,41 @@
 //! Requests from their arrival to their single answer.
 //!
-//! A client's request is in one of three places: in the queue (`queue.rs`), in this node's replica,
-//! or at the leader (`forward.rs`). This file admits requests, records where each one is, and ends
-//! them. `pieces.rs` continues the replies that are too long for one step.
+//! | file | job |
+//! | --- | --- |
+//! | this one | admits requests, and ends those that the replica has answered |
+//! | `writes` | sends the writes of this node's clients until each has run exactly once |
+//! | `reads` | sends their other requests, and asks again after a failover |
+//! | `queue` | where both wait |
+//! | `forward` | the frames between a follower and the leader |
+//! | `delegated` | what a leader does with the requests of its peers |
+//! | `refusals` | keeps a pipeline free of gaps |
+//! | `pieces` | continues the replies that are too long for one step |
 
+mod delegated;
+mod forward;
 mod pieces;
 mod queue;
 mod reads;
 mod refusals;
 mod tags;
+mod writes;
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use self::delegated::{Delegated, Senders};
+pub(super) use self::forward::{BATCH_BYTES, batches};
 use self::pieces::LongReplies;
-use self::queue::Queue;
-use self::reads::LocalRead;
+use self::queue::Asked;
+use self::reads::Reads;
 use self::refusals::Refusals;
 use self::tags::Tagged;
+use self::writes::Writes;
 use super::{Action, Actions, LinkId, Node, Phase, RequestId};
 use crate::codec::forward::{Answered, payload};
-use crate::raft::{self, Term};
+use crate::raft::{self, NodeId, Role, Term};
 use crate::replica::{self, ENTRY_OVERHEAD, MAX_NONCE, Outcome, Refused, Request, StateMachine, Tag};
 use crate::time::Micros;
 
@@ -30,97 +43,55 @@ use crate::time::Micros;
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     next: Tag,
-    /// Requests in this node's replica.
-    local: Tagged<Origin>,
-    /// The reads in `local` that wait for a read index from another node. If it does not come, the
-    /// next leader is asked.
-    local_reads: BTreeMap<Tag, LocalRead>,
-    /// Until this time, reads are forwarded to the leader.
-    forward_reads_until: Option<Micros>,
-    queue: Queue,
-    /// Forwarded requests, by the tag that the leader echoes.
-    pub(super) sent: BTreeMap<Tag, Sent>,
+    writes: Writes,
+    pub(super) reads: Reads,
+    /// The requests of peers in this node's replica.
+    delegated: Tagged<Delegated>,
+    /// Bytes of the writes among them.
+    delegated_bytes: usize,
+    senders: Senders,
     /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
-    pub(super) answers: BTreeMap<LinkId, Vec<Answered>>,
+    answers: BTreeMap<LinkId, Vec<Answered>>,
     pub(super) long: LongReplies,
+    /// The refusals that this node's clients were told.
     refusals: Refusals,
-    peer_refusals: BTreeMap<LinkId, Refusals>,
-    /// For each connection, the number of its writes that were in the replica when this node lost
-    /// its leadership. Later requests must not overtake them at another leader.
-    unsettled: BTreeMap<u64, usize>,
-    /// Bytes of the writes in this node's replica.
-    write_bytes: usize,
-    /// A write up to this tag was answered as undetermined. The core may still count its bytes.
-    undetermined_up_to: Option<Tag>,
-    /// No later than the first deadline of a request that is queued, forwarded or waits for space.
+    /// No later than the first time at which a request that is not in the replica needs attention.
     expires: Option<Micros>,
 }
 
-/// Where a request came from, and so where its reply goes.
-#[derive(Debug, Clone, Copy)]
-struct Origin {
-    from: From,
-    epoch: u32,
-    /// The bytes of a write, including the overhead of its entry. 0 for a read.
-    write: usize,
+/// Where requests go.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    /// To this node's replica, which leads.
+    Here,
+    /// To the leader at the other end.
+    Link(LinkId),
+    /// This other node leads, and forwarding is off.
+    Elsewhere(NodeId),
 }
 
-#[derive(Debug, Clone, Copy)]
-enum From {
-    Client(RequestId),
-    Peer { link: LinkId, connection: u64, id: u64 },
-}
-
-impl From {
-    /// A number for the client's connection. Connections at different nodes may happen to share
-    /// one.
-    const fn client(&self) -> u64 {
-        match *self {
-            Self::Client(id) => id.connection,
-            Self::Peer { link, connection, .. } => link.rotate_right(16) ^ connection,
-        }
-    }
-}
-
-/// A request that was forwarded to the leader.
-#[derive(Debug)]
-pub(super) struct Sent {
-    pub(super) id: RequestId,
-    pub(super) epoch: u32,
-    pub(super) deadline: Micros,
-    pub(super) link: LinkId,
-    pub(super) term: Term,
-    /// The request itself if it is a read, which may be retried.
-    pub(super) read: Option<Request>,
-}
-
-pub(super) fn is_write(request: &Request) -> bool {
-    match request {
-        Request::Write(_)
-        | Request::Once { .. }
-        | Request::OpenSession { .. }
-        | Request::CloseSession { .. }
-        | Request::Owned(_)
-        | Request::Amend(_) => true,
-        Request::Read(_)
-        | Request::Barrier
-        | Request::ReadIndex
-        | Request::NextPiece
-        | Request::DropPieces
-        | Request::ReadLocal(_)
-        | Request::Reconfigure(_)
-        | Request::Transfer(_)
-        | Request::Raise(_) => false,
-    }
-}
-
+/// The bytes of a write, including the overhead of its entry. 0 for other requests.
+#[inline]
 fn write_len(request: &Request) -> usize {
-    if is_write(request) { payload(request).len() + ENTRY_OVERHEAD } else { 0 }
+    if request.is_write() { payload(request).len() + ENTRY_OVERHEAD } else { 0 }
+}
+
+/// The request of an event, if that is a write.
+pub(super) fn write_of<S: StateMachine>(event: &replica::Event<S>) -> Option<&Request> {
+    match event {
+        replica::Event::Request { request, .. } if request.is_write() => Some(request),
+        _ => None,
+    }
+}
+
+/// Bytes of the writes among these events.
+pub(super) fn write_bytes<S: StateMachine>(events: &[replica::Event<S>]) -> usize {
+    events.iter().filter_map(write_of).map(write_len).sum()
 }
 
 impl Requests {
     pub(super) fn in_progress(&self) -> usize {
-        self.local.len() + self.queue.len() + self.sent.len() + self.long.asked()
+        self.writes.len() + self.reads.len() + self.delegated.len() + self.long.asked()
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -133,8 +104,10 @@ impl Requests {
 
     /// Forgets a client connection that was closed.
     pub(super) fn forget(&mut self, connection: u64) {
-        self.refusals.forget(connection);
-        self.unsettled.remove(&connection);
+        // Its writes that are still here must not run behind a refused one.
+        if self.writes.len() == 0 {
+            self.refusals.forget(connection);
+        }
     }
 
     pub(super) fn tag(&mut self) -> Tag {
@@ -145,37 +118,6 @@ impl Requests {
     /// Makes sure that there is a wake-up at `at`.
     pub(super) fn wake_by(&mut self, at: Micros) {
         self.expires = Some(self.expires.map_or(at, |earlier| earlier.min(at)));
-    }
-
-    /// This node has lost its leadership. A write that is still in the replica may yet be answered
-    /// as not done, even after a later one was done elsewhere. So its connection waits.
-    pub(super) fn leadership_lost(&mut self) {
-        // Count from zero: some writes may be left from an earlier leadership.
-        self.unsettled.clear();
-        for origin in self.local.values().filter(|origin| origin.write > 0) {
-            if let From::Client(id) = origin.from {
-                *self.unsettled.entry(id.connection).or_default() += 1;
-            }
-        }
-        self.undetermined_up_to = None;
-    }
-
-    fn settle(&mut self, connection: u64) {
-        if let Some(left) = self.unsettled.get_mut(&connection) {
-            *left = left.saturating_sub(1);
-            if *left == 0 {
-                self.unsettled.remove(&connection);
-            }
-        }
-    }
-
-    /// Bytes of the writes among these events.
-    pub(super) fn write_bytes<S: StateMachine>(&self, events: &[replica::Event<S>]) -> usize {
-        let bytes = |event: &replica::Event<S>| match event {
-            replica::Event::Request { request, .. } => write_len(request),
-            _ => 0,
-        };
-        events.iter().map(bytes).sum()
     }
 
     /// Whether the core might accept a later write of a batch after it refused an earlier one. Then
@@ -190,47 +132,9 @@ impl Requests {
         max_pending: usize,
         held: usize,
     ) -> bool {
-        let writes = events
-            .iter()
-            .filter(|event| matches!(event, replica::Event::Request { request, .. } if is_write(request)));
-        if writes.count() < 2 {
-            return false;
-        }
-        self.undetermined_up_to.is_some()
-            || self.write_bytes.saturating_add(held) > limits.max_uncommitted_bytes / 2
-            || self.local.len() > max_pending
-    }
-
-    fn refuses(&self, origin: &Origin) -> bool {
-        let refusals = match origin.from {
-            From::Client(_) => Some(&self.refusals),
-            From::Peer { link, .. } => self.peer_refusals.get(&link),
-        };
-        let connection = origin.connection();
-        origin.write > 0 && refusals.is_some_and(|refusals| refusals.contain(connection, origin.epoch))
-    }
-
-    fn note_refusal(&mut self, from: From, epoch: u32) {
-        match from {
-            From::Client(id) => self.refusals.note(id.connection, epoch),
-            From::Peer { link, connection, .. } => {
-                self.peer_refusals.entry(link).or_default().note(connection, epoch);
-            }
-        }
-    }
-
-    pub(super) fn forget_link(&mut self, link: LinkId) {
-        self.peer_refusals.remove(&link);
-        self.answers.remove(&link);
-    }
-}
-
-impl Origin {
-    fn connection(&self) -> u64 {
-        match self.from {
-            From::Client(id) => id.connection,
-            From::Peer { connection, .. } => connection,
-        }
+        let bytes = self.writes.open_bytes() + self.delegated_bytes;
+        (bytes.saturating_add(held) > limits.max_uncommitted_bytes / 2 || self.in_progress() > max_pending)
+            && events.iter().filter_map(write_of).nth(1).is_some()
     }
 }
 
@@ -244,25 +148,24 @@ impl<S: StateMachine> Node<S> {
         request: Request,
         out: &mut Actions<S>,
     ) {
-        let now = self.now.mono;
-        let deadline = deadline.unwrap_or_else(|| now.saturating_add(self.config.request_timeout));
-        let write = is_write(&request);
-        let after = write && self.requests.refusals.contain(id.connection, epoch);
-        let refused = self.check_request(&request).or(after.then_some(Refused::AfterRefusal));
-        if let Some(refused) = refused {
-            return self.answer(id, epoch, write, Outcome::Refused(refused), out);
+        let since = self.now.mono;
+        let deadline = deadline.unwrap_or_else(|| since.saturating_add(self.config.request_timeout));
+        let asked = Asked { id, epoch, deadline, since, request };
+        if let Some(refused) = self.check_request(&asked.request) {
+            return self.refuse(&asked, refused, out);
         }
-        match request {
-            Request::ReadLocal(_) => {
-                let origin = Origin { from: From::Client(id), epoch, write: 0 };
-                self.step_request(origin, deadline, request);
-            }
-            Request::NextPiece => self.ask_for_piece(id, epoch, deadline, out),
+        match asked.request {
+            Request::ReadLocal(_) => self.ask_replica(asked),
+            Request::NextPiece => self.ask_for_piece(asked, out),
             Request::DropPieces => {
                 self.drop_pieces(id..=id, out);
-                self.answer(id, epoch, false, Outcome::Reply(Bytes::new()), out);
+                self.answer(&asked, Outcome::Reply(Bytes::new()), out);
             }
-            request => self.enqueue(id, epoch, deadline, request),
+            _ if !asked.request.is_write() => self.requests.reads.queue.push(asked),
+            _ if self.requests.refusals.contain(id.connection, epoch) => {
+                self.refuse(&asked, Refused::AfterRefusal, out);
+            }
+            _ => self.requests.writes.queue.push(asked),
         }
     }
 
@@ -277,122 +180,106 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// Handles a request that a peer has forwarded to this leader.
-    pub(super) fn peer_request(
-        &mut self,
-        (link, connection, id): (LinkId, u64, u64),
-        epoch: u32,
-        deadline: Micros,
-        request: Request,
-    ) {
-        let origin = Origin { from: From::Peer { link, connection, id }, epoch, write: write_len(&request) };
-        match self.check_request(&request) {
-            // The sender has applied the raise, and this leader will soon.
-            Some(Refused::NotRaised) => self.peer_refused(origin, Refused::Busy),
-            Some(refused) => self.peer_refused(origin, refused),
-            None if self.requests.refuses(&origin) => self.peer_refused(origin, Refused::AfterRefusal),
-            None => {
-                self.step_request(origin, deadline, request);
+    /// `None` while no leader can be reached, or this one transfers its leadership.
+    fn destination(&self) -> Option<Destination> {
+        let replica = self.replica()?;
+        if self.role == Role::Leader {
+            return replica.raft().transferring().is_none().then_some(Destination::Here);
+        }
+        let leader = self.leader.filter(|leader| *leader != self.config.raft.id)?;
+        if !self.config.forward {
+            return Some(Destination::Elsewhere(leader));
+        }
+        self.links.link_of(leader).map(Destination::Link)
+    }
+
+    /// Passes the queued requests to the leader in order, if it can be reached.
+    #[inline]
+    pub(super) fn dispatch(&mut self, out: &mut Actions<S>) {
+        if self.requests.writes.has_work() || !self.requests.reads.queue.is_empty() {
+            self.dispatch_queued(out);
+        }
+    }
+
+    fn dispatch_queued(&mut self, out: &mut Actions<S>) {
+        match self.destination() {
+            _ if self.awaits_catalog() => self.refuse_queued(Refused::NoLeader, out),
+            Some(destination) => {
+                self.dispatch_writes(destination, out);
+                self.dispatch_reads(destination, out);
             }
+            None if self.is_outsider() || self.is_stranded() => self.refuse_queued(Refused::NoLeader, out),
+            None => {}
         }
-    }
-
-    fn peer_refused(&mut self, origin: Origin, refused: Refused) {
-        let From::Peer { link, id, .. } = origin.from else { return };
-        if origin.write > 0 {
-            self.requests.note_refusal(origin.from, origin.epoch);
-        }
-        let answer = Answered { id, outcome: Outcome::Refused(refused) };
-        self.requests.answers.entry(link).or_default().push(answer);
-    }
-
-    /// Puts a request into the replica's inbox, to be stepped with the rest of the batch.
-    fn step_request(&mut self, origin: Origin, deadline: Micros, request: Request) -> Tag {
-        let tag = self.requests.tag();
-        self.requests.write_bytes += origin.write;
-        self.requests.local.insert(tag, origin);
-        let client = origin.from.client();
-        self.inbox.push(replica::Event::Request { tag, client, deadline, request });
-        tag
+        self.bound_queues(out);
     }
 
     /// Refuses a write if an earlier one of its connection was refused since it entered the inbox.
     /// Returns whether it did.
     pub(super) fn refuse_after_refusal(&mut self, event: &replica::Event<S>, out: &mut Actions<S>) -> bool {
-        let replica::Event::Request { tag, .. } = event else { return false };
-        let Some(origin) = self.requests.local.get(*tag) else { return false };
-        let refused = self.requests.refuses(origin);
+        let replica::Event::Request { tag, .. } = *event else { return false };
+        let Requests { writes, refusals, delegated, senders, .. } = &self.requests;
+        let refused = writes.follows_refusal(tag, refusals)
+            || delegated.get(tag).is_some_and(|delegated| senders.refuse(delegated));
         if refused {
-            self.finish(*tag, Outcome::Refused(Refused::AfterRefusal), out);
+            self.finish(tag, Outcome::Refused(Refused::AfterRefusal), out);
         }
         refused
     }
 
     /// The replica has ended a request.
+    #[inline]
     pub(super) fn finish(&mut self, tag: Tag, outcome: Outcome, out: &mut Actions<S>) {
-        if self.end_stop_transfer(tag) {
-            return;
+        if let Some(write) = self.requests.writes.close(tag) {
+            self.end_write(tag, write, outcome, out);
+        } else if let Some(read) = self.requests.reads.local.remove(tag) {
+            self.end_local_read(read, outcome, out);
+        } else if let Some(delegated) = self.requests.delegated.remove(tag) {
+            self.end_delegated(delegated, outcome);
+        } else if !self.end_stop_transfer(tag) {
+            self.marker_applied(tag, out);
         }
-        let Some(origin) = self.requests.local.remove(tag) else { return };
-        let Origin { from, epoch, write } = origin;
-        if let Some(LocalRead { deadline, request, .. }) = self.requests.local_reads.remove(&tag)
-            && let From::Client(id) = from
-            && self.may_retry_read(&outcome)
-        {
-            self.requests.retry_read(id, epoch, deadline, request);
-            return self.retry_local_reads();
-        }
-        if write > 0 {
-            self.requests.write_bytes -= write.min(self.requests.write_bytes);
-            match outcome {
-                Outcome::Undetermined => self.requests.undetermined_up_to = Some(self.requests.next),
-                // A later entry is committed, and so is everything before it.
-                Outcome::Reply(_) if self.requests.undetermined_up_to.is_some_and(|last| tag > last) => {
-                    self.requests.undetermined_up_to = None;
-                }
-                _ => {}
-            }
-        }
-        match from {
-            From::Client(id) => {
-                if write > 0 && !self.requests.unsettled.is_empty() {
-                    self.requests.settle(id.connection);
-                }
-                self.answer(id, epoch, write > 0, outcome, out);
-            }
-            From::Peer { link, id, .. } => {
-                if self.links.peer_of(link).is_none() {
-                    return;
-                }
-                if write > 0 && matches!(outcome, Outcome::Refused(_)) {
-                    self.requests.note_refusal(from, epoch);
-                }
-                self.requests.answers.entry(link).or_default().push(Answered { id, outcome });
-            }
-        }
-    }
-
-    /// Whether a read was not answered because the leader is gone.
-    pub(super) fn may_retry_read(&self, outcome: &Outcome) -> bool {
-        matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::NotLeader(_)))
-            && self.phase == Phase::Running
     }
 
     /// Emits the single reply to a client's request.
-    pub(super) fn answer(
-        &mut self,
-        id: RequestId,
-        epoch: u32,
-        write: bool,
-        outcome: Outcome,
-        out: &mut Actions<S>,
-    ) {
+    #[inline]
+    fn answer(&mut self, asked: &Asked, outcome: Outcome, out: &mut Actions<S>) {
         match outcome {
-            Outcome::Refused(_) if write => self.requests.refusals.note(id.connection, epoch),
+            Outcome::Refused(_) if asked.request.is_write() => {
+                self.requests.refusals.note(asked.id.connection, asked.epoch);
+            }
             Outcome::Undetermined => self.counters.undetermined += 1,
             _ => {}
         }
-        out.push(Action::Reply { request: id, outcome });
+        out.push(Action::Reply { request: asked.id, outcome });
+    }
+
+    #[cold]
+    fn refuse(&mut self, asked: &Asked, refused: Refused, out: &mut Actions<S>) {
+        self.answer(asked, Outcome::Refused(refused), out);
+    }
+
+    /// A connection is lost, and with it the requests and replies on it.
+    #[cold]
+    pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
+        self.requests.answers.remove(&link);
+        self.drop_pieces_of_link(link, out);
+        self.subscriptions.forget_link(link);
+        self.give_up_forwards(|other, _| other == link, out);
+    }
+
+    /// The leader or its term has changed. No request that was forwarded before can take effect after a later
+    /// one: it is either in the new leader's log already, or never will be.
+    #[cold]
+    pub(super) fn leader_changed(&mut self, leader: NodeId, term: Term, out: &mut Actions<S>) {
+        let link = self.links.link_of(leader);
+        self.give_up_forwards(|other, then| Some(other) != link || then != term, out);
+    }
+
+    /// Stops waiting for the answers to what was sent on a link in a term.
+    fn give_up_forwards(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
+        self.give_up_writes(&which, out);
+        self.give_up_reads(&which, out);
     }
 
     /// Ends the requests that have waited for too long.
@@ -404,41 +291,20 @@ impl<S: StateMachine> Node<S> {
         self.requests.expires = None;
         self.forward_slow_reads();
         self.bound_waiting_writes(out);
+        self.expire_writes(out);
+        self.expire_reads(out);
         self.expire_queued(out);
-        self.expire_forwards(out);
     }
 
     /// Ends all queued and forwarded requests. With `replica_too` it also ends those in the
     /// replica, which cannot answer them any more.
     pub(super) fn end_requests(&mut self, replica_too: bool, out: &mut Actions<S>) {
         self.refuse_queued(Refused::Stopping, out);
-        self.end_forwards(out);
+        self.end_writes(replica_too, out);
+        self.end_reads(replica_too, out);
         self.refuse_pieces(out);
-        while let Some((tag, origin)) = self.requests.local.first().filter(|_| replica_too) {
-            let read = origin.write == 0;
-            let outcome = if read { Outcome::Refused(Refused::Stopping) } else { Outcome::Undetermined };
-            self.finish(tag, outcome, out);
+        if replica_too {
+            self.end_all_delegated();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_write_that_outlives_two_leaderships_holds_its_connection_once() {
-        // Counterexample: leadership was lost, won and lost again before the write was decided. The
-        // write was counted twice and settled once, and the connection waited for ever.
-        let mut requests = Requests::default();
-        let tag = requests.tag();
-        let from = From::Client(RequestId { connection: 9, number: 1 });
-        requests.local.insert(tag, Origin { from, epoch: 0, write: 100 });
-        requests.leadership_lost();
-        requests.leadership_lost();
-        assert!(requests.unsettled.contains_key(&9));
-        requests.local.remove(tag);
-        requests.settle(9);
-        assert!(!requests.unsettled.contains_key(&9));
     }
 }

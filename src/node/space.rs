@@ -6,7 +6,7 @@
 
 use alloc::vec::Vec;
 
-use super::requests::is_write;
+use super::requests::{write_bytes, write_of};
 use super::{Actions, Node};
 use crate::raft::{Entries, Message, Role};
 use crate::replica::{self, Outcome, Refused, StateMachine};
@@ -37,7 +37,7 @@ impl<S: StateMachine> Node<S> {
     /// aside until that is known.
     pub(super) fn check_space(&mut self, out: &mut Actions<S>) {
         let Some(member) = &self.member else { return };
-        let bytes = self.requests.write_bytes(&self.inbox);
+        let bytes = write_bytes(&self.inbox);
         if bytes == 0 {
             return;
         }
@@ -46,8 +46,7 @@ impl<S: StateMachine> Node<S> {
         if has_room || !member.log.makes_room() || self.space.is_driver_waiting || self.role != Role::Leader {
             return self.set_log_full(!has_room);
         }
-        let writes = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { request, .. } if is_write(request));
-        self.space.waiting.extend(self.inbox.extract_if(.., writes));
+        self.space.waiting.extend(self.inbox.extract_if(.., |event| write_of(event).is_some()));
         self.bound_waiting_writes(out);
     }
 
@@ -68,9 +67,14 @@ impl<S: StateMachine> Node<S> {
         let late = |event: &mut replica::Event<S>| matches!(event, replica::Event::Request { deadline, .. } if *deadline <= now);
         let mut refused: Vec<_> = self.space.waiting.extract_if(.., late).collect();
         // The core accepts no more than this at once.
-        let most = self.config.raft.max_uncommitted_bytes / 2;
-        while self.requests.write_bytes(&self.space.waiting) > most {
-            refused.extend(self.space.waiting.pop());
+        let most = self.config.raft.max_uncommitted_bytes;
+        let mut bytes = write_bytes(&self.space.waiting);
+        while bytes > most
+            && self.space.waiting.len() > 1
+            && let Some(newest) = self.space.waiting.pop()
+        {
+            bytes -= write_bytes(core::slice::from_ref(&newest));
+            refused.push(newest);
         }
         for event in refused {
             if let replica::Event::Request { tag, .. } = event {

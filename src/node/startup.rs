@@ -286,6 +286,8 @@ impl<S: StateMachine> Node<S> {
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.member = Some(Member { replica, log });
+        self.process_number = self.name_process();
+        self.check_reach();
         self.open_promises();
         self.timers.replica_begun = true;
         self.enter(Phase::Forming);

@@ -95,4 +95,8 @@ pub struct Counters {
     pub forwarded: u64,
     /// Requests whose outcome is unknown.
     pub undetermined: u64,
+    /// Writes that were sent again, because their leader was lost or busy.
+    pub resent: u64,
+    /// Times that this process stood still for an election timeout or longer.
+    pub stalls: u64,
 }

@@ -143,10 +143,13 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn step_events(&mut self, events: impl IntoIterator<Item = replica::Event<S>>, out: &mut Actions<S>) {
+        let awaited = self.awaited_origin();
         let Some(member) = &mut self.member else { return };
         let mut outbox = self.outbox.take().unwrap_or_default();
         let space = LogSpace { bytes: member.log.room().unwrap_or(0), grows: member.log.makes_room() };
         member.replica.set_log_space(space);
+        member.replica.await_forwarded(awaited);
+        let switches = member.replica.switches();
         member.replica.step_into(self.now, events, &mut outbox);
         // Before the replies: a barrier says that all earlier messages are delivered.
         self.deliver(out);
@@ -159,6 +162,9 @@ impl<S: StateMachine> Node<S> {
             }
         }
         self.outbox = Some(outbox);
+        if awaited.is_some() && self.fault.is_none() {
+            self.follow_log(switches, out);
+        }
     }
 
     /// Performs an action of the replica.
@@ -197,7 +203,11 @@ impl<S: StateMachine> Node<S> {
             replica::Action::HandingOver { to, trouble } => {
                 out.warn(format!("{trouble}: transferring leadership to node {to}"));
             }
-            replica::Action::Yielding { .. } => {}
+            replica::Action::Yielding { to } => {
+                out.push(Action::Note(Note(format!(
+                    "node {to} has a higher priority: transferring leadership to it"
+                ))));
+            }
             replica::Action::RoleChanged(change) => self.role_changed(change, out),
             replica::Action::ConfigurationChanged => self.configuration_changed(out),
             replica::Action::Discard(garbage) => out.push(Action::Discard(garbage)),
@@ -227,7 +237,8 @@ impl<S: StateMachine> Node<S> {
             self.counters.elections_won += 1;
         }
         if role != Role::Leader && self.role == Role::Leader {
-            self.requests.leadership_lost();
+            // The writes that wait here end with the term, and the reads may be too slow from now on.
+            self.requests.wake_by(self.now.mono);
             self.retry_waiting_writes();
             self.unpin_all();
         }
@@ -247,6 +258,7 @@ impl<S: StateMachine> Node<S> {
             self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);
         }
+        self.check_reach();
         self.check_removed();
     }
 

@@ -92,7 +92,7 @@ impl Subscriptions {
         let count =
             |topic: &Topic| (topic.clone(), self.connections.get(topic).map_or(0, |all| all.len() as u32));
         let batches =
-            super::forward::batches(topics.map(count).collect(), crate::codec::subscribers::packed_len);
+            super::requests::batches(topics.map(count).collect(), crate::codec::subscribers::packed_len);
         batches.into_iter().map(PeerMessage::Subscribers).collect()
     }
 }

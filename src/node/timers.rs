@@ -1,5 +1,8 @@
 //! Combines all timers into one wake-up time.
 
+use alloc::format;
+
+use super::reach::Search;
 use super::stop::Stopping;
 use super::{Action, Actions, Node, Phase};
 use crate::raft::NodeId;
@@ -47,6 +50,20 @@ impl Timers {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Reports a step that comes an election timeout later than it was due, because that explains an election.
+    #[inline]
+    pub(super) fn note_stall(&mut self, now: Micros, out: &mut Actions<S>) {
+        let late = self.timers.asked.map_or(0, |asked| now.saturating_sub(asked.max(self.now.mono)));
+        if late >= self.config.raft.election_timeout && self.phase == Phase::Running {
+            self.counters.stalls += 1;
+            out.warn(format!(
+                "this process stood still for at least {} ms: it was paused, or busy with one command; if that is \
+                 usual here, use a longer election timeout",
+                late / 1000
+            ));
+        }
+    }
+
     /// Handles a wake-up. It may come earlier than was asked for.
     #[inline(never)]
     pub(super) fn wake(&mut self, out: &mut Actions<S>) {
@@ -56,6 +73,7 @@ impl<S: StateMachine> Node<S> {
             self.close_link(link, out);
         }
         self.resolve_duplicates(out);
+        self.seek_leader(out);
         self.expire_requests(out);
         if self.timers.take_housekeeping(now) {
             self.housekeep(out);
@@ -92,6 +110,7 @@ impl<S: StateMachine> Node<S> {
             self.requests.expires_at(),
             self.stopping.and_then(Stopping::wake_at),
             self.duplicates.wake_at(),
+            self.search.as_ref().map(Search::wake_at),
         ];
         let at = times.into_iter().flatten().min();
         if let Some(at) = at.filter(|_| at != self.timers.asked) {

@@ -8,7 +8,7 @@ use super::Node;
 use crate::codec::announcement::Announcement;
 use crate::codec::peer::Facts;
 use crate::raft::{CLUSTER_VERSION, NodeId, Version};
-use crate::replica::{self, RaiseRefused, Refused, Request, StateMachine};
+use crate::replica::{self, RaiseRefused, Request, StateMachine};
 
 impl<S: StateMachine> Node<S> {
     /// The version to which the applied log has raised the cluster.
@@ -46,16 +46,6 @@ impl<S: StateMachine> Node<S> {
             _ if next != current && next.covers(&current) => Ok(next),
             Some((id, version)) => Err(RaiseRefused::Outdated(id, version)),
             None => Err(RaiseRefused::Newest(current)),
-        }
-    }
-
-    /// Fills in the version of a `Raise` request, which the leader's node decides. Other requests
-    /// pass unchanged.
-    #[inline]
-    pub(super) fn resolve_raise(&self, request: Request) -> Result<Request, Refused> {
-        match request {
-            Request::Raise(wanted) => self.next_version(wanted).map(Request::Raise).map_err(Refused::Raise),
-            other => Ok(other),
         }
     }
 

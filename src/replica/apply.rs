@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::envelope::{Envelope, owner_of};
+use super::envelope::{Envelope, origin_of, owner_of};
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
@@ -187,6 +187,7 @@ impl<S: StateMachine> Machine<S> {
     #[inline]
     fn admits(&self, envelope: Envelope<'_>, data: &[u8]) -> bool {
         match envelope {
+            _ if !self.version.has_origins() && origin_of(data).is_some() => false,
             Envelope::Amend(_) => self.has_catalog(),
             Envelope::Once { .. } | Envelope::CloseSession { .. } => {
                 self.has_identities() || owner_of(data).is_none()
@@ -438,7 +439,7 @@ fn seed(founding: &Bytes) -> Result<u128, Fault> {
 mod tests {
     use super::super::session::Limits;
     use super::super::testing::Tape;
-    use super::super::{Owner, SessionError};
+    use super::super::{Owner, Request, SessionError};
     use super::*;
     use crate::raft::{DiskId, Member, NodeId};
     use crate::rng::Rng;
@@ -576,9 +577,10 @@ mod tests {
     /// Whether an owner may use a session.
     fn uses(log: &mut Log, owner: Owner, id: SessionId) -> bool {
         let session = owner.claim(id);
-        let data = match owner.sign(super::super::Request::CloseSession { session }).owner() {
-            Some(long) => Envelope::Once { session, seq: 1, ack: 0, command: b"a" }.encode_owned(long),
-            None => Envelope::Once { session, seq: 1, ack: 0, command: b"a" }.encode(&mut BytesMut::new()),
+        let once = Envelope::Once { session, seq: 1, ack: 0, command: b"a" };
+        let data = match owner.sign(Request::CloseSession { session }) {
+            Request::Signed(signed) => once.encode_signed(&signed, &mut BytesMut::new()),
+            _ => once.encode(&mut BytesMut::new()),
         };
         log.push(EntryKind::Command, data).0 != Effect::Outcome(Outcome::Session(SessionError::Expired))
     }

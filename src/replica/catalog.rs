@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::envelope::take_u64;
 use super::{MemoryLimit, Request};
-use crate::raft::{LogId, LogIndex, Version};
+use crate::raft::{LogId, LogIndex, NodeId, Priority, Version};
 
 /// The bytes before the first record.
 const HEADER: usize = 16;
@@ -57,6 +57,9 @@ impl Catalog {
     /// The first cluster version with a catalog.
     pub const SINCE: u16 = 4;
 
+    /// The first cluster version with [priorities](Self::priorities).
+    pub(crate) const PRIORITIES_SINCE: u16 = 6;
+
     /// The most bytes of all records together.
     pub const MAX_BYTES: usize = 1 << 20;
 
@@ -68,6 +71,9 @@ impl Catalog {
 
     /// The record with the letters of `notify-keyspace-events`.
     pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
+
+    /// With a node's id behind it, the name of the record with its [`Priority`], both in decimal digits.
+    pub(crate) const PRIORITY: &str = "priority/";
 
     /// The names of users' records begin with this.
     pub(crate) const USER: &[u8] = b"user/";
@@ -97,6 +103,15 @@ impl Catalog {
     pub fn memory_limit(&self) -> MemoryLimit {
         let digits = core::str::from_utf8(self.get(Self::MAXMEMORY)).unwrap_or_default();
         MemoryLimit::new(digits.parse().unwrap_or(0), self.get(Self::MAXMEMORY_POLICY) == b"volatile-ttl")
+    }
+
+    /// The priorities that were set for members, for [`Raft::set_priorities`](crate::raft::Raft::set_priorities).
+    pub fn priorities(&self) -> BTreeMap<NodeId, Priority> {
+        let parse = |(name, value)| {
+            let id = core::str::from_utf8(name).ok()?.strip_prefix(Self::PRIORITY)?.parse().ok()?;
+            Some((NodeId(id), core::str::from_utf8(value).ok()?.parse().ok()?))
+        };
+        self.iter().filter_map(parse).collect()
     }
 
     /// What it adds to the digest of a replica: 0 before the first change.

@@ -13,6 +13,7 @@
 //! 5 Tick           5
 //! 6 Amend          6 | amendment (see `catalog`), from cluster version 4 on
 //! 7 Owned          7 | owner u128 | Once or CloseSession, from cluster version 6 on
+//! 8 Traced         8 | process u64 | tag u64 | any of the above, from cluster version 6 on
 //! ```
 
 use core::mem;
@@ -20,7 +21,7 @@ use core::mem;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::session::Limits;
-use super::{MAX_NONCE, Request, SessionId};
+use super::{MAX_NONCE, Origin, Request, SessionId, Signed, StateMachine, Wrapped};
 use crate::raft::{Entries, Entry, EntryKind, LogId, PACKED_HEADER, Packed};
 
 const WRITE: u8 = 1;
@@ -30,9 +31,10 @@ const CLOSE_SESSION: u8 = 4;
 const TICK: u8 = 5;
 const AMEND: u8 = 6;
 const OWNED: u8 = 7;
+const TRACED: u8 = 8;
 
-/// The bytes that an owner adds to an envelope.
-pub(super) const OWNER_LEN: usize = 17;
+/// The bytes that an owner adds to an envelope, and so does an origin.
+const SENDER_LEN: usize = 17;
 
 /// The most bytes that an envelope adds to a command.
 pub(crate) const ENVELOPE_ROOM: usize = 25;
@@ -71,7 +73,8 @@ impl<'a> Envelope<'a> {
     /// What a request asks of the log; `None` for a read.
     pub(super) fn of(request: &'a Request, max_sessions: u64, limits: Limits) -> Option<Self> {
         match request {
-            Request::Owned(owned) => Self::of(&owned.request, max_sessions, limits),
+            Request::Signed(signed) => Self::of(&signed.request, max_sessions, limits),
+            Request::Wrapped(Wrapped(data)) => Self::decode(data),
             Request::Write(command) => Some(Self::Write(command)),
             Request::Once { session, seq, ack, command } => {
                 Some(Self::Once { session: *session, seq: *seq, ack: *ack, command })
@@ -125,11 +128,7 @@ impl<'a> Envelope<'a> {
 
     /// The entry's data. `space` is kept between calls, so that many small entries share one allocation.
     pub(super) fn encode(&self, space: &mut BytesMut) -> Bytes {
-        let len = self.len();
-        if space.capacity() < len {
-            // The rest of a block would stay unused behind a long entry.
-            *space = BytesMut::with_capacity(if len < Packed::LONG { BLOCK } else { len });
-        }
+        make_space(space, self.len());
         self.put(space);
         space.split().freeze()
     }
@@ -167,21 +166,33 @@ impl<'a> Envelope<'a> {
         }
     }
 
-    /// The entry's data for a request of `owner`.
-    pub(super) fn encode_owned(&self, owner: u128) -> Bytes {
-        let mut data = BytesMut::with_capacity(OWNER_LEN + self.len());
-        data.put_u8(OWNED);
-        data.put_u128_le(owner);
-        self.put(&mut data);
-        data.freeze()
+    /// The same, behind the sender of `signed`.
+    pub(super) fn encode_signed(&self, signed: &Signed, space: &mut BytesMut) -> Bytes {
+        make_space(space, sender_len(signed) + self.len());
+        if let Some(Origin { process, tag }) = signed.origin {
+            space.put_u8(TRACED);
+            space.put_u64_le(process);
+            space.put_u64_le(tag);
+        }
+        if let Some(owner) = signed.owner {
+            space.put_u8(OWNED);
+            space.put_u128_le(owner);
+        }
+        self.put(space);
+        space.split().freeze()
     }
 
     #[inline(never)]
-    fn decode_owned(data: &'a [u8]) -> Option<Self> {
-        Self::decode(data.get(OWNER_LEN..).filter(|inner| matches!(inner, [ONCE | CLOSE_SESSION, ..]))?)
+    fn decode_signed(data: &'a [u8]) -> Option<Self> {
+        let inner = data.get(SENDER_LEN..)?;
+        let fits = matches!(
+            (data, inner),
+            ([OWNED, ..], [ONCE | CLOSE_SESSION, ..]) | ([TRACED, ..], [WRITE..TRACED, ..])
+        );
+        Self::decode(Some(inner).filter(|_| fits)?)
     }
 
-    /// Reads an entry's data, without its [owner](owner_of); `None` when it is not one of ours.
+    /// Reads an entry's data, without its [owner](owner_of) and [origin](origin_of); `None` when it is not one of ours.
     pub(super) fn decode(data: &'a [u8]) -> Option<Self> {
         let (&code, rest) = data.split_first()?;
         match code {
@@ -206,22 +217,66 @@ impl<'a> Envelope<'a> {
             }
             TICK => rest.is_empty().then_some(Self::Tick),
             AMEND => Some(Self::Amend(rest)),
-            OWNED => Self::decode_owned(data),
+            OWNED | TRACED => Self::decode_signed(data),
             _ => None,
         }
     }
 }
 
+#[inline]
+fn make_space(space: &mut BytesMut, len: usize) {
+    if space.capacity() < len {
+        // The rest of a block would stay unused behind a long entry.
+        *space = BytesMut::with_capacity(if len < Packed::LONG { BLOCK } else { len });
+    }
+}
+
+/// The bytes that the sender of `signed` adds to its envelope.
+pub(super) fn sender_len(signed: &Signed) -> usize {
+    SENDER_LEN * (usize::from(signed.owner.is_some()) + usize::from(signed.origin.is_some()))
+}
+
+/// The origin that an entry's data names.
+#[inline]
+pub(super) fn origin_of(data: &[u8]) -> Option<Origin> {
+    let (process, rest) = take_u64(data.strip_prefix(&[TRACED])?)?;
+    Some(Origin { process, tag: take_u64(rest)?.0 })
+}
+
+#[inline]
+fn without_origin(data: &[u8]) -> &[u8] {
+    if data.first() == Some(&TRACED) { data.get(SENDER_LEN..).unwrap_or_default() } else { data }
+}
+
 /// The owner that an entry's data names.
 #[inline]
 pub(super) fn owner_of(data: &[u8]) -> Option<u128> {
-    data.strip_prefix(&[OWNED])?.first_chunk().copied().map(u128::from_le_bytes)
+    without_origin(data).strip_prefix(&[OWNED])?.first_chunk().copied().map(u128::from_le_bytes)
 }
 
 /// The last of `entries` that amends the catalog.
 pub(crate) fn last_amendment(entries: &Entries) -> Option<LogId> {
-    let amends = |entry: &Entry| entry.kind == EntryKind::Command && entry.data.first() == Some(&AMEND);
+    let amends = |entry: &Entry| {
+        entry.kind == EntryKind::Command && without_origin(&entry.data).first() == Some(&AMEND)
+    };
     entries.iter().fold(None, |last, entry| if amends(entry) { Some(entry.id) } else { last })
+}
+
+/// A copy of a write for the replica. A plain clone would share the memory of a long command, which then could not
+/// be [wrapped in place](wrap_in_place). So that happens here, and `request` keeps its part of the result.
+#[inline]
+pub(crate) fn share<S: StateMachine>(request: &mut Request) -> Request {
+    if let Request::Write(command) | Request::Once { command, .. } = request
+        && let len @ Packed::LONG.. = command.len()
+        && !S::is_script(command)
+        && let Some(data) = wrap_in_place(request)
+    {
+        if let Request::Write(command) | Request::Once { command, .. } = request {
+            *command = data.slice(data.len() - len..);
+        }
+        return Request::Wrapped(Wrapped(data));
+    }
+    request.clone()
 }
 
 /// The entry's data for a long command, made in the command's own memory: moving bytes that were just

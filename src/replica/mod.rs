@@ -5,9 +5,9 @@
 //! events in, actions out.
 //!
 //! - A **write** is proposed, and answered when its own entry is applied. If another entry is
-//!   applied at its index, the write was not done. If its deadline passes or a snapshot covers its
-//!   index, it is [undetermined](Outcome::Undetermined). A loss of leadership decides nothing: the
-//!   entry may still be committed.
+//!   applied at its index, or one of a later term before it, the write was not done. If its deadline
+//!   passes or a snapshot covers its index, it is [undetermined](Outcome::Undetermined). A loss of
+//!   leadership decides nothing: the entry may still be committed.
 //! - A **command of a session** ([`Request::Once`]) runs once, however often it is sent (see
 //!   `session.rs`).
 //! - A **linearizable read** waits for a round of heartbeats that began after it arrived
@@ -53,13 +53,14 @@ pub(crate) use apply::EXPIRED_BY_TICK;
 pub use catalog::{Amended, Amendment, Catalog};
 pub use config::Config;
 pub(crate) use envelope::ENTRY_OVERHEAD;
-pub(crate) use envelope::{ENVELOPE_ROOM, last_amendment};
+pub(crate) use envelope::{ENVELOPE_ROOM, last_amendment, share};
 pub use event::{Event, Tag};
-pub use owner::Owned;
+
 pub(crate) use owner::Owner;
 pub use policy::Saves;
 pub use replay::Replay;
-pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId};
+pub(crate) use request::Origin;
+pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId, Signed, Wrapped};
 pub(crate) use scripts::LogSpace;
 pub use scripts::{Ran, Runner};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
@@ -147,6 +148,8 @@ pub struct Replica<S: StateMachine> {
     /// Entries up to this index were committed before the start.
     recovered_commit: LogIndex,
     pending: Pending,
+    /// The oldest write that this node has forwarded and still waits for.
+    awaited: Option<Origin>,
     scripts: scripts::Scripts<S>,
     /// How often a snapshot has replaced the state.
     switches: u64,
@@ -155,6 +158,8 @@ pub struct Replica<S: StateMachine> {
     aside: BTreeMap<SnapshotId, Box<Restored<S>>>,
     /// The leader of the current term, if known.
     leader: Option<NodeId>,
+    /// The last change of the catalog whose priorities the core has.
+    priorities_of: LogId,
     /// The core's count of configuration changes at the last report.
     configuration_changes: u64,
     phase: Phase,
@@ -257,10 +262,12 @@ impl<S: StateMachine> Replica<S> {
             backlog,
             recovered_commit,
             pending: Pending::default(),
+            awaited: None,
             scripts: scripts::Scripts::default(),
             switches: 0,
             aside: BTreeMap::new(),
             leader: None,
+            priorities_of: LogId::ZERO,
             phase: Phase::Running,
             disk_room: true,
             snapshot_asked: false,
@@ -280,6 +287,7 @@ impl<S: StateMachine> Replica<S> {
             ended: Vec::new(),
         };
         replica.settle_offset();
+        replica.follow_catalog();
         Ok(replica)
     }
 
@@ -320,6 +328,12 @@ impl<S: StateMachine> Replica<S> {
     /// that are written at once then count as [work](Config::step_work), by their length.
     pub fn reply_in_pieces(&mut self) {
         self.replies_in_pieces = true;
+    }
+
+    /// From now on an entry with the origin `oldest`, or a later one of its process, is answered under its tag.
+    #[inline]
+    pub(crate) fn await_forwarded(&mut self, oldest: Option<Origin>) {
+        self.awaited = oldest;
     }
 
     /// How often a snapshot has replaced the state, so that entries were skipped.

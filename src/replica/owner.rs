@@ -7,7 +7,7 @@
 //! | from cluster version | bits | in the nonce | in a request |
 //! | --- | --- | --- | --- |
 //! | 4 | 16 | `MARK`, the owner, a hash of the client's nonce | the highest bits of the id |
-//! | 6 | 128 more | behind all that | [`Owned`] |
+//! | 6 | 128 more | behind all that | [`Signed`] |
 //!
 //! The long form is compared where both session and request have it, so sessions outlast the upgrade.
 
@@ -16,7 +16,7 @@ use alloc::boxed::Box;
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128, xxh3_128_with_seed};
 
-use super::{Request, SessionId};
+use super::{Request, SessionId, Signed};
 use crate::raft::LogIndex;
 
 /// Begins the nonce of a session that has an owner.
@@ -25,14 +25,6 @@ const MARK: &[u8] = b"\xffowned by\xff";
 const SHORT_NONCE: usize = MARK.len() + 2 + 16;
 /// The bits of a log index in a session id.
 const INDEX_BITS: u32 = 48;
-
-/// A request of a session, with the user who sends it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Owned {
-    /// The long form of the owner.
-    pub(crate) owner: u128,
-    pub(crate) request: Request,
-}
 
 /// The owner of a session. The default one stands for the default user.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -72,7 +64,7 @@ impl Owner {
     /// Adds the long form to a request that has a [`claim`](Self::claim).
     pub(crate) fn sign(self, request: Request) -> Request {
         match self.long {
-            Some(owner) => Request::Owned(Box::new(Owned { owner, request })),
+            Some(owner) => Request::Signed(Box::new(Signed { owner: Some(owner), origin: None, request })),
             None => request,
         }
     }

@@ -3,6 +3,7 @@
 //! ```text
 //! propose ─► appended (index, term) ─► applied with this term ........ its reply
 //!                                   ├► another term applied there .... not done
+//!                                   ├► a later term applied before ... not done
 //!                                   ├► a snapshot covers the index ... unknown
 //!                                   └► deadline ...................... unknown
 //! read ────► waits for its round ───► ready at an index ─► applied ... its reply
@@ -156,6 +157,16 @@ impl Pending {
             return None;
         }
         self.writes.pop_front().map(|write| write.waiter.tag)
+    }
+
+    /// Removes the writes of terms before `term`.
+    pub(super) fn overtaken(&mut self, term: Term, mut end: impl FnMut(Tag)) {
+        self.writes.retain(|write| {
+            if write.term < term {
+                end(write.waiter.tag);
+            }
+            write.term >= term
+        });
     }
 
     /// A transfer of leadership that is about to be asked for under the returned id.

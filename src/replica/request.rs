@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use super::Owned;
+use super::Tag;
 use crate::raft::{Change, ChangeRefused, LogIndex, NodeId, TransferFailed, Version};
 
 /// The id of a session: the log index of the entry that opened it.
@@ -57,32 +57,91 @@ pub enum Request {
     /// Ask the leader for an index that covers everything that was acknowledged before the request. Unlike
     /// a [`Barrier`](Self::Barrier), it does not wait until this node has applied that.
     ReadIndex,
-    /// A [`Once`](Self::Once) or [`CloseSession`](Self::CloseSession) in the name of a user. Only
-    /// [connections](crate::gateway::Connection) make these, from cluster version 6 on.
-    Owned(Box<Owned>),
+    /// A write whose entry names its sender. Only [connections](crate::gateway::Connection) and
+    /// [nodes](crate::node::Node) make these, from cluster version 6 on.
+    Signed(Box<Signed>),
+    /// A long write in the form of its entry. Only nodes make these.
+    Wrapped(Wrapped),
     /// Ask a node for what follows a [piece](Outcome::Piece). This request has the id of the read.
     NextPiece,
     /// Give up the rest of a reply in pieces. This request has the id of the read, and its reply is empty.
     DropPieces,
 }
 
+/// A write with its sender: a user, a node, or both.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Signed {
+    /// The long form of the owner of its session.
+    pub(crate) owner: Option<u128>,
+    pub(crate) origin: Option<Origin>,
+    pub(crate) request: Request,
+}
+
+/// The node that has forwarded a write. It finds the write in the log by this.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// A number that no other process of any node has.
+    pub(crate) process: u64,
+    /// The tag of the write there. Each sending has a higher one.
+    pub(crate) tag: Tag,
+}
+
+/// The data of a write's entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wrapped(pub(crate) Bytes);
+
 impl Request {
-    /// The request without its owner.
+    /// A write without effect. Its outcome shows that the log has reached it.
+    pub(crate) const MARKER: Self = Self::CloseSession { session: 0 };
+
+    /// Whether it is done by an entry that the replica proposes.
+    pub(crate) fn is_write(&self) -> bool {
+        match self {
+            Self::Write(_)
+            | Self::Once { .. }
+            | Self::OpenSession { .. }
+            | Self::CloseSession { .. }
+            | Self::Signed(_)
+            | Self::Wrapped(_)
+            | Self::Amend(_) => true,
+            Self::Read(_)
+            | Self::Barrier
+            | Self::ReadIndex
+            | Self::NextPiece
+            | Self::DropPieces
+            | Self::ReadLocal(_)
+            | Self::Reconfigure(_)
+            | Self::Transfer(_)
+            | Self::Raise(_) => false,
+        }
+    }
+
+    /// Lets the entry of this write name its origin.
     #[inline]
-    pub(crate) fn unowned(&self) -> &Self {
-        if let Self::Owned(owned) = self { &owned.request } else { self }
+    pub(crate) fn traced(self, origin: Origin) -> Self {
+        let (owner, request) = match self {
+            Self::Signed(signed) => (signed.owner, signed.request),
+            request => (None, request),
+        };
+        Self::Signed(Box::new(Signed { owner, origin: Some(origin), request }))
+    }
+
+    /// The request without its sender.
+    #[inline]
+    pub(crate) fn bare(&self) -> &Self {
+        if let Self::Signed(signed) = self { &signed.request } else { self }
     }
 
     /// The same, to change it.
     #[inline]
-    pub(crate) fn unowned_mut(&mut self) -> &mut Self {
-        if let Self::Owned(owned) = self { &mut owned.request } else { self }
+    pub(crate) fn bare_mut(&mut self) -> &mut Self {
+        if let Self::Signed(signed) = self { &mut signed.request } else { self }
     }
 
-    /// The [identity](Owned::owner) of its user, if it names one.
+    /// The [identity](Signed::owner) of its user, if it names one.
     #[inline]
     pub(crate) fn owner(&self) -> Option<u128> {
-        if let Self::Owned(owned) = self { Some(owned.owner) } else { None }
+        if let Self::Signed(signed) = self { signed.owner } else { None }
     }
 }
 
@@ -115,8 +174,8 @@ pub enum Outcome {
     Session(SessionError),
     /// Not done.
     Refused(Refused),
-    /// Unknown: this node lost its leadership or the deadline passed while the request was in
-    /// progress.
+    /// Unknown: the deadline passed, a snapshot covered its entry, or this node stopped while the request
+    /// was in progress. Before cluster version 6 also: a forwarded write has lost its leader.
     Undetermined,
 }
 

@@ -128,7 +128,7 @@ impl<S> fmt::Debug for Scripts<S> {
 }
 
 fn command_of(request: &Request) -> &[u8] {
-    match request.unowned() {
+    match request.bare() {
         Request::Write(command) | Request::Once { command, .. } => command,
         _ => &[],
     }
@@ -180,8 +180,9 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Whether the queue stands still: a new leader has yet to apply what earlier ones have left, or the
-    /// log's next segment is being created.
+    /// log's next segment is being created. Only a leader holds it, so no request outlives its term here.
     fn is_queue_held(&self) -> bool {
+        planted!("waiting-write-outlives-its-term" => if self.raft.next_entry().is_none() { return true });
         let waits = |next: LogId| next.term != self.machine.applied.term || self.scripts.awaits_space;
         self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }
@@ -290,7 +291,7 @@ impl<S: StateMachine> Replica<S> {
         }
         self.check_admission(waiter.deadline).map_err(|_| Refused::Busy)?;
         let owner = request.owner();
-        let (once, script) = match request.unowned_mut() {
+        let (once, script) = match request.bare_mut() {
             Request::Write(command) => (None, command),
             &mut Request::Once { session, seq, ack, ref mut command } => {
                 (Some(Numbered { session, owner, seq, ack }), command)

@@ -6,12 +6,12 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::envelope::{Envelope, OWNER_LEN, wrap_in_place};
+use super::envelope::{Envelope, sender_len, wrap_in_place};
 use super::pending::Waiter;
 use super::session::Limits;
 use super::{
     Action, Actions, Done, Event, Garbage, Outcome, Phase, Refused, Replica, ReplicaRestorer, Request,
-    Restored, StateMachine,
+    Restored, StateMachine, Wrapped,
 };
 use crate::raft::{self, Fault, Refusal, SnapshotId, SnapshotMeta, TransferFailed};
 use crate::replica::apply::Machine;
@@ -68,12 +68,22 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         self.tend_fork(out);
+        self.follow_catalog();
         self.discard_leftovers(out);
         self.take_snapshot(out);
         self.report_configuration(out);
         self.ask_for_wake(now, woken, out);
         if woken {
             self.done = Done::default();
+        }
+    }
+
+    /// Gives the core the priorities of the members.
+    #[inline]
+    pub(super) fn follow_catalog(&mut self) {
+        let catalog = &self.machine.catalog;
+        if mem::replace(&mut self.priorities_of, catalog.changed()) != catalog.changed() {
+            self.raft.set_priorities(catalog.priorities());
         }
     }
 
@@ -233,18 +243,20 @@ impl<S: StateMachine> Replica<S> {
         };
         let max_sessions = self.config.max_sessions as u64;
         let envelope = Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?;
-        let owner = request.owner();
-        if !envelope.is_well_formed()
-            || envelope.len() + owner.map_or(0, |_| OWNER_LEN) > self.config.raft.max_entry_bytes
-        {
+        let sender = if let Request::Signed(signed) = &request { sender_len(signed) } else { 0 };
+        if !envelope.is_well_formed() || envelope.len() + sender > self.config.raft.max_entry_bytes {
             return Err(Refused::TooLarge);
         }
         self.check_room()?;
-        let data = match wrap_in_place(&mut request) {
-            Some(data) => data,
-            None => {
+        let data = match (wrap_in_place(&mut request), &request) {
+            (Some(data), _) => data,
+            (None, Request::Wrapped(Wrapped(data))) => data.clone(),
+            (None, _) => {
                 let envelope = Envelope::of(&request, max_sessions, limits).ok_or(Refused::Busy)?;
-                owner.map_or_else(|| envelope.encode(&mut self.entries), |owner| envelope.encode_owned(owner))
+                match &request {
+                    Request::Signed(signed) => envelope.encode_signed(signed, &mut self.entries),
+                    _ => envelope.encode(&mut self.entries),
+                }
             }
         };
         let proposal = self.pending.propose(waiter);
@@ -390,6 +402,7 @@ impl<S: StateMachine> Replica<S> {
             }
             self.replies.ended(tag, Outcome::Undetermined);
         }
+        self.end_earlier_terms();
         self.answer_reads(out);
         Ok(())
     }

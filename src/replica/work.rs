@@ -4,9 +4,10 @@
 use bytes::Bytes;
 
 use super::apply::Effect;
+use super::envelope::origin_of;
 use super::pending::Applied;
 use super::{Action, Actions, Answer, Outcome, Replica, StateMachine, Tag};
-use crate::raft::{Entries, Entry, EntryKind, Fault, LogId, Refusal};
+use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
 
 /// The number of commands or queries that the state machine may prefetch at once.
 const AHEAD: usize = 32;
@@ -69,11 +70,21 @@ impl<S: StateMachine> Replica<S> {
                 .extend(self.machine.state.take_published().into_iter().map(|it| (entry.id.index, it)));
         }
         self.policy.applied(entry.packed_len());
-        if matches!(entry.kind, EntryKind::Version | EntryKind::Clock) {
-            self.settle_offset();
+        self.resolve(entry, start, effect, out);
+        match entry.kind {
+            EntryKind::Version | EntryKind::Clock => self.settle_offset(),
+            EntryKind::NoOp => self.end_earlier_terms(),
+            EntryKind::Command | EntryKind::Configuration => {}
         }
-        self.resolve(entry.id, start, effect, out);
         Ok(())
+    }
+
+    /// Refuses the writes whose entries have an earlier term than the applied one. No log has them behind it.
+    #[cold]
+    pub(super) fn end_earlier_terms(&mut self) {
+        let refused = self.refused(Refusal::NotLeader(self.leader));
+        self.pending
+            .overtaken(self.machine.applied.term, |tag| self.replies.ended(tag, Outcome::Refused(refused)));
     }
 
     /// The work of the reply that was appended from `start` on. A machine may not know a reply's length
@@ -108,11 +119,14 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Answers the requests that waited at the position of an applied entry. The entry's reply, if
-    /// it wrote one, begins at `start`.
-    fn resolve(&mut self, id: LogId, start: usize, effect: Effect, out: &mut Actions<S>) {
-        let mut own = None;
-        while let Some(applied) = self.pending.applied(id.index, id.term) {
+    /// Answers the requests that waited at the position of an applied entry, or the write that this node has
+    /// forwarded for it. The entry's reply, if it wrote one, begins at `start`.
+    fn resolve(&mut self, entry: &Entry, start: usize, effect: Effect, out: &mut Actions<S>) {
+        let mut own = self.awaited.filter(|_| entry.kind == EntryKind::Command).and_then(|oldest| {
+            let origin = origin_of(&entry.data)?;
+            (origin.process == oldest.process && origin.tag >= oldest.tag).then_some(origin.tag)
+        });
+        while let Some(applied) = self.pending.applied(entry.id.index, entry.id.term) {
             match applied {
                 Applied::Own(tag) => own = Some(tag),
                 Applied::Replaced(tag) => {

@@ -493,7 +493,7 @@ impl Clients {
 fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
     match event {
         node::Event::Request {
-            request: request @ (Request::Write(_) | Request::Once { .. } | Request::Owned(_)),
+            request: request @ (Request::Write(_) | Request::Once { .. } | Request::Signed(_)),
             ..
         } => quorate::codec::forward::payload(request).len(),
         _ => 0,

@@ -48,7 +48,7 @@ impl Connection {
                 if step.context.process.version == Version::FIRST && !waiting.has_written =>
             {
                 waiting.has_written = true;
-                Ok(Request::CloseSession { session: 0 })
+                Ok(Request::MARKER)
             }
             (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_)) => {
                 let retry = Held::Retry(waiting.stamp, mem::take(&mut waiting.arguments));

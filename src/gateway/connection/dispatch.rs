@@ -225,7 +225,7 @@ impl Connection {
         if let Request::Write(command)
         | Request::Once { command, .. }
         | Request::Read(command)
-        | Request::ReadLocal(command) = request.unowned_mut()
+        | Request::ReadLocal(command) = request.bare_mut()
             && self.commands.has_scripts()
             && scripted::is_script(command)
         {

@@ -1,4 +1,4 @@
-//! Changes the cluster's catalog, for ACL SETUSER, ACL DELUSER and CONFIG SET.
+//! Changes the cluster's catalog, for ACL SETUSER, ACL DELUSER, CONFIG SET and MEMBER PRIORITY.
 //!
 //! The gateway computes new records from the catalog that it knows, and sends them guarded by the old ones.
 //! Each reply contains the committed catalog. After a conflict, the gateway computes them again from that.
@@ -13,6 +13,7 @@ use super::{Continuation, Kind, NodeRequest};
 use crate::gateway::acl::{Rule, User, record_of};
 use crate::gateway::process::Process;
 use crate::gateway::reply::Reply;
+use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
 use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
 
 /// How often a change is sent while others change the same records.
@@ -24,6 +25,7 @@ pub(crate) enum Edit {
     User(Vec<u8>, Vec<Rule>),
     DeleteUser(Vec<u8>),
     Setting(&'static [u8], String),
+    Priority(NodeId, Priority),
 }
 
 /// Pending changes.
@@ -41,6 +43,14 @@ pub(crate) fn too_many_rules() -> Reply {
 }
 
 impl Editing {
+    /// The cluster version that the changes need, if `version` is below it.
+    fn missing(&self, version: Version) -> Option<u16> {
+        match self.edits.iter().any(|edit| matches!(edit, Edit::Priority(..))) {
+            true => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
+            false => (!version.has_catalog()).then_some(Catalog::SINCE),
+        }
+    }
+
     /// The request that makes the changes to `catalog`.
     fn plan(&mut self, catalog: &Catalog) -> Result<Request, Reply> {
         let (mut amendment, mut deleted) = (Amendment::default(), None);
@@ -61,6 +71,11 @@ impl Editing {
                     amendment.set(catalog, &record, b"");
                 }
                 Edit::Setting(name, value) => amendment.set(catalog, name, value.as_bytes()),
+                Edit::Priority(id, priority) => {
+                    let value =
+                        if *priority == DEFAULT_PRIORITY { String::new() } else { format!("{priority}") };
+                    amendment.set(catalog, format!("{}{id}", Catalog::PRIORITY).as_bytes(), value.as_bytes());
+                }
             }
         }
         self.tries += 1;
@@ -70,17 +85,18 @@ impl Editing {
 
     /// Handles an outcome. `Ok` is the next request, `Err` the result.
     pub(super) fn next(&mut self, outcome: Outcome, process: &Process) -> Result<Request, Outcome> {
+        let missing = self.missing(process.version);
         let (verdict, catalog) = match outcome {
             Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
-            Outcome::Applied(_) if process.version.has_catalog() => (Amended::Done, process.access.catalog()),
+            Outcome::Applied(_) if missing.is_none() => (Amended::Done, process.access.catalog()),
             // A new cluster raises itself after its first commit. A write without effect waits behind that.
             Outcome::Applied(_) if self.tries == 0 => {
                 self.tries += 1;
-                return Ok(Request::CloseSession { session: 0 });
+                return Ok(Request::MARKER);
             }
             Outcome::SessionClosed => return Ok(Request::Barrier),
             Outcome::Applied(_) => {
-                let (command, since) = (self.command, Catalog::SINCE);
+                let (command, since) = (self.command, missing.unwrap_or_default());
                 let text = format!(
                     "ERR {command} needs cluster version {since}: upgrade every node, then run 'quorate upgrade'"
                 );
@@ -120,7 +136,7 @@ impl Edit {
         }
         let mut editing = Box::new(Editing { command, edits, reply: None, tries: 0 });
         // Before it refuses, this node makes sure that what it knows is not outdated.
-        let request = match process.version.has_catalog() {
+        let request = match editing.missing(process.version).is_none() {
             true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
             false => Request::Barrier,
         };

@@ -247,7 +247,7 @@ impl Connection {
             }
             return Some(if is_loading { Reply::error(reply::LOADING) } else { reply::after_refusal() });
         }
-        let writes = matches!(data.request.unowned(), Request::Write(_) | Request::Once { .. });
+        let writes = matches!(data.request.bare(), Request::Write(_) | Request::Once { .. });
         (self.has_missing_database && writes).then(|| {
             Reply::error(
                 "ERR this connection has selected a database that is not there, or its SELECT has failed; nothing is \

@@ -33,6 +33,8 @@ pub struct Process {
     pub loading: bool,
     /// Whether the node waits to be added to a cluster, whose users it does not know yet.
     pub(crate) lacks_users: bool,
+    /// Whether the node is [stranded](Node::is_stranded). `PING` then fails, so that balancers drop it.
+    pub stranded: bool,
     /// Whether the node's disk has no space for the log.
     pub disk_full: bool,
     /// Connected clients.
@@ -101,6 +103,7 @@ impl Process {
         let was_outdated = self.may_miss_users();
         self.loading = node.is_recovering() || node.awaits_catalog();
         self.lacks_users = node.lacks_catalog();
+        self.stranded = node.is_stranded();
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }

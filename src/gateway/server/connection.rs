@@ -145,7 +145,13 @@ fn ping(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     if connection.is_in_subscriber_mode() && arguments.len() <= 2 {
         return answer(Reply::list([&b"pong"[..], argument(arguments, 1)]));
     }
-    answer(if step.context.process.loading { Reply::error(LOADING) } else { pong(arguments) })
+    answer(match step.context.process {
+        process if process.loading => Reply::error(LOADING),
+        process if process.stranded => {
+            Reply::error("CLUSTERDOWN this node cannot reach the leader: use another node")
+        }
+        _ => pong(arguments),
+    })
 }
 
 fn pong(arguments: &[Bytes]) -> Reply {

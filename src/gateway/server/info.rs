@@ -274,5 +274,6 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         to,
         "requests_forwarded:{}\r\nrequests_undetermined:{}\r\n",
         counters.forwarded, counters.undetermined
-    )
+    )?;
+    write!(to, "writes_resent:{}\r\nprocess_stalls:{}\r\n", counters.resent, counters.stalls)
 }

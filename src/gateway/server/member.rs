@@ -1,12 +1,14 @@
 //! MEMBER, TRANSFER and UPGRADE: change the members, the leader and the version of the cluster.
 //!
 //! ```text
-//! MEMBER LIST                            an array with a map for each node: id, role, peer, client, disk
+//! MEMBER LIST                            an array with a map for each node: id, role, peer, client, disk,
+//!                                        and priority unless that is 1
 //! MEMBER ADD id peer client [DISK disk]  :index   adds a learner. DISK defaults to the one that the node announced
 //! MEMBER PROMOTE id [FORCE]              :index   makes a learner that has caught up a voter
 //! MEMBER DEMOTE id                       :index   makes a voter a learner
 //! MEMBER REMOVE id [FORCE]               :index
 //! MEMBER MOVE id peer client             :index   changes the addresses of a node
+//! MEMBER PRIORITY id priority            +OK      says how much a node is wanted as the leader; any node takes this
 //! MEMBER LEAVE                           :index   ends a joint configuration that does not end by itself
 //! TRANSFER [id]                          +OK      transfers leadership to this node, or to the most suitable one
 //! UPGRADE                                :version raises the cluster version to what all members support
@@ -24,11 +26,11 @@ use bytes::Bytes;
 use super::{ADMIN, Answer, Handler, ServerCommand, answer, container, help, rest, unsigned};
 use crate::codec::resp::write;
 use crate::command::{self, CommandError, Group, describe};
-use crate::gateway::connection::{Connection, Kind, NodeRequest, Response, Step};
+use crate::gateway::connection::{Connection, Edit, Kind, NodeRequest, Response, Step};
 use crate::gateway::reply::{Reply, fields, number};
-use crate::gateway::topology;
+use crate::gateway::{Context, topology};
 use crate::node::Status;
-use crate::raft::{Change, DiskId, Member, MemberChange, NodeId, Version};
+use crate::raft::{Change, DEFAULT_PRIORITY, DiskId, Member, MemberChange, NodeId, Priority, Version};
 use crate::replica::Request;
 
 #[rustfmt::skip]
@@ -38,9 +40,11 @@ pub(super) const MEMBER: ServerCommand = container("member", Group::Server, "0.1
     row("member|demote", -3, |_, arguments, _| change(arguments, "member|demote", MemberChange::Demote),
         "id:int [FORCE]", "Take a voter's vote: it becomes a learner."),
     row("member|leave", -2, leave, "", "End a joint configuration that does not end by itself."),
-    row("member|list", 2, |_, _, step| answer(Reply::of(|out| list(step.context.node, out))),
+    row("member|list", 2, |_, _, step| answer(Reply::of(|out| list(step.context, out))),
         "", "Return the members, and the nodes that wait to be added.").routine(),
     row("member|move", -5, readdress, "id:int peer client", "Change where a node is reached."),
+    row("member|priority", 4, prioritize, "id:int priority:int",
+        "Set how much a node is wanted as the leader, from 0 to 255. The default is 1."),
     row("member|promote", -3, |_, arguments, _| change(arguments, "member|promote", MemberChange::Promote),
         "id:int [FORCE]", "Give a vote to a learner that has caught up."),
     row("member|remove", -3, |_, arguments, _| change(arguments, "member|remove", MemberChange::Remove),
@@ -125,6 +129,20 @@ fn readdress(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answe
     reconfigure(MemberChange::Readdress { id, peer_address, client_address }, force)
 }
 
+fn prioritize(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let [id, priority] = rest(arguments, 2) else {
+        return Err(CommandError::Arity("member|priority").into());
+    };
+    let (id, priority) = (id_of(id)?, unsigned(priority).ok().and_then(|it| Priority::try_from(it).ok()));
+    let priority = priority.ok_or_else(|| Reply::error("ERR a priority is a number from 0 to 255"))?;
+    // The record of a former member can still be removed.
+    if priority != DEFAULT_PRIORITY && !step.context.node.members.contains_key(&id) {
+        return Err(Reply::error(&format!("ERR node {id} is not a member; nothing was done")));
+    }
+    let edits = alloc::vec![Edit::Priority(id, priority)];
+    Ok(Response::Request(Edit::request("MEMBER PRIORITY", edits, step.context.process)?))
+}
+
 fn leave(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     match without_force(arguments) {
         ([], _) => request(Request::Reconfigure(Change::leave())),
@@ -145,24 +163,37 @@ fn announced_disk(id: NodeId, node: &Status) -> Result<DiskId, Reply> {
 }
 
 /// Writes the reply to MEMBER LIST.
-fn list(node: &Status, out: &mut Vec<u8>) {
-    let roster = &node.roster;
+fn list(context: &Context<'_>, out: &mut Vec<u8>) {
+    let (roster, priorities) = (&context.node.roster, context.process.access.catalog().priorities());
+    let priority = |id| priorities.get(&id).copied().unwrap_or(DEFAULT_PRIORITY);
     write::array(out, roster.configuration.members.len() + roster.applicants.len());
     for (&id, member) in &roster.configuration.members {
         let Member { disk, peer_address, client_address } = member;
-        entry(out, id, roster.configuration.role(id), [peer_address, client_address], *disk);
+        entry(out, id, roster.configuration.role(id), [peer_address, client_address], *disk, priority(id));
     }
     for (&id, &disk) in &roster.applicants {
-        entry(out, id, "applicant", ["", ""], disk);
+        entry(out, id, "applicant", ["", ""], disk, priority(id));
     }
 }
 
-fn entry(out: &mut Vec<u8>, id: NodeId, role: &str, [peer, client]: [&str; 2], disk: DiskId) {
-    write::map(out, 5);
+fn entry(
+    out: &mut Vec<u8>,
+    id: NodeId,
+    role: &str,
+    [peer, client]: [&str; 2],
+    disk: DiskId,
+    priority: Priority,
+) {
+    let is_set = priority != DEFAULT_PRIORITY;
+    write::map(out, 5 + usize::from(is_set));
     write::bulk(out, b"id");
     number(out, id.0);
     let disk = format!("{disk}");
     fields(out, [("role", role), ("peer", peer), ("client", client), ("disk", &disk)]);
+    if is_set {
+        write::bulk(out, b"priority");
+        number(out, priority.into());
+    }
 }
 
 fn id_of(argument: &[u8]) -> Result<NodeId, Reply> {

@@ -168,7 +168,7 @@ fn a_row_by_protocol_tells_the_store_of_resp2_on_every_route() {
     ] {
         h.feed(format!("{line}\r\n").as_bytes());
         let (number, _, request) = h.requests.pop_front().unwrap();
-        let (Request::Write(command) | Request::Once { command, .. }) = request.unowned() else {
+        let (Request::Write(command) | Request::Once { command, .. }) = request.bare() else {
             panic!("{line}")
         };
         assert!(command.starts_with(start), "{line}: {command:?}");

@@ -8,7 +8,7 @@ use alloc::vec;
 use super::Harness;
 use crate::node::Roster;
 use crate::raft::{
-    Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, TransferFailed,
+    Change, ChangeRefused, Configuration, DiskId, Member, MemberChange, NodeId, TransferFailed, Version,
 };
 use crate::replica::{Outcome, Refused, Request};
 
@@ -154,4 +154,28 @@ fn an_address_that_would_forge_a_line_or_a_field_is_refused() {
         }
     }
     assert!(matches!(asked("member move 2 [fe80::1%eth0]:1 q_0.q-svc:2"), Request::Reconfigure(_)));
+}
+
+#[test]
+fn a_priority_needs_a_member_a_small_number_and_version_6() {
+    for (line, version, said) in [
+        ("member priority 9 2", 6, "-ERR node 9 is not a member"),
+        ("member priority 2 256", 6, "-ERR a priority is a number from 0 to 255"),
+        ("member priority 2 0", 5, "-ERR MEMBER PRIORITY needs cluster version 6"),
+        ("member priority 2 0", 6, "+OK"),
+    ] {
+        let mut harness = harness();
+        harness.process.version = Version::new(version, 0);
+        harness.feed(alloc::format!("{line}\r\n").as_bytes());
+        harness.settle();
+        assert!(harness.text().starts_with(said), "{line}");
+    }
+}
+
+#[test]
+fn a_stranded_node_fails_ping() {
+    let mut harness = harness();
+    harness.process.stranded = true;
+    harness.feed(b"ping\r\n");
+    assert!(harness.text().starts_with("-CLUSTERDOWN this node cannot reach the leader"));
 }

@@ -10,11 +10,11 @@ use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 
-use super::{From, Sent};
-use crate::codec::forward::{Answered, Forwarded};
+use super::queue::Asked;
+use super::reads::Sent;
+use crate::codec::forward::Forwarded;
 use crate::node::{Action, Actions, Garbage, LinkId, Node, RequestId};
 use crate::replica::{Outcome, Refused, Request, StateMachine, Tag, View};
-use crate::time::Micros;
 
 /// A piece has about this many bytes.
 const PIECE: usize = 128 << 10;
@@ -69,10 +69,9 @@ impl<S: StateMachine> Node<S> {
     /// The replica has answered a read with a view.
     #[cold]
     pub(in crate::node) fn begin_pieces(&mut self, tag: Tag, view: Box<dyn View>, out: &mut Actions<S>) {
-        let reader = self.requests.local.get(tag).and_then(|origin| match origin.from {
-            From::Client(id) => Some(Reader::Client(id)),
-            From::Peer { link, id, .. } => self.links.peer_of(link).map(|_| Reader::Peer(link, id)),
-        });
+        let peer = self.requests.delegated.get(tag).filter(|it| self.links.peer_of(it.link).is_some());
+        let client = self.requests.reads.local.get(tag).map(|asked| Reader::Client(asked.id));
+        let reader = client.or(peer.map(|it| Reader::Peer(it.link, it.id)));
         let unused = match reader {
             Some(reader) => self.requests.long.views.insert(reader, view),
             None => Some(view),
@@ -85,25 +84,18 @@ impl<S: StateMachine> Node<S> {
 
     /// A client asks for the next piece.
     #[cold]
-    pub(super) fn ask_for_piece(
-        &mut self,
-        id: RequestId,
-        epoch: u32,
-        deadline: Micros,
-        out: &mut Actions<S>,
-    ) {
-        let Some(&(link, theirs)) = self.requests.long.at_peers.get(&id) else {
-            return self.requests.long.asked.push_back(Reader::Client(id));
+    pub(super) fn ask_for_piece(&mut self, asked: Asked, out: &mut Actions<S>) {
+        let Some(&(link, theirs)) = self.requests.long.at_peers.get(&asked.id) else {
+            return self.requests.long.asked.push_back(Reader::Client(asked.id));
         };
-        // As with a write, no other node can answer it.
-        let sent = Sent { id, epoch, deadline, link, term: self.term, read: None };
-        let request = self.forward_as(theirs, sent, Request::NextPiece);
-        self.send_forwards(link, self.term, vec![request], out);
+        let request = self.forward(theirs, &asked);
+        self.requests.reads.sent.insert(theirs, Sent { asked, link, term: self.term });
+        self.send_forwards(link, false, vec![request], out);
     }
 
     /// A peer asks for the next piece, or gives the reply up.
     #[cold]
-    pub(in crate::node) fn continue_for_peer(
+    pub(super) fn continue_for_peer(
         &mut self,
         link: LinkId,
         id: u64,
@@ -142,9 +134,7 @@ impl<S: StateMachine> Node<S> {
     fn give_piece(&mut self, reader: Reader, outcome: Outcome, out: &mut Actions<S>) {
         match reader {
             Reader::Client(request) => out.push(Action::Reply { request, outcome }),
-            Reader::Peer(link, id) => {
-                self.requests.answers.entry(link).or_default().push(Answered { id, outcome })
-            }
+            Reader::Peer(link, id) => self.answer_peer(link, id, outcome),
         }
     }
 
@@ -157,14 +147,15 @@ impl<S: StateMachine> Node<S> {
 
     /// Notes where a view is, from a peer's answer to the forwarded request `theirs`.
     #[cold]
-    pub(in crate::node) fn follow_pieces(
+    pub(super) fn follow_pieces(
         &mut self,
         link: LinkId,
         theirs: u64,
         outcome: &mut Outcome,
         out: &mut Actions<S>,
     ) {
-        let waiting = self.requests.sent.get(&theirs).filter(|sent| sent.link == link).map(|sent| sent.id);
+        let waiting =
+            self.requests.reads.sent.get(&theirs).filter(|sent| sent.link == link).map(|sent| sent.asked.id);
         let long = &mut self.requests.long;
         match (&outcome, waiting) {
             (Outcome::Piece(_), Some(id)) if self.startup.replies_in_pieces => {
@@ -190,11 +181,11 @@ impl<S: StateMachine> Node<S> {
 
     fn drop_at_peer(&mut self, link: LinkId, id: u64, out: &mut Actions<S>) {
         let request = Forwarded { id, connection: 0, epoch: 0, budget: 0, request: Request::DropPieces };
-        self.send_forwards(link, self.term, vec![request], out);
+        self.send_forwards(link, false, vec![request], out);
     }
 
     /// Gives up the long replies that travel on a lost link, in either direction.
-    pub(in crate::node) fn drop_pieces_of_link(&mut self, link: LinkId, out: &mut Actions<S>) {
+    pub(super) fn drop_pieces_of_link(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.long.discard(Reader::Peer(link, 0)..=Reader::Peer(link, u64::MAX), out);
         self.requests.long.at_peers.retain(|_, (other, _)| *other != link);
     }

@@ -55,7 +55,12 @@ impl<T> Tagged<T> {
         }
     }
 
+    #[inline]
     pub(super) fn remove(&mut self, tag: Tag) -> Option<T> {
+        if self.len() == 0 { None } else { self.take(tag) }
+    }
+
+    fn take(&mut self, tag: Tag) -> Option<T> {
         let Some(place) = self.place(tag) else { return self.old.remove(&tag) };
         let value = self.recent.get_mut(place)?.take()?;
         self.taken -= 1;
@@ -70,9 +75,10 @@ impl<T> Tagged<T> {
         self.old.first_key_value().map(|(&tag, value)| (tag, value)).or_else(recent)
     }
 
-    /// All values, in the order of their tags.
-    pub(super) fn values(&self) -> impl Iterator<Item = &T> {
-        self.old.values().chain(self.recent.iter().flatten())
+    /// All tags and values, in order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Tag, &T)> {
+        let recent = (self.first..).zip(&self.recent).filter_map(|(tag, value)| Some((tag, value.as_ref()?)));
+        self.old.iter().map(|(tag, value)| (*tag, value)).chain(recent)
     }
 
     fn place(&self, tag: Tag) -> Option<usize> {
@@ -105,7 +111,6 @@ impl<T> Tagged<T> {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use alloc::vec::Vec;
 
     #[test]
     fn it_agrees_with_a_map_and_its_room_is_bounded() {
@@ -139,7 +144,7 @@ mod tests {
             retired = retired.max(tagged.old.len());
         }
         assert!(retired > 3, "{retired}");
-        assert_eq!(tagged.values().collect::<Vec<_>>(), map.values().collect::<Vec<_>>());
+        assert!(tagged.iter().eq(map.iter().map(|(tag, value)| (*tag, value))));
         assert_eq!(tagged.get(tag + 1), None);
         assert_eq!(tagged.remove(u64::MAX), None);
         while let Some((tag, _)) = tagged.first() {

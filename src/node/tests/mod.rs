@@ -653,23 +653,16 @@ fn requests_wait_for_an_election_and_are_refused_after_it_takes_too_long() {
 
 #[test]
 fn after_a_refused_write_the_rest_of_its_pipeline_is_refused_here_and_at_the_leader() {
-    let mut world = World::new(3);
-    for id in 1..=3 {
-        world.machine(id).config.raft.max_uncommitted_bytes = 4 << 10;
-    }
-    (1..=3).for_each(|id| world.start(id));
-    world.settle();
+    let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
+    // Only the leader finds the first one too long.
+    world.machine(leader).node.as_mut().unwrap().config.raft.max_entry_bytes = 2 << 10;
     for id in [leader, follower] {
-        // Two large ones do not fit together; the small one behind them would.
-        let large = || Request::Write(Bytes::from(alloc::vec![b'x'; 3 << 10]));
-        let first = world.ask_in(id, 7, 0, large());
-        let second = world.ask_in(id, 7, 0, large());
-        let third = world.ask_in(id, 7, 0, Request::Write(Bytes::from_static(b"small")));
+        let first = world.ask_in(id, 7, 0, Request::Write(Bytes::from(alloc::vec![b'x'; 3 << 10])));
+        let second = world.ask_in(id, 7, 0, Request::Write(Bytes::from_static(b"small")));
         let other = world.ask_in(id, 8, 0, Request::Write(Bytes::from_static(b"other")));
-        assert!(matches!(world.answer(id, first), Outcome::Reply(_)));
-        assert_eq!(world.answer(id, second), Outcome::Refused(Refused::Busy));
-        assert_eq!(world.answer(id, third), Outcome::Refused(Refused::AfterRefusal));
+        assert_eq!(world.answer(id, first), Outcome::Refused(Refused::TooLarge));
+        assert_eq!(world.answer(id, second), Outcome::Refused(Refused::AfterRefusal));
         assert!(matches!(world.answer(id, other), Outcome::Reply(_)), "another stream goes on");
     }
 }
@@ -757,28 +750,6 @@ fn a_forward_of_another_term_is_refused() {
     world.inject(leader, link, &PeerMessage::Forward { term, requests: alloc::vec![late] });
     world.run_for(200_000);
     assert_eq!(world.query(leader, b"count"), reply("1"));
-}
-
-#[test]
-fn a_connection_with_a_write_under_way_waits_before_it_goes_to_another_leader() {
-    let mut world = World::running(3);
-    let leader = world.leader();
-    // The first write is in the log of a leader that cannot replicate it any more.
-    world.isolate(leader, true);
-    let first = world.ask_in(leader, 9, 0, Request::Write(Bytes::from_static(b"first")));
-    world.run_until(10_000_000, |world| {
-        (1..=3).any(|id| id != leader && world.node(id).leader == Some(NodeId(id)))
-    });
-    world.isolate(leader, false);
-    world.run_until(10_000_000, |world| world.node(leader).leader.is_some_and(|now| now != NodeId(leader)));
-    let second = world.ask_in(leader, 9, 0, Request::Write(Bytes::from_static(b"second")));
-    let other = world.ask_in(leader, 10, 0, Request::Write(Bytes::from_static(b"other")));
-    assert!(matches!(world.answer(leader, other), Outcome::Reply(_)), "another connection does not wait");
-    let outcomes = [world.answer(leader, first), world.answer(leader, second)];
-    // The first was overwritten: certainly not done, and so the second is not done either.
-    assert!(matches!(outcomes[0], Outcome::Refused(_)), "{outcomes:?}");
-    assert_eq!(outcomes[1], Outcome::Refused(Refused::AfterRefusal));
-    assert_eq!(world.query(leader, b"all"), reply("other,"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ fn reads_that_were_sent() -> (World, u64, [RequestId; 3]) {
 #[test]
 fn when_a_node_gives_up_answering_reads_all_that_wait_are_sent() {
     let (world, follower, reads) = reads_that_were_sent();
-    let sent: Vec<_> = world.node(follower).requests.sent.values().map(|sent| sent.id).collect();
+    let sent: Vec<_> = world.node(follower).requests.reads.sent.values().map(|sent| sent.asked.id).collect();
     assert_eq!(sent, reads);
 }
 
@@ -35,7 +35,7 @@ fn when_a_node_gives_up_answering_reads_all_that_wait_are_sent() {
 #[test]
 fn after_a_read_that_is_asked_again_later_ones_are_asked_again() {
     let (mut world, follower, [_, first, second]) = reads_that_were_sent();
-    let tags: Vec<u64> = world.node(follower).requests.sent.keys().copied().collect();
+    let tags: Vec<u64> = world.node(follower).requests.reads.sent.keys().copied().collect();
     let refused = Answered { id: tags[1], outcome: Outcome::Refused(Refused::NoLeader) };
     let old = Answered { id: tags[2], outcome: Outcome::Reply(Bytes::from_static(b"old")) };
     let leader = world.leader();

@@ -154,12 +154,11 @@ fn a_switch_replaces_all_and_leaves_the_writes_that_it_passes_unknown() {
     assert!(out.is_empty());
     let actions = perform(&mut replica, raft::Action::SwitchSnapshot { snapshot: Box::new(meta) });
     assert!(matches!(&actions[0], Action::Discard(Garbage::State(old)) if old.state.items().len() == 2));
-    assert_eq!(ends(actions), [(1, Outcome::Undetermined)]);
+    // The second one would follow an entry of a later term.
+    assert_eq!(ends(actions), [(1, Outcome::Undetermined), (2, Outcome::Refused(Refused::NoLeader))]);
     assert!(!replica.policy.is_due(), "the log starts anew");
     assert_eq!((replica.state().items(), replica.context().index), (&[b"s".to_vec()][..], 7));
     assert!(replica.aside.is_empty());
-    let replaced = ends(perform(&mut replica, apply([entry(3, 8, b"other")])));
-    assert_eq!(replaced, [(2, Outcome::Refused(Refused::NoLeader))]);
 }
 
 #[test]

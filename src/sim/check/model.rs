@@ -193,7 +193,8 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::ReadIndex
             | Request::NextPiece
             | Request::DropPieces
-            | Request::Owned(_) => {}
+            | Request::Signed(_)
+            | Request::Wrapped(_) => {}
         }
         out.into()
     }

@@ -146,7 +146,8 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::ReadIndex => ("read-index", b""),
         Request::NextPiece => ("next-piece", b""),
         Request::DropPieces => ("drop-pieces", b""),
-        Request::Owned(owned) => return request_in_words(&owned.request),
+        Request::Signed(signed) => return request_in_words(&signed.request),
+        Request::Wrapped(data) => ("wrapped", &data.0),
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {

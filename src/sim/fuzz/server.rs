@@ -129,7 +129,7 @@ impl Server {
         self.applied += 1;
         let context = replica::Context::at(self.applied, NOW.wall);
         match request {
-            Request::Owned(owned) => return self.perform(&owned.request),
+            Request::Signed(signed) => return self.perform(&signed.request),
             Request::ReadIndex => return Outcome::ReadIndex(1),
             Request::Write(command) | Request::Once { command, .. } => {
                 self.store.apply(context, command, &mut out);
@@ -139,7 +139,7 @@ impl Server {
                 self.catalog.amend(LogId::new(1, self.applied), self.process.version, amendment, &mut out)
             }
             Request::Barrier => return Outcome::Applied(1),
-            Request::NextPiece | Request::DropPieces => return Outcome::Undetermined,
+            Request::NextPiece | Request::DropPieces | Request::Wrapped(_) => return Outcome::Undetermined,
             Request::OpenSession { .. } => return Outcome::SessionOpened(1),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
             Request::Reconfigure(_) => return Outcome::Reconfigured(1),

@@ -109,6 +109,11 @@ impl Kind {
         match kind {
             1..=11 => Self::ALL[usize::from(kind) - 1],
             16..=31 => Self::ALL[usize::from(kind) - 16 + 11],
+            // The same with an origin.
+            13 => Self::Forward,
+            // The same about a leader.
+            14 => Self::Ping,
+            15 => Self::Pong,
             // The same with a log time.
             32 => Self::VoteReply,
             33 => Self::Heartbeat,

@@ -93,7 +93,7 @@ impl Said {
                 (Kind::Refuse, std::vec![("reason", Value::Text(text.clone()))])
             }
             PeerMessage::Formed { .. } => (Kind::Formed, Vec::new()),
-            PeerMessage::Forward { term, requests } => {
+            PeerMessage::Forward { term, requests } | PeerMessage::Submit { term, requests, .. } => {
                 (Kind::Forward, std::vec![number("term", *term), number("requests", requests.len() as u64)])
             }
             PeerMessage::ForwardReply(answers) => {
@@ -109,6 +109,10 @@ impl Said {
             }
             PeerMessage::Ping(asked) => (Kind::Ping, std::vec![number("number", *asked)]),
             PeerMessage::Pong(asked) => (Kind::Pong, std::vec![number("number", *asked)]),
+            PeerMessage::Seeking => (Kind::Ping, Vec::new()),
+            PeerMessage::Sighting { has_leader } => {
+                (Kind::Pong, std::vec![number("leader", u64::from(*has_leader))])
+            }
             PeerMessage::Subscribers(_) => (Kind::Unknown, Vec::new()),
             PeerMessage::Stamped { at, .. } => (Kind::Stamped, std::vec![position("at", *at)]),
         };

@@ -170,7 +170,8 @@ impl<'a, M: Model> Sweep<'a, M> {
                 | Request::ReadIndex
                 | Request::NextPiece
                 | Request::DropPieces
-                | Request::Owned(_),
+                | Request::Signed(_)
+                | Request::Wrapped(_),
             )
             | None => {}
         }

@@ -1,0 +1,360 @@
+//! The writes of this node's clients. Each runs exactly once and gets its real reply, whatever happens to the
+//! leader.
+//!
+//! ```text
+//!  queue ──► open ──► answered by the leader, or by this node's own state machine
+//!    ▲         │
+//!    └─ undone ┘  refused for now, or certain never to run
+//! ```
+//!
+//! The entry of a forwarded write names its origin. This node applies every entry, so it finds the reply even if
+//! the leader is gone. Six rules make it safe to send a write again, and each is a planted bug:
+//!
+//! 1. A leader refuses a write that was sent for another term (`delegated.rs`).
+//! 2. A write that waits at a leader ends with the term (`space.rs`, `replica/scripts.rs`).
+//! 3. So an open write never runs once this node has applied an entry of a later term.
+//! 4. After a link has broken within a term, a *marker* goes through the log. An open write never runs once
+//!    this node has applied the marker.
+//! 5. That holds because a leader drops a write that a later one of its origin has overtaken (`delegated.rs`).
+//! 6. All open writes have taken the same route. Later ones wait until none is open, and follow the undone.
+//!
+//! Before cluster version 6 entries name no origin, and a forwarded write that loses its leader is undetermined.
+
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::queue::{Asked, Queue};
+use super::refusals::Refusals;
+use super::tags::Tagged;
+use super::{Destination, write_len};
+use crate::codec::forward::Forwarded;
+use crate::node::{Actions, LinkId, Node, Phase};
+use crate::raft::Term;
+use crate::replica::{self, Origin, Outcome, Refused, Request, StateMachine, Tag};
+use crate::time::Micros;
+
+/// The most open writes. Those of several nodes must fit into the leader's replica.
+const MAX_OPEN: usize = 8 << 10;
+
+/// The open writes of a leader may take the first of these fractions of its uncommitted bytes, and those of each
+/// follower the second.
+const SHARES: (usize, usize) = (2, 8);
+
+/// The way of a write into the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Route {
+    term: Term,
+    to: Destination,
+    /// Whether the entry names this node as its origin.
+    is_traced: bool,
+}
+
+/// The writes that have no answer yet.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    pub(super) queue: Queue,
+    /// Those under way, whose fate is open.
+    open: Tagged<Asked>,
+    open_bytes: usize,
+    /// The route of the open ones, or of the last one.
+    route: Option<Route>,
+    /// Those that were sent and will never run, by their last tags.
+    undone: BTreeMap<Tag, Asked>,
+    /// Added to the epochs of forwarded writes, so that a leader's refusal does not cover their next sending.
+    round: u32,
+    /// The marker under way, and its link.
+    marker: Option<(Tag, LinkId)>,
+    /// What was refused is not sent on the same route again before this time.
+    rests_until: Micros,
+    /// A snapshot may have covered the entries of the open writes up to this tag.
+    covered_up_to: Tag,
+}
+
+impl Writes {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.queue.len() + self.open.len() + self.undone.len()
+    }
+
+    #[inline]
+    pub(super) fn open_bytes(&self) -> usize {
+        self.open_bytes
+    }
+
+    /// Whether there may be something to send: a write, or a marker.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        !self.queue.is_empty() || !self.undone.is_empty() || self.traced().is_some()
+    }
+
+    /// The route of the open writes, if this node looks for them in the log.
+    #[inline]
+    fn traced(&self) -> Option<Route> {
+        self.route.filter(|route| route.is_traced && self.open.len() > 0)
+    }
+
+    /// The link and the term in which the open writes were forwarded.
+    fn forwarded(&self) -> Option<(LinkId, Term)> {
+        match self.route? {
+            Route { to: Destination::Link(link), term, .. } => Some((link, term)),
+            _ => None,
+        }
+    }
+
+    /// Removes an open write.
+    #[inline]
+    pub(super) fn close(&mut self, tag: Tag) -> Option<Asked> {
+        let write = self.open.remove(tag)?;
+        self.open_bytes -= write_len(&write.request);
+        Some(write)
+    }
+
+    /// Removes the open writes that `which` selects, in order.
+    fn close_all(&mut self, which: impl Fn(Tag, &Asked) -> bool) -> Vec<(Tag, Asked)> {
+        let tags: Vec<Tag> =
+            self.open.iter().filter(|(tag, it)| which(*tag, it)).map(|(tag, _)| tag).collect();
+        tags.into_iter().filter_map(|tag| Some((tag, self.close(tag)?))).collect()
+    }
+
+    pub(super) fn take_undone(&mut self) -> impl DoubleEndedIterator<Item = Asked> + use<> {
+        mem::take(&mut self.undone).into_values()
+    }
+
+    /// Puts the undone writes before all that are queued, and returns their number.
+    fn requeue(&mut self) -> u64 {
+        let count = self.undone.len() as u64;
+        planted!("later-writes-do-not-wait" => self.take_undone().for_each(|write| self.queue.push(write)));
+        self.take_undone().rev().for_each(|write| self.queue.push_front(write));
+        count
+    }
+
+    /// Whether `tag` is an open write that must not run, because an earlier one has not.
+    pub(super) fn follows_refusal(&self, tag: Tag, refusals: &Refusals) -> bool {
+        self.open.get(tag).is_some_and(|write| {
+            let is_behind = self.undone.first_key_value().is_some_and(|(first, _)| *first < tag);
+            is_behind || refusals.contain(write.id.connection, write.epoch)
+        })
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Sends as many queued writes as this node's share of the leader allows.
+    pub(super) fn dispatch_writes(&mut self, to: Destination, out: &mut Actions<S>) {
+        let is_traced = matches!(to, Destination::Link(_)) && self.version().has_origins();
+        let route = Route { term: self.term, to, is_traced };
+        let writes = &self.requests.writes;
+        if (writes.route != Some(route) || !writes.undone.is_empty()) && !self.begin_round(route, out) {
+            return;
+        }
+        let share = self.config.raft.max_uncommitted_bytes
+            / if to == Destination::Here { SHARES.0 } else { SHARES.1 };
+        let mut forwards = Vec::new();
+        while let writes = &mut self.requests.writes
+            && let Some(bytes) = writes.queue.front().map(|write| write_len(&write.request))
+            && (writes.open.len() == 0
+                || (writes.open.len() < MAX_OPEN && writes.open_bytes + bytes <= share))
+            && let Some(mut write) = writes.queue.pop()
+        {
+            if self.requests.refusals.contain(write.id.connection, write.epoch) {
+                self.refuse(&write, Refused::AfterRefusal, out);
+                continue;
+            }
+            let tag = self.requests.tag();
+            match to {
+                Destination::Here => {
+                    let request = replica::share::<S>(&mut write.request);
+                    let (client, deadline) = (write.id.connection, write.deadline);
+                    self.inbox.push(replica::Event::Request { tag, client, deadline, request });
+                }
+                Destination::Link(_) => {
+                    let epoch = write.epoch.wrapping_add(self.requests.writes.round);
+                    forwards.push(Forwarded { epoch, ..self.forward(tag, &write) });
+                    self.counters.forwarded += 1;
+                }
+                Destination::Elsewhere(leader) => {
+                    self.refuse(&write, Refused::NotLeader(leader), out);
+                    continue;
+                }
+            }
+            self.requests.writes.open_bytes += bytes;
+            self.requests.writes.open.insert(tag, write);
+        }
+        if let Destination::Link(link) = to {
+            self.send_forwards(link, is_traced, forwards, out);
+        }
+    }
+
+    /// The route has changed, or writes are undone. Returns whether writes may be sent: the undone ones first.
+    #[cold]
+    fn begin_round(&mut self, route: Route, out: &mut Actions<S>) -> bool {
+        let writes = &self.requests.writes;
+        let is_resting = self.now.mono < writes.rests_until;
+        if is_resting {
+            self.requests.wake_by(writes.rests_until);
+        }
+        let writes = &self.requests.writes;
+        if let Some(old) = writes.traced()
+            && let Destination::Link(link) = route.to
+            && (old.term == route.term && old.to != route.to)
+            && (writes.marker.is_none_or(|(_, other)| other != link) && !is_resting)
+        {
+            self.send_marker(link, out);
+        }
+        let writes = &mut self.requests.writes;
+        if writes.open.len() > 0 || (is_resting && writes.route == Some(route)) {
+            return false;
+        }
+        (writes.route, writes.marker, writes.rests_until) = (Some(route), None, 0);
+        writes.round = writes.round.wrapping_add(1);
+        self.counters.resent += writes.requeue();
+        true
+    }
+
+    fn send_marker(&mut self, link: LinkId, out: &mut Actions<S>) {
+        let id = self.requests.tag();
+        let writes = &mut self.requests.writes;
+        (writes.marker, writes.round) = (Some((id, link)), writes.round.wrapping_add(1));
+        planted!("write-is-sent-again-without-a-marker" => return self.marker_applied(id, out));
+        let (epoch, budget) = (writes.round, self.config.request_timeout);
+        let marker = Forwarded { id, connection: u64::MAX, epoch, budget, request: Request::MARKER };
+        self.send_forwards(link, true, vec![marker], out);
+    }
+
+    /// This node has applied the entry of `tag`, which is not that of an open write.
+    #[cold]
+    pub(super) fn marker_applied(&mut self, tag: Tag, out: &mut Actions<S>) {
+        if self.requests.writes.marker.take_if(|(marker, _)| *marker == tag).is_some() {
+            self.undo_open_writes(out);
+        }
+    }
+
+    /// The origin of the oldest write that this node looks for in the log.
+    #[inline]
+    pub(in crate::node) fn awaited_origin(&self) -> Option<Origin> {
+        self.requests.writes.traced()?;
+        Some(Origin { process: self.process_number, tag: self.requests.writes.open.first()?.0 })
+    }
+
+    /// Called after a step of the replica in which it has looked for writes. `switches` is the number of its
+    /// snapshots before.
+    pub(in crate::node) fn follow_log(&mut self, switches: u64, out: &mut Actions<S>) {
+        let (Some(route), Some(replica)) = (self.requests.writes.traced(), self.replica()) else { return };
+        let mut term = replica.applied().term;
+        if replica.switches() != switches && term >= route.term && !planted!("covered-write-is-sent-again") {
+            self.requests.writes.covered_up_to = self.requests.next;
+        }
+        planted!("write-is-sent-again-before-the-new-term" => term = self.term);
+        if term > route.term {
+            self.undo_open_writes(out);
+        }
+    }
+
+    /// No entry that follows the applied one belongs to an open write.
+    #[cold]
+    fn undo_open_writes(&mut self, out: &mut Actions<S>) {
+        for (tag, write) in self.requests.writes.close_all(|_, _| true) {
+            let is_covered = tag <= self.requests.writes.covered_up_to;
+            let outcome =
+                if is_covered { Outcome::Undetermined } else { Outcome::Refused(Refused::NoLeader) };
+            self.end_write(tag, write, outcome, out);
+        }
+    }
+
+    /// Handles the leader's answer if it is for a write, and returns it otherwise.
+    #[inline]
+    pub(super) fn write_answered(
+        &mut self,
+        link: LinkId,
+        tag: Tag,
+        outcome: Outcome,
+        out: &mut Actions<S>,
+    ) -> Option<Outcome> {
+        let writes = &mut self.requests.writes;
+        if writes.marker == Some((tag, link)) && outcome != Outcome::SessionClosed {
+            writes.marker = None;
+            self.rest();
+            return None;
+        }
+        // What the leader does not know, the log will show.
+        let is_open = outcome == Outcome::Undetermined && writes.traced().is_some();
+        let is_ours = !is_open && writes.forwarded().is_some_and(|(other, _)| other == link);
+        let Some(write) = is_ours.then(|| writes.close(tag)).flatten() else { return Some(outcome) };
+        self.end_write(tag, write, outcome, out);
+        None
+    }
+
+    /// Answers a write, unless it was refused for a reason that passes.
+    #[inline]
+    pub(super) fn end_write(&mut self, tag: Tag, write: Asked, outcome: Outcome, out: &mut Actions<S>) {
+        match outcome {
+            Outcome::Refused(refused) if self.may_send_again(&write, refused) => {
+                self.requests.wake_by(write.deadline);
+                self.requests.writes.undone.insert(tag, write);
+                self.rest();
+            }
+            outcome => self.answer(&write, outcome, out),
+        }
+    }
+
+    #[cold]
+    fn may_send_again(&self, write: &Asked, refused: Refused) -> bool {
+        use Refused::{AfterRefusal, Busy, NoLeader, NotLeader, Stopping, Transferring};
+        matches!(refused, NotLeader(_) | NoLeader | Transferring | Stopping | Busy | AfterRefusal)
+            && self.phase == Phase::Running
+            && self.now.mono < write.deadline
+            && !self.requests.refusals.contain(write.id.connection, write.epoch)
+    }
+
+    fn rest(&mut self) {
+        let until = self.now.mono.saturating_add(self.config.raft.heartbeat_interval);
+        self.requests.writes.rests_until = until;
+        self.requests.wake_by(until);
+    }
+
+    /// Stops waiting for the leader's answers, if `which` selects their link and term.
+    pub(super) fn give_up_writes(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
+        let writes = &mut self.requests.writes;
+        if writes.traced().is_some() || !writes.forwarded().is_some_and(|(link, term)| which(link, term)) {
+            return;
+        }
+        for (tag, write) in writes.close_all(|_, _| true) {
+            let mut outcome = Outcome::Undetermined;
+            planted!("lost-forward-is-sent-again" => outcome = Outcome::Refused(Refused::NoLeader));
+            self.end_write(tag, write, outcome, out);
+        }
+    }
+
+    /// Ends the forwarded and the undone writes whose time is up. The replica does that for those that it has.
+    pub(super) fn expire_writes(&mut self, out: &mut Actions<S>) {
+        let (now, grace) = (self.now.mono, self.grace());
+        let writes = &mut self.requests.writes;
+        if writes.open.len() == 0 && now >= writes.rests_until {
+            // In the queue they are refused if there is no hope for a leader. The next round needs a new number.
+            writes.route = writes.route.filter(|_| writes.undone.is_empty());
+            self.counters.resent += writes.requeue();
+        }
+        let end = |write: &Asked| write.deadline.saturating_add(grace);
+        let is_forwarded = writes.forwarded().is_some();
+        let late = writes.close_all(|_, write| is_forwarded && end(write) <= now);
+        let (refused, undone) =
+            mem::take(&mut writes.undone).into_iter().partition(|(_, it)| it.deadline <= now);
+        writes.undone = undone;
+        let open = writes.open.iter().filter(|_| is_forwarded).map(|(_, write)| end(write));
+        let rest = Some(writes.rests_until).filter(|until| *until > now);
+        if let Some(next) = open.chain(writes.undone.values().map(|write| write.deadline)).chain(rest).min() {
+            self.requests.wake_by(next);
+        }
+        late.iter().for_each(|(_, write)| self.answer(write, Outcome::Undetermined, out));
+        BTreeMap::values(&refused).for_each(|write| self.refuse(write, Refused::Busy, out));
+    }
+
+    /// Ends the forwarded writes because this node stops, and with `replica_too` those in its replica.
+    pub(super) fn end_writes(&mut self, replica_too: bool, out: &mut Actions<S>) {
+        let ends = replica_too || self.requests.writes.forwarded().is_some();
+        for (_, write) in self.requests.writes.close_all(|_, _| ends) {
+            self.answer(&write, Outcome::Undetermined, out);
+        }
+    }
+}
