@@ -2,8 +2,10 @@
 
 mod chaos;
 mod disks;
+mod failovers;
 mod membership;
 mod pieces;
+mod priorities;
 mod promises;
 mod reads;
 mod snapshots;
