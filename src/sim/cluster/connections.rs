@@ -13,6 +13,11 @@ impl<S: StateMachine> Cluster<S> {
     /// The connections between two nodes break, and the first word on the next one is held for so long.
     pub(crate) fn hold_hello(&mut self, one: NodeId, other: NodeId, lasts: Micros) {
         self.network.hold_hello(one, other, lasts);
+        self.break_links(one, other);
+    }
+
+    /// The connections between two nodes break. `other` learns that after all that `one` has sent.
+    pub(crate) fn break_links(&mut self, one: NodeId, other: NodeId) {
         let between = |link: &LinkId| self.network.ends_of(*link).is_some_and(|(_, peer)| peer == other);
         let links: Vec<LinkId> = self.network.links_of(one).filter(between).collect();
         for link in links {

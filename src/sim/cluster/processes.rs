@@ -11,6 +11,11 @@ use crate::sim::census::met;
 use crate::sim::trace::What;
 
 impl<S: StateMachine> Cluster<S> {
+    /// Whether a node serves: it has started, and neither stops nor has halted.
+    pub(crate) fn is_running(&self, node: NodeId) -> bool {
+        self.machines.get(&node).and_then(|machine| machine.node()).is_some_and(crate::node::Node::is_running)
+    }
+
     /// Starts a machine that is no member, so that it can join the cluster, with an empty disk or
     /// the one that it has. Returns how it is to be added.
     pub fn enrol(&mut self, node: NodeId, members: &Configuration, keeps_its_disk: bool) -> Checked<Member> {

@@ -110,6 +110,8 @@ pub struct Network {
     busy: BTreeMap<(NodeId, NodeId), Micros>,
     /// Two nodes, ascending, of whose next connection the first word is late, and by how much.
     held: Option<(NodeId, NodeId, Micros)>,
+    /// A node that dials, the node whose answers on that connection are late, and by how much.
+    held_welcome: Option<(NodeId, NodeId, Micros)>,
     ends: BTreeMap<LinkId, End>,
     last_link: LinkId,
     counts: Counts,
@@ -128,6 +130,7 @@ impl Network {
             bandwidth: None,
             busy: BTreeMap::new(),
             held: None,
+            held_welcome: None,
             ends: BTreeMap::new(),
             last_link: 0,
             counts: Counts::default(),
@@ -270,6 +273,11 @@ impl Network {
         self.held = Some((one.min(other), one.max(other), lasts));
     }
 
+    /// Holds all that `dialled` sends on the next connection from `dialler`, until so long after it was opened.
+    pub(crate) fn hold_welcome(&mut self, dialler: NodeId, dialled: NodeId, lasts: Micros) {
+        self.held_welcome = Some((dialler, dialled, lasts));
+    }
+
     /// Opens a connection, unless a direction is cut.
     pub fn open(&mut self, now: Micros, from: NodeId, to: NodeId) -> Option<Opened> {
         if self.is_cut(from, to) || self.is_cut(to, from) {
@@ -288,7 +296,8 @@ impl Network {
             End { owner, peer, other, last_arrival, latest, broken }
         };
         self.ends.insert(ours, end(from, to, theirs, dialled_at.max(dialler_at)));
-        self.ends.insert(theirs, end(to, from, ours, dialler_at));
+        let held = self.held_welcome.take_if(|held| (held.0, held.1) == (from, to));
+        self.ends.insert(theirs, end(to, from, ours, dialler_at + held.map_or(0, |(_, _, lasts)| lasts)));
         Some(Opened { dialler: ours, dialler_at, dialled: theirs, dialled_at })
     }
 

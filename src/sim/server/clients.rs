@@ -13,6 +13,7 @@ use super::ops::{CHANNEL, Op, Part, draw_read, mark_in, words};
 use crate::codec::resp::{Value, reply_length, write};
 use crate::kv::KvStore;
 use crate::raft::{LogIndex, NodeId};
+use crate::replica::Replica;
 use crate::rng::Rng;
 use crate::sim::{ClerkId, Cluster};
 use crate::time::Micros;
@@ -74,6 +75,8 @@ pub(super) struct Moment {
     pub(super) committed: LogIndex,
     /// The last index that the client's node had applied.
     pub(super) applied: LogIndex,
+    /// How often a snapshot had replaced its state. `None` if it did not run, or before cluster version 6.
+    pub(super) switches: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -132,6 +135,8 @@ pub(super) type History = BTreeMap<ClerkId, Conversation>;
 pub(super) struct Clients {
     rng: Rng,
     pub(super) has_collections: bool,
+    /// Whether users and limits are changed.
+    pub(super) has_administrator: bool,
     clients: Vec<(Role, Option<ClerkId>)>,
     history: History,
     /// By their numbers. They outlive a cluster, as its log does.
@@ -149,6 +154,7 @@ impl Clients {
         Self {
             rng: Rng::stream(seed, 501),
             has_collections,
+            has_administrator: true,
             clients: ROLES.into_iter().flat_map(|(role, count)| vec![(role, None); count]).collect(),
             history: History::new(),
             ops: Vec::new(),
@@ -184,6 +190,7 @@ impl Clients {
         }
         let calls = match (role, login) {
             (Role::Application, _) => (0..=self.rng.below(6)).map(|_| self.use_data()).collect(),
+            (Role::Administrator, _) if !self.has_administrator => return,
             (Role::Administrator, _) => self.administer(),
             (Role::Tenant, Some((user, grant))) => vec![self.try_rights(user, grant)],
             (Role::Subscriber, _) if !is_new || self.rng.chance(2, 3) => {
@@ -328,5 +335,7 @@ fn single(ask: Ask, line: &str) -> (Ask, Vec<Vec<Bytes>>) {
 
 fn moment(cluster: &Cluster<KvStore>, node: NodeId) -> Moment {
     let applied = cluster.replica(node).map_or(0, |replica| replica.applied().index);
-    Moment { at: cluster.now(), committed: cluster.committed().len() as LogIndex, applied }
+    let switches = cluster.replica(node).filter(|it| it.version().has_origins() && cluster.is_running(node));
+    let (committed, switches) = (cluster.committed().len() as LogIndex, switches.map(Replica::switches));
+    Moment { at: cluster.now(), committed, applied, switches }
 }

@@ -282,20 +282,20 @@ impl Run {
     }
 
     /// Starts the members that are down. Each member must then answer a linearizable read.
-    fn check_service(&mut self) -> Checked<()> {
+    pub(super) fn check_service(&mut self) -> Checked<()> {
         self.members().into_iter().try_for_each(|node| self.cluster.start(node))?;
         self.members().into_iter().try_for_each(|node| self.insist(node, "GET count").map(drop))
     }
 
-    fn members(&self) -> Vec<NodeId> {
+    pub(super) fn members(&self) -> Vec<NodeId> {
         self.cluster.committed_configuration().iter().flat_map(|it| it.members.keys().copied()).collect()
     }
 
-    fn voters(&self) -> Vec<NodeId> {
+    pub(super) fn voters(&self) -> Vec<NodeId> {
         self.cluster.committed_configuration().map(|it| it.voters.clone()).unwrap_or_default()
     }
 
-    fn any(&mut self, nodes: &[NodeId]) -> NodeId {
+    pub(super) fn any(&mut self, nodes: &[NodeId]) -> NodeId {
         nodes[self.rng.below(nodes.len() as u64) as usize]
     }
 }

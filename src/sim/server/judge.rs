@@ -7,6 +7,7 @@ use std::vec::Vec;
 
 use super::MS;
 use super::clients::{Ask, Call, Conversation, History};
+use super::failovers::Spared;
 use super::model::{Log, State};
 use super::ops::{Op, Part};
 use crate::codec::resp::Value;
@@ -108,6 +109,45 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
             return Err(format!("writes: operation {number} got {reply:?}{behind}, and the log has {ran:?}"));
         }
         tally.add(met);
+    }
+    Ok(())
+}
+
+/// A write is undetermined only after its `timeout`, after a snapshot, or if its node stops. While a node is spared, no
+/// call fails before its timeout.
+pub(super) fn failovers(
+    conversation: &Conversation,
+    spared: &[Spared],
+    timeout: Micros,
+    tally: &mut Tally,
+) -> Verdict {
+    let mut has_failed = false;
+    for call in &conversation.calls {
+        let Some((reply, answered)) = &call.answer else { continue };
+        let is_spared = |it: &Spared| {
+            it.node == conversation.node && (it.from..it.to).contains(&call.sent.at) && answered.at < it.to
+        };
+        // A node's clock may be fast.
+        let is_late = answered.at - call.sent.at >= timeout - timeout / 100;
+        let is_skipped = call.sent.switches.is_none() || call.sent.switches != answered.switches;
+        let (met, is_right) = match reply.error_code() {
+            Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
+            Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
+            _ if !spared.iter().any(is_spared) => ("", true),
+            // A refusal holds for the rest of its pipeline.
+            _ => ("failovers: calls spared", !is_refusal(reply) || is_late || has_failed),
+        };
+        if !is_right {
+            let Call { ask, sent, .. } = call;
+            return Err(format!(
+                "failovers: {ask:?} of {sent:?} got {reply:?} at {answered:?}, at {:?}",
+                conversation.node
+            ));
+        }
+        has_failed |= is_refusal(reply);
+        if !met.is_empty() {
+            tally.add(met);
+        }
     }
     Ok(())
 }

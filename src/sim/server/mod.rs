@@ -12,6 +12,7 @@
 //! | `collections` | the commands of other types than strings, and their model | a type |
 //! | `clients` | connections, and the history of their calls | a kind of client |
 //! | `episodes` | what happens to the cluster | a situation |
+//! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
 //! | `judge` | compares history and model | its promises |
 //!
@@ -20,6 +21,7 @@
 mod clients;
 mod collections;
 mod episodes;
+mod failovers;
 mod judge;
 mod model;
 mod ops;
@@ -60,6 +62,9 @@ pub fn run(seed: u64) -> Checked<Tally> {
         run.raise(KvStore::LEVEL)?;
         run.storm()?;
     }
+    if seed.is_multiple_of(2) {
+        run.fail_over()?;
+    }
     for _ in 0..=run.rng.below(3) {
         run.episode()?;
     }
@@ -78,6 +83,8 @@ struct Run {
     begins_at_level_0: bool,
     /// When log time must keep pace with true time.
     steady: Vec<(Micros, Micros)>,
+    /// When the clients of a node may see no error.
+    spared: Vec<failovers::Spared>,
     /// The directory of a node that is the only member, and the length of its log.
     alone: Option<(NodeId, Disk, u64)>,
     tally: Tally,
@@ -103,8 +110,17 @@ impl Run {
         };
         cluster.run_until(PATIENCE, |cluster| begins_at_level_0 || is_raised(cluster))?;
         let (clients, steady, tally) = (Clients::new(seed, has_collections), Vec::new(), Tally::default());
-        let mut run =
-            Self { cluster, clients, rng, is_busy: false, begins_at_level_0, steady, alone: None, tally };
+        let mut run = Self {
+            cluster,
+            clients,
+            rng,
+            is_busy: false,
+            begins_at_level_0,
+            steady,
+            spared: Vec::new(),
+            alone: None,
+            tally,
+        };
         if begins_at_level_0 {
             run.raise(0)?;
         }
@@ -188,9 +204,13 @@ impl Run {
         self.until("the last reply", |run| Ok(run.clients.are_answered().then_some(())))?;
         self.pass(SECOND)?;
         let history = self.clients.end(&mut self.cluster);
-        let steady = core::mem::take(&mut self.steady);
+        let (steady, spared) = (core::mem::take(&mut self.steady), core::mem::take(&mut self.spared));
+        let timeout = self.cluster.machine(NodeId(1)).config.request_timeout;
         model::Log::replay(self.cluster.committed(), &self.clients.ops)
             .and_then(|log| judge::all(&history, &self.clients.ops, &log, &steady, &mut self.tally))
+            .and_then(|()| {
+                history.values().try_for_each(|it| judge::failovers(it, &spared, timeout, &mut self.tally))
+            })
             .map_err(|what| self.violation(what))
     }
 

@@ -7,7 +7,7 @@ use crate::sim::planted::{find, with};
 fn the_whole_server_keeps_its_promises() {
     let mut tally = Tally::default();
     (0..12).for_each(|seed| tally.merge(&run(seed).unwrap()));
-    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 30, "{tally:?}");
+    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 41, "{tally:?}");
 }
 
 /// Each bug is found by its checker, in a run that passes without it. The search begins at the first seed
@@ -27,21 +27,34 @@ fn each_rule_of_scripts_is_needed() {
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
         ("fork-keeps-an-aborted-script", "model", 0),
-        ("fork-outlives-its-log", "model", 3),
-        ("fork-repeats-a-script", "model", 0),
+        ("fork-outlives-its-log", "model", 2),
+        ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 12),
-        ("only-requests-count-as-uncommitted", "writes", 158),
+        ("effects-need-no-space", "space", 21),
+        ("only-requests-count-as-uncommitted", "writes", 234),
+    ]);
+}
+
+#[test]
+fn each_rule_of_failovers_is_needed() {
+    are_found(&[
+        ("forward-of-an-earlier-term-is-taken", "exactly once", 2),
+        ("waiting-write-outlives-its-term", "exactly once", 6),
+        ("write-is-sent-again-before-the-new-term", "exactly once", 0),
+        ("write-is-sent-again-without-a-marker", "exactly once", 5),
+        ("overtaken-write-is-taken", "exactly once", 48),
+        ("later-writes-do-not-wait", "order", 0),
+        ("covered-write-is-sent-again", "exactly once", 24),
     ]);
 }
 
 #[test]
 fn each_rule_of_users_and_subscribers_is_needed() {
     are_found(&[
-        ("subscriber-outlives-a-gap", "messages", 3),
+        ("subscriber-outlives-a-gap", "messages", 0),
         ("subscription-begins-at-own-commit", "messages", 1),
-        ("namesake-inherits-logins", "rights", 5),
-        ("owner-has-16-bits", "sessions", 0),
+        ("namesake-inherits-logins", "rights", 9),
+        ("owner-has-16-bits", "sessions", 1),
         ("own-refusal-leaves-a-gap", "writes", 0),
     ]);
 }
@@ -49,11 +62,11 @@ fn each_rule_of_users_and_subscribers_is_needed() {
 #[test]
 fn each_rule_of_pauses_and_second_lives_is_needed() {
     are_found(&[
-        ("latest-heartbeat-tells-the-time", "lifetimes", 2),
-        ("amendment-of-another-cluster-is-awaited", "liveness", 16),
-        ("idle-mark-lacks-the-commit", "backup", 0),
+        ("latest-heartbeat-tells-the-time", "lifetimes", 6),
+        ("amendment-of-another-cluster-is-awaited", "liveness", 1),
+        ("idle-mark-lacks-the-commit", "backup", 4),
         ("refused-witness-is-not-heard", "set back", 0),
         ("outgrown-promise-is-kept", "set back", 0),
-        ("sole-voter-stops-its-witnesses", "halted", 43),
+        ("sole-voter-stops-its-witnesses", "halted", 10),
     ]);
 }
