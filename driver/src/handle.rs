@@ -331,7 +331,7 @@ impl Inbox {
         let mut orders = self.orders();
         // After the loop has ended, the order is dropped, which fails its call.
         let Some(wakeup) = orders.wakeup.clone() else { return };
-        // Probes give up while the loop waits for a disk, and their questions must not pile up.
+        // Probes give up while the loop is busy, and their questions must not pile up.
         if matches!(order, Order::Status(_)) {
             orders
                 .waiting

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use lexopt::{Arg, Parser};
 use quorate::codec::resp::Value;
 use quorate::node::Addresses;
-use quorate::raft::NodeId;
+use quorate::raft::{NodeId, Priority};
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
@@ -25,6 +25,7 @@ usage: quorate member list                       [FLAGS]
        quorate member demote ID                  [FLAGS]
        quorate member remove ID                  [FLAGS]
        quorate member move ID=PEER/CLIENT        [FLAGS]
+       quorate member priority ID N              [FLAGS]
 
 Changes the members of a running cluster, one node at a time. To add a node, start it with
 'quorate serve --join', then run 'add' and 'promote'. 'add' waits until the node is connected. The node
@@ -33,6 +34,9 @@ command is done when a majority has stored the change.
 
 A removed node stops once it learns of its removal. One that was removed before it had received the log
 keeps waiting to be added: stop it yourself.
+
+'priority' says how much a node is wanted as the leader, from 0 to 255; the default is 1. Leadership
+moves to the highest voter that has stayed healthy for a while. One with 0 leads only while no other can.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (30000)
@@ -44,8 +48,8 @@ Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it 
 const TRANSFER_HELP: &str = "\
 usage: quorate transfer [ID] [FLAGS]
 
-Transfers leadership to node ID, or to the node with the most complete log. Writes wait for some
-milliseconds.
+Transfers leadership to node ID, or to the most suitable node. Writes wait for some milliseconds.
+It returns by itself to a voter of higher priority: see 'quorate member --help'.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (30000)
@@ -133,7 +137,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(30), 3_600_000);
     let (mut force, mut yes) = (false, false);
-    let mut words = Vec::new();
+    let mut words = Vec::<String>::new();
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
@@ -143,7 +147,11 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
             }
             Arg::Long("force") if verb == Verb::Member => force = true,
             Arg::Long("yes") if verb == Verb::Upgrade => yes = true,
-            Arg::Value(word) if words.len() < 2 => words.push(flags::text(verb.name(), word)?),
+            Arg::Value(word)
+                if words.len() < 2 + usize::from(words.first().is_some_and(|it| it == "priority")) =>
+            {
+                words.push(flags::text(verb.name(), word)?)
+            }
             other => return Err(refused(other.unexpected())),
         }
     }
@@ -186,6 +194,12 @@ fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
         (Verb::Member, [name @ ("add" | "move"), of]) => member(name, of),
         (Verb::Member, [name @ ("promote" | "demote" | "remove" | "add" | "move")]) => {
             Err(Usage(format!("member {name}: a node is missing; see 'quorate member --help'")))
+        }
+        (Verb::Member, ["priority", of, priority]) if priority.parse::<Priority>().is_ok() => {
+            Ok(vec!["MEMBER".into(), "priority".into(), id(of)?, (*priority).into()])
+        }
+        (Verb::Member, ["priority", ..]) => {
+            Err(Usage("member priority: give a node and a number from 0 to 255".into()))
         }
         (Verb::Member, [other, ..]) => {
             Err(Usage(format!("member: there is no '{other}'; see 'quorate member --help'")))
@@ -341,7 +355,9 @@ fn line(member: &Value) -> String {
     } else {
         super::printable(&format!("{peer}/{client}"))
     };
-    format!("{:>4}  {:<14}  disk {}  {at}", field("id"), field("role"), field("disk"))
+    let priority = field("priority").parse::<Priority>().ok();
+    let priority = priority.map_or_else(String::new, |priority| format!("  priority {priority}"));
+    format!("{:>4}  {:<14}  disk {}  {at}{priority}", field("id"), field("role"), field("disk"))
 }
 
 /// What MEMBER LIST says of a member under this name; empty when it says nothing.
@@ -377,6 +393,7 @@ mod tests {
         );
         assert_eq!(member("promote 4 --force"), "MEMBER promote 4 FORCE");
         assert_eq!(member("remove 1"), "MEMBER remove 1");
+        assert_eq!(member("priority 3 0"), "MEMBER priority 3 0");
         assert_eq!(told(Verb::Transfer, "").unwrap(), "TRANSFER");
         assert_eq!(told(Verb::Transfer, "2").unwrap(), "TRANSFER 2");
         assert_eq!(told(Verb::Upgrade, "--yes").unwrap(), "UPGRADE");
@@ -389,6 +406,7 @@ mod tests {
             (Verb::Member, "remove", "member remove: a node is missing"),
             (Verb::Member, "remove x", "'x' is not a node id"),
             (Verb::Member, "add 4", "has no '='"),
+            (Verb::Member, "priority 1 256", "a number from 0 to 255"),
             (Verb::Member, "dance", "there is no 'dance'"),
             (Verb::Upgrade, "", "to confirm, add --yes"),
             (Verb::Upgrade, "2 --yes", "upgrade: only flags are allowed"),

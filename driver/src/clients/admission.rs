@@ -142,6 +142,7 @@ impl Clients {
                 ended: false,
                 fresh: true,
                 closing: false,
+                is_held: false,
                 in_ready: true,
                 in_touched: true,
                 in_answered: false,

@@ -48,6 +48,8 @@ pub(super) struct Client {
     pub(super) fresh: bool,
     /// The connection closes once its output is written.
     pub(super) closing: bool,
+    /// Its input stays unparsed, and no more is read, until the node has room for long writes.
+    pub(super) is_held: bool,
     pub(super) in_ready: bool,
     pub(super) in_touched: bool,
     pub(super) in_answered: bool,
@@ -59,7 +61,12 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn wants_input(&self) -> bool {
-        !self.closing && !self.ended && self.connection.wants_input()
+        !self.closing && !self.ended && !self.is_held && self.connection.wants_input()
+    }
+
+    /// Whether it has recently sent more than a few short commands at once.
+    pub(super) fn has_long_input(&self) -> bool {
+        self.read_size.get() >= READ_SPACE
     }
 
     /// Adds the client to the lists for reading and writing, where it has work.

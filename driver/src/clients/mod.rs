@@ -61,6 +61,8 @@ pub(crate) struct Clients {
     ready: WorkList,
     /// Clients with input that their connections have not parsed.
     touched: WorkList,
+    /// Those of them that wait until the node is no longer congested, in order. `None` while it is not.
+    held: Option<Vec<u64>>,
     /// Clients that got replies in this turn.
     answered: WorkList,
     /// Clients with output to write.
@@ -111,6 +113,7 @@ impl Clients {
             warned_full_at: None,
             ready: WorkList::default(),
             touched: WorkList::default(),
+            held: None,
             answered: WorkList::default(),
             dirty: WorkList::default(),
             timers: BTreeSet::new(),
@@ -262,6 +265,17 @@ impl Clients {
         }
     }
 
+    /// Begins or ends the time in which clients with long input wait for their turn.
+    #[inline]
+    pub(crate) fn hold_long_input(&mut self, is_congested: bool) {
+        if is_congested {
+            self.held.get_or_insert_default();
+        } else if let Some(held) = self.held.take() {
+            let later = self.touched.take();
+            held.into_iter().chain(later).for_each(|key| self.touched.push(key));
+        }
+    }
+
     /// Lets the connections parse their input, and hands their requests to the node.
     pub(crate) fn step<S: StateMachine>(
         &mut self,
@@ -280,7 +294,12 @@ impl Clients {
                 continue;
             }
             let Some(client) = self.clients.get_mut(key) else { continue };
-            client.in_touched = false;
+            if let Some(held) = self.held.as_mut().filter(|_| client.has_long_input()) {
+                client.is_held = true;
+                held.push(key);
+                continue;
+            }
+            (client.in_touched, client.is_held) = (false, false);
             if mem::take(&mut client.fresh) {
                 client.connection.step(now, gateway::Event::Input, context, &mut self.actions);
             }

@@ -24,9 +24,6 @@
 //! 6. **Flush**: one vectored write for each link, and one write for each client with output. The
 //!    rest waits until the socket is writable. Many clients share one system call (`clients/ring`), for
 //!    their reads too.
-//! 7. **Sync**, on a follower with a fast disk: write and sync the log on this thread, and answer
-//!    the leader in the same turn. On a leader, or if syncs take more than two milliseconds on
-//!    average, the log thread does this, so that a stalled disk is noticed.
 //!
 //! So a single write takes three turns of its leader: one for the request, one for the follower's
 //! answer, and one for its own disk. Each turn has one poll, and one read and one write for each
@@ -37,7 +34,7 @@
 //! | thread | does | why |
 //! | --- | --- | --- |
 //! | main | the loop | |
-//! | [`log`](crate::disk::log_lane) | writes and syncs the log; all waiting batches share one sync | a stalled disk does not stall a leader |
+//! | [`log`](crate::disk::log_lane) | writes and syncs the log; all waiting batches share one sync | a stalled disk does not stall the loop |
 //! | [`jobs`](crate::disk::job_lane) | loads the newest snapshot at the start; then creates spare segments, and reads and writes chunks of snapshots | recovery does not wait for the snapshot, nor the log for other files |
 //! | [`snapshots`](crate::disk::job_lane) | recovery; loads snapshots, saves them at leisure, and frees large data | nothing waits for a snapshot |
 //! | `reclaim` | frees the space of removed files in small pieces | the log's syncs do not wait behind it |
@@ -45,7 +42,7 @@
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
 //! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
-//! | `http`, `notify` | probes, metrics, and reports to systemd | they answer while the loop waits for a disk |
+//! | `http`, `notify` | probes, metrics, and reports to systemd | they answer even if the loop does not |
 //! | `stderr` | writes the log for operators | a pipe that nobody reads stalls nothing |
 //!
 //! The threads return results through channels and wake the loop, which takes a system call only if it
@@ -57,7 +54,8 @@
 //! clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each, and the time for
 //! connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the output that
 //! waits for one client ([`gateway::Settings`](quorate::gateway::Settings)). The loop stops reading from a
-//! client that does not read its replies.
+//! client that does not read its replies, and from those with long input while the node is
+//! [congested](Node::is_congested).
 
 mod alarm;
 pub(crate) mod backups;
@@ -125,9 +123,6 @@ const STOP_TIMEOUT: Micros = 3_000_000;
 
 /// A longer sync of the log is logged as a warning, because it delays elections and clients. Microseconds.
 const SLOW_SYNC: Micros = 200_000;
-
-/// A follower hands larger writes to the log thread, however fast its disk is. Bytes.
-const SYNC_HERE_BYTES: usize = 1 << 20;
 
 /// From this size on, a write goes to the log thread before it is sent to peers, because sending takes longer
 /// than waking the thread. The other order costs single writes of 100 KiB a tenth of their rate.
@@ -221,7 +216,7 @@ where
             self.peers.flush(&mut self.events);
             self.write_log();
             self.clients.flush(self.now, &mut self.events);
-            self.sync_here();
+
             if let Some(fault) = self.fault.take() {
                 return Ok(End::Halted(fault));
             }
@@ -363,6 +358,7 @@ where
             }
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
             self.process.follow(&self.node);
+            self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
             // Before messages are delivered to a user who has just lost their channel.
             if self.process.access.generation() != self.users_seen && !self.node.audience().is_empty() {
@@ -433,28 +429,9 @@ where
         }
     }
 
-    /// Hands the log's writes to its thread. A follower keeps them if its disk is quick: see [`sync_here`](Self::sync_here).
+    /// Hands the log's writes to its thread. A sync on this one would be quicker, and stop all clients if it hung.
     fn write_log(&mut self) {
-        if self.node.leads() || !self.log.is_quick() || written_bytes(&self.batches) > SYNC_HERE_BYTES {
-            self.batches.drain(..).for_each(|batch| self.log.submit(batch));
-        }
-    }
-
-    /// Syncs a follower's log on this thread and answers the leader in the same turn, which saves two thread
-    /// wake-ups per write. If a follower's disk stalls here, its clients wait too, and later syncs go to the
-    /// log thread. A leader never does this: it would gain 5 to 9 % for one writer and lose 5 % for 64, and a
-    /// stalled disk would stop its heartbeats.
-    fn sync_here(&mut self) {
-        if self.batches.is_empty() || self.fault.is_some() {
-            return;
-        }
-        let done = self.log.perform_here(&mut self.batches);
-        self.events.extend(done.into_iter().map(|d| Event::DiskDone { batch: d.batch, result: d.result }));
-        self.now = self.clock.now();
-        self.step_node();
         self.batches.drain(..).for_each(|batch| self.log.submit(batch));
-        self.peers.flush(&mut self.events);
-        self.clients.flush(self.now, &mut self.events);
     }
 
     #[cold]

@@ -1,5 +1,5 @@
-//! `/livez`, `/readyz` and `/metrics`, on threads of their own: they answer even while the event loop waits
-//! for a disk. Nobody logs in, and no key or value is shown.
+//! `/livez`, `/readyz` and `/metrics`, on threads of their own: they answer even if the event loop does
+//! not. Nobody logs in, and no key or value is shown.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -151,7 +151,7 @@ fn respond(bytes: &[u8], probe: &Probe) -> Option<String> {
 
 fn page(path: &str, probe: &Probe) -> (&'static str, String) {
     let checks = match path {
-        "/livez" => vec![probe.liveness(probe.facts().as_ref())],
+        "/livez" => vec![Probe::liveness(probe.facts().as_ref())],
         "/readyz" => probe.readiness(probe.facts().as_ref()),
         "/metrics" => return ("200 OK", metrics::page(probe)),
         _ => return ("404 Not Found", "there are /livez, /readyz and /metrics\n".into()),

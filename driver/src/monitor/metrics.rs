@@ -47,6 +47,8 @@ const NODE: &[Row<Facts>] = &[
     ("quorate_connections_total", "Connections of clients.", |it| it.process.connections_received),
     ("quorate_requests_forwarded_total", "Requests sent on to the leader.", |it| it.node.counters.forwarded),
     ("quorate_requests_undetermined_total", "Requests with an unknown outcome.", |it| it.node.counters.undetermined),
+    ("quorate_writes_resent_total", "Writes that were sent again, because their leader was lost or busy.", |it| it.node.counters.resent),
+    ("quorate_process_stalls_total", "Times that the process stood still for an election timeout.", |it| it.node.counters.stalls),
     ("process_resident_memory_bytes", "Physical memory in use.", |it| it.process.memory),
     ("process_start_time_seconds", "When the node started.", |it| it.gauges.started / 1000),
 ];

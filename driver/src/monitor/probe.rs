@@ -62,13 +62,9 @@ impl Probe {
         self.handle.status().wait_at_most(ANSWER)
     }
 
-    /// Never depends on a leader or a disk, because a restart cures neither. A follower's loop syncs by itself.
-    pub(crate) fn liveness(&self, facts: Option<&Facts>) -> Check {
-        match (facts, self.syncs.pending()) {
-            (Some(_), _) => check(true, "loop answers"),
-            (None, Some(_)) => check(true, "loop waits for the disk"),
-            (None, None) => check(false, "loop does not answer"),
-        }
+    /// Never depends on a leader or a disk, because a restart cures neither.
+    pub(crate) fn liveness(facts: Option<&Facts>) -> Check {
+        check(facts.is_some(), if facts.is_some() { "loop answers" } else { "loop does not answer" })
     }
 
     pub(crate) fn readiness(&self, facts: Option<&Facts>) -> Vec<Check> {
@@ -83,10 +79,11 @@ impl Probe {
         let mut checks = vec![
             check(node.phase == Phase::Running, format!("phase {:?}", node.phase).to_lowercase()),
             check(members.members.contains_key(&node.id), format!("member {}", members.role(node.id))),
-            check(
-                leader.is_some(),
-                leader.map_or("leader none known".into(), |id| format!("leader node {id}")),
-            ),
+            match leader {
+                _ if process.stranded => check(false, "leader reached by other nodes only"),
+                Some(id) => check(true, format!("leader node {id}")),
+                None => check(false, "leader none known"),
+            },
             disk,
         ];
         let passes = || {

@@ -53,7 +53,7 @@ impl Notifier {
             if facts.as_ref().is_some_and(|facts| facts.node.phase == quorate::node::Phase::Recovering) {
                 self.send("EXTEND_TIMEOUT_USEC=30000000");
             }
-            if probe.liveness(facts.as_ref()).is_ok {
+            if Probe::liveness(facts.as_ref()).is_ok {
                 let failed = probe.readiness(facts.as_ref()).into_iter().find(|check| !check.is_ok);
                 self.send(&format!(
                     "WATCHDOG=1\nSTATUS={}",

@@ -223,17 +223,16 @@ fn a_paused_leader_is_replaced_and_follows_when_it_wakes() {
         others.iter().find(|id| cluster.info(**id).is_some_and(|info| info.leads())).copied()
     });
     client.write(&["SET", "k", "after"]).unwrap();
+    // A shorter pause may have fallen between two wake-ups.
+    thread::sleep(Duration::from_millis(300));
     // What waited for the paused leader must not be answered from its old state.
-    let address = cluster.address(paused).to_owned();
     let mut connection = cluster.connection(paused);
     let until = Instant::now() + PATIENCE;
     let asked = thread::spawn(move || connection.ask(&["GET", "k"], until));
     cluster.fleet.signal(paused, Signal::CONT);
-    let answer = asked.join().unwrap().unwrap();
-    assert!(
-        answer == Value::Bulk("after".into()) || answer.error_code().is_some(),
-        "{answer:?} of {address}"
-    );
+    assert_eq!(asked.join().unwrap().unwrap(), Value::Bulk("after".into()));
+    assert!(cluster.info(paused).unwrap().number("process_stalls") > Some(0));
+    cluster.wait_for("a word of the pause", || cluster.log(paused).contains("stood still").then_some(()));
     assert_ne!(cluster.leader(), 0);
     cluster.converged();
 }

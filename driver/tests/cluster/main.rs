@@ -8,6 +8,7 @@ mod clocks;
 mod commands;
 mod databases;
 mod dumps;
+mod failovers;
 mod faults;
 mod long_replies;
 mod membership;

@@ -47,15 +47,15 @@ def test_each_probe_in_each_phase(stalling, tmp_path):
     nodes.run("member", "add", f"4={nodes.address(4)}")
     nodes.ready(4)
 
-    # Quick syncs, after which a follower syncs within its event loop.
     client = nodes.connect(leader)
-    for _ in range(100):
-        client("INCR n")
     for i in 4, leader:
         (tmp_path / f"sync{i}").touch()
     client.socket.sendall(b"INCR n\r\n")
     for i in 4, leader:
         alive_but(i, "disk a sync takes")
+    # The clients of a node whose disk hangs are served through the leader.
+    stuck = nodes.connect(4)
+    assert [stuck(line) for line in ("PING", "SET k v", "GET k")] == ["+PONG", "+OK", b"v"]
     (tmp_path / "sync4").unlink()
     nodes.ready(4)
     nodes.processes[leader].terminate()

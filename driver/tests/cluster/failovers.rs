@@ -1,0 +1,74 @@
+//! What plain clients notice when the leader changes, and where it lives.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+
+use quorate::codec::resp::Value;
+
+use crate::support::{Cluster, ask, done};
+
+/// However busy the machine is, no request reaches its deadline.
+const PATIENT: &str = "--request-timeout-ms=60000";
+
+#[test]
+fn clients_of_a_follower_count_on_without_an_error_when_the_leader_is_killed() {
+    let mut cluster = Cluster::start(3, &[PATIENT]);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    cluster.wait_for("the newest version", || {
+        (ask(&mut cluster.connection(follower), &["HSET", "h", "f", "v"]) == Value::Integer(1)).then_some(())
+    });
+    let (stop, rounds) = (&AtomicBool::new(false), &AtomicU64::new(0));
+    thread::scope(|scope| {
+        for client in 0..8 {
+            let (mut connection, key) = (cluster.redis(follower), format!("counter-{client}"));
+            scope.spawn(move || {
+                let mut count = 0;
+                while !stop.load(Ordering::Relaxed) {
+                    let mut three = redis::pipe();
+                    three
+                        .incr(&key, 1)
+                        .cmd("EVAL")
+                        .arg("return redis.call('INCR', KEYS[1])")
+                        .arg(1)
+                        .arg(&key);
+                    if client % 2 == 0 {
+                        three.atomic();
+                    }
+                    assert_eq!(three.get(&key).query(&mut connection), Ok([count + 1, count + 2, count + 2]));
+                    count += 2;
+                    rounds.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        let has_counted = |least| move || (rounds.load(Ordering::Relaxed) > least).then_some(());
+        cluster.wait_for("some rounds", has_counted(100));
+        cluster.fleet.kill(leader);
+        cluster.leader();
+        stop.store(true, Ordering::Relaxed);
+    });
+}
+
+#[test]
+fn many_clients_that_write_long_values_at_once_wait_their_turn() {
+    // However busy the machine is: this is not about elections.
+    let cluster = Cluster::start(3, &[PATIENT, "--election-timeout-ms=2000"]);
+    let value = &vec![b'v'; 1 << 20];
+    thread::scope(|scope| {
+        for id in [cluster.leader(), cluster.follower()].repeat(100) {
+            let mut connection = cluster.redis(id);
+            scope.spawn(move || redis::cmd("SET").arg("long").arg(value).exec(&mut connection).unwrap());
+        }
+    });
+}
+
+#[test]
+fn the_leadership_moves_to_the_member_with_the_highest_priority() {
+    let cluster = Cluster::start(3, &[]);
+    let preferred = cluster.follower();
+    done(&cluster, &["member", "priority", &preferred.to_string(), "5"]);
+    cluster.wait_for("the preferred leader", || cluster.info(preferred)?.leads().then_some(()));
+    let list = String::from_utf8(cluster.run(&["member", "list"]).stdout).unwrap();
+    let marked: Vec<_> = list.lines().map(|line| line.ends_with("  priority 5")).collect();
+    assert_eq!(marked, cluster.ids().iter().map(|id| *id == preferred).collect::<Vec<_>>(), "{list}");
+    assert_eq!(cluster.run(&["member", "priority", "9", "5"]).status.code(), Some(3));
+}
