@@ -1,7 +1,8 @@
 //! The manual, one page a module. Read the pages of a part in this order:
 //!
-//! * **Using the store:** [Redis compatibility](redis_compatibility), [Collections](collections),
-//!   [Exactly once](exactly_once), [Scripts](scripts), [Messages](messages), [Time](time).
+//! * **Using the store:** [Connecting an application](applications), [Redis compatibility](redis_compatibility),
+//!   [Collections](collections), [Exactly once](exactly_once), [Scripts](scripts), [Messages](messages),
+//!   [Time](time).
 //! * **Running it:** [Operations](operations), [Settings](settings), [Security](security),
 //!   [Users and limits](users), [Backup](backup), [Upgrading](upgrading), [Faults of disks](storage_rows),
 //!   [Performance](performance), [Measuring](measuring).
@@ -28,6 +29,7 @@ macro_rules! page {
     };
 }
 
+page!(applications);
 page!(architecture);
 page!(backup);
 page!(collections);
