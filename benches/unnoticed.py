@@ -7,6 +7,7 @@
              node that the fault has not hit.
   etcd       The same faults, with Quorate's timeouts. Its clients put through the JSON gateway. Needs etcd.
   slow-link  Values of 3 MB and 8 MiB, at the leader and at a follower, while each node sends 10 Mbit/s. Needs tc.
+  one-link   The link between a follower and the leader drops all packets. The follower must fail PING and commands.
   crowd      300 clients of all nodes write 2 MiB each, at once, three times.
 
 Each node has a network namespace, as in failover.py.
@@ -254,9 +255,33 @@ def slow_link(cluster: Quorate) -> bool:
     return all([write_long(cluster, *case, 1) for case in cases])
 
 
+def one_link(cluster: Quorate) -> bool:
+    leader, term = cluster.settled()
+    follower = leader % 3 + 1
+    for node, other in (leader, follower), (follower, leader):
+        nowhere = f"ip neighbour replace {cluster.host(other)[0]} lladdr 02:00:00:00:00:01 dev eth0"
+        failover.run(*cluster.host(node)[1], *nowhere.split())
+
+    def until_refused(*words: str) -> float:
+        def is_refused() -> bool:
+            try:
+                command(cluster.client[follower], *words, host=cluster.host(follower)[0])
+            except RuntimeError as error:
+                return "CLUSTERDOWN" in str(error)
+            return False
+
+        began = time.monotonic()
+        wait(5, f"the refusal of {words[0]}", is_refused)
+        return 1000 * (time.monotonic() - began)
+
+    first, then = until_refused("PING"), until_refused("SET", "k", "v")
+    print(f"PING fails after {first:.0f} ms, and then SET within {then:.1f} ms", flush=True)
+    return int(cluster.info(leader)["term"]) == int(term)
+
+
 def main() -> int:
     parser = measure.arguments(__doc__, 100)
-    parser.add_argument("parts", nargs="+", choices=["faults", "etcd", "slow-link", "crowd"])
+    parser.add_argument("parts", nargs="+", choices=["faults", "etcd", "slow-link", "one-link", "crowd"])
     options = measure.parsed(parser)
     failover.enter_namespace()
     holds = True
@@ -266,6 +291,8 @@ def main() -> int:
         with (Etcd if part == "etcd" else Quorate)(3, *flags, binary=options.quorate) as cluster:
             if part == "slow-link":
                 holds &= slow_link(cluster)
+            elif part == "one-link":
+                holds &= one_link(cluster)
             elif part == "crowd":
                 holds &= write_long(cluster, "300 clients", [1, 2, 3] * 100, 2 << 20, 3)
             else:

@@ -123,7 +123,13 @@ fn logs_and_states_can_be_rebuilt_from_steps() {
 
 #[test]
 fn each_arrival_has_its_sending_and_each_kind_of_event_occurs() {
-    let sim = eventful(3, Some(usize::MAX));
+    let is_rich =
+        |sim: &Cluster<KvStore>| ["InstallSnapshot", "TruncateLog"].iter().all(|it| names(sim).contains(it));
+    let sim = (3..40)
+        .step_by(2)
+        .map(|seed| eventful(seed, Some(usize::MAX)))
+        .find(is_rich)
+        .expect("a seed has both");
     let mut sent = BTreeMap::new();
     let mut received: BTreeMap<MessageId, usize> = BTreeMap::new();
     for event in sim.trace.kept() {
