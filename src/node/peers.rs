@@ -29,12 +29,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A number that no other process of any node has. The seed differs at each start. If it does not, the boot
-    /// count does.
+    /// A number that no other process of any node has. The seed differs at each start. If it does not, the disk
+    /// or its boot count does.
     pub(super) fn name_process(&self) -> u64 {
-        let boots = self.identity.map_or(0, |identity| identity.boots);
-        let name = u128::from(self.config.raft.id.0) << 64 | u128::from(boots);
-        xxh3_64_with_seed(&name.to_le_bytes(), self.config.raft.seed)
+        let (disk, boots) = self.identity.map_or((0, 0), |identity| (identity.disk.0, identity.boots));
+        let name = [self.config.raft.id.0.into(), disk, boots.into()].map(u128::to_le_bytes);
+        xxh3_64_with_seed(name.as_flattened(), self.config.raft.seed)
     }
 
     /// Sends a message of the handshake, with the announcement of this build.

@@ -78,7 +78,7 @@ use alloc::vec::Vec;
 use bytes::BytesMut;
 
 use crate::raft::{
-    self, ConfigError, LogId, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Version,
+    self, ConfigError, LogId, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Term, Version,
 };
 use crate::time::{Micros, Millis, Now};
 use apply::{Machine, prolongs};
@@ -148,8 +148,8 @@ pub struct Replica<S: StateMachine> {
     /// Entries up to this index were committed before the start.
     recovered_commit: LogIndex,
     pending: Pending,
-    /// The oldest write that this node has forwarded and still waits for.
-    awaited: Option<Origin>,
+    /// The oldest write that this node has forwarded and still waits for, and the term that it was sent for.
+    awaited: Option<(Origin, Term)>,
     scripts: scripts::Scripts<S>,
     /// How often a snapshot has replaced the state.
     switches: u64,
@@ -330,9 +330,10 @@ impl<S: StateMachine> Replica<S> {
         self.replies_in_pieces = true;
     }
 
-    /// From now on an entry with the origin `oldest`, or a later one of its process, is answered under its tag.
+    /// From now on an entry of this term with the origin `oldest`, or a later one of its process, is answered under
+    /// its tag.
     #[inline]
-    pub(crate) fn await_forwarded(&mut self, oldest: Option<Origin>) {
+    pub(crate) fn await_forwarded(&mut self, oldest: Option<(Origin, Term)>) {
         self.awaited = oldest;
     }
 

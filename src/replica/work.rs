@@ -122,7 +122,9 @@ impl<S: StateMachine> Replica<S> {
     /// Answers the requests that waited at the position of an applied entry, or the write that this node has
     /// forwarded for it. The entry's reply, if it wrote one, begins at `start`.
     fn resolve(&mut self, entry: &Entry, start: usize, effect: Effect, out: &mut Actions<S>) {
-        let mut own = self.awaited.filter(|_| entry.kind == EntryKind::Command).and_then(|oldest| {
+        let awaited =
+            self.awaited.filter(|(_, term)| entry.id.term == *term && entry.kind == EntryKind::Command);
+        let mut own = awaited.and_then(|(oldest, _)| {
             let origin = origin_of(&entry.data)?;
             (origin.process == oldest.process && origin.tag >= oldest.tag).then_some(origin.tag)
         });

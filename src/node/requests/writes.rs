@@ -230,11 +230,11 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The origin of the oldest write that this node looks for in the log.
+    /// The origin of the oldest write that this node looks for in the log, and its term.
     #[inline]
-    pub(in crate::node) fn awaited_origin(&self) -> Option<Origin> {
-        self.requests.writes.traced()?;
-        Some(Origin { process: self.process_number, tag: self.requests.writes.open.first()?.0 })
+    pub(in crate::node) fn awaited_origin(&self) -> Option<(Origin, Term)> {
+        let term = self.requests.writes.traced()?.term;
+        Some((Origin { process: self.process_number, tag: self.requests.writes.open.first()?.0 }, term))
     }
 
     /// Called after a step of the replica in which it has looked for writes. `switches` is the number of its

@@ -95,6 +95,20 @@ fn a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken() {
     assert_eq!(world.query(leader, b"all"), reply("later,"));
 }
 
+/// Counterexample: a node came back with an empty disk and the same seed. It took the entries of its former life for
+/// those of its new writes, and gave their replies to other clients.
+#[test]
+fn a_node_with_a_new_disk_is_another_origin_whatever_its_seed() {
+    let origins = [7, 8].map(|disk| {
+        let mut world = World::new(1);
+        world.machine(1).config.fresh_disk = DiskId(disk);
+        world.start(1);
+        world.settle();
+        world.node(1).process_number
+    });
+    assert_ne!(origins[0], origins[1]);
+}
+
 #[test]
 fn a_write_that_a_snapshot_skips_is_undetermined() {
     let mut world = World::new(3);
