@@ -13,6 +13,9 @@ use crate::support::{Cluster, PATIENCE};
 const IN_A_SCRIPT: [&str; 2] =
     ["ERR Unknown Redis command called from script", "ERR DB index is out of range"];
 
+/// A leader of the first release has no scripts at all.
+const NO_SCRIPTS: &str = "ERR no command of this version has the opcode 0x44";
+
 /// `quorate upgrade` sends UPGRADE.
 fn names_the_cure(error: &str) -> bool {
     error.contains("quorate upgrade") || error.contains("send UPGRADE")
@@ -72,8 +75,8 @@ impl Newer<'_> {
         for line in Self::lines() {
             self.on_each_route(id, line, "PING", |what, replies| {
                 let said = format!("{replies:?}");
-                let is_as_released =
-                    what.contains("script") && IN_A_SCRIPT.iter().any(|text| said.contains(text));
+                let is_as_released = what.contains("script")
+                    && IN_A_SCRIPT.iter().chain([&NO_SCRIPTS]).any(|text| said.contains(text));
                 assert!(names_the_cure(&said) || is_as_released, "{what}: {said}");
             });
         }

@@ -232,6 +232,7 @@ impl Write for Trim {
                 let kept = ranks(start, stop, list.len());
                 list.remove(kept.end..list.len());
                 list.remove(0..kept.start);
+                list.touch();
                 list.notify("ltrim");
             }
             reply::ok(out);

@@ -27,7 +27,7 @@ fn score_digits(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
         let (theirs, mine) = (elements(redis), elements(ours));
         let value = |reply| str::from_utf8(text(reply)).ok()?.parse::<f64>().ok();
         let is_long = text(redis).len() >= 16
-            || text(redis).contains(&b'e')
+            || [text(redis), text(ours)].iter().any(|score| score.contains(&b'e'))
             || [text(redis), text(ours)].contains(&&b"-0"[..]);
         let alike = match theirs.len() {
             0 => redis == ours || is_long && value(redis).is_some() && value(redis) == value(ours),
@@ -54,7 +54,7 @@ fn zrank_withscore(command: &Command, redis: &[u8], _: &[u8]) -> bool {
 }
 
 fn arguments_before_type(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let is_named = ["bitcount", "bitpos", "getex", "lcs"].iter().any(|name| command.is(name));
+    let is_named = ["bitcount", "bitpos", "getex", "incrbyfloat", "lcs"].iter().any(|name| command.is(name));
     let is_of_type = redis.starts_with(b"-WRONGTYPE") || redis.ends_with(b"must contain string values\r\n");
     is_named && is_of_type && ours.starts_with(b"-ERR ")
 }

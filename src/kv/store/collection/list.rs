@@ -52,6 +52,11 @@ impl ListMut<'_, '_> {
         self.0.events.push(event);
     }
 
+    /// Makes it a change for WATCH, as Redis does with an LTRIM that removes nothing.
+    pub(crate) fn touch(&mut self) {
+        self.0.is_changed = true;
+    }
+
     /// Inserts an element before the one at `index`, or at the end.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
         self.0.patch(Part::Elements, Some(Element::named(element)), |all| {
