@@ -27,6 +27,7 @@ mod catalog;
 mod config;
 mod envelope;
 mod event;
+mod fork;
 mod owner;
 mod pending;
 mod policy;

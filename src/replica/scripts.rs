@@ -19,26 +19,13 @@ use core::{fmt, mem};
 
 use bytes::Bytes;
 
-use super::apply::{Machine, Numbered};
+use super::apply::Numbered;
+use super::fork::Ahead;
 use super::pending::Waiter;
-use super::{
-    Action, Actions, Context, ENTRY_OVERHEAD, Garbage, Outcome, Phase, Refused, Replica, Request,
-    StateMachine,
-};
+use super::{Actions, Context, ENTRY_OVERHEAD, Outcome, Phase, Refused, Replica, Request, StateMachine};
 use crate::pubsub::{Audience, Message};
 use crate::raft::{self, LogId, LogIndex, Stamp};
 use crate::time::{Micros, Now};
-
-/// A fork is replaced when the state is this many entries past its origin. The two share less with
-/// each write.
-const MAX_AGE: u64 = 2048;
-
-/// A fork with more work than this is dropped by the embedder, where that delays nothing. Roughly
-/// nanoseconds.
-const MAX_INLINE_DROP: u64 = 1_000_000;
-
-/// The work of copying the shared memory that one entry changes.
-const COPY_WORK: u64 = 2_000;
 
 /// Runs the [scripts](StateMachine::is_script) of a state machine. It need not be deterministic.
 pub trait Runner<S>: Send {
@@ -79,14 +66,6 @@ pub(crate) struct LogSpace {
     pub(crate) grows: bool,
 }
 
-/// The state as of the end of the leader's log.
-struct Ahead<S> {
-    machine: Machine<S>,
-    /// The index at which it was forked, and the work on it since.
-    origin: LogIndex,
-    work: u64,
-}
-
 pub(super) struct Scripts<S> {
     runner: Option<Box<dyn Runner<S>>>,
     audience: Audience,
@@ -97,11 +76,11 @@ pub(super) struct Scripts<S> {
     space: LogSpace,
     /// Whether the first of the queue waits until the log's space has grown.
     awaits_space: bool,
-    ahead: Option<Box<Ahead<S>>>,
+    pub(super) ahead: Option<Box<Ahead<S>>>,
     /// All writes pass the queue until this index is applied.
     queues_until: LogIndex,
     /// Replies of the fork, which are discarded.
-    unread: Vec<u8>,
+    pub(super) unread: Vec<u8>,
 }
 
 impl<S> Default for Scripts<S> {
@@ -181,7 +160,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether the queue stands still: a new leader has yet to apply what earlier ones have left, or the
     /// log's next segment is being created. Only a leader holds it, so no request outlives its term here.
-    fn is_queue_held(&self) -> bool {
+    pub(super) fn is_queue_held(&self) -> bool {
         planted!("waiting-write-outlives-its-term" => if self.raft.next_entry().is_none() { return true });
         let waits = |next: LogId| next.term != self.machine.applied.term || self.scripts.awaits_space;
         self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
@@ -238,14 +217,14 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether the log can take the entry of `request` besides those of this step. A core that does not
     /// lead appends nothing.
-    fn has_space_for(&self, request: &Request) -> bool {
+    pub(super) fn has_space_for(&self, request: &Request) -> bool {
         let bytes = self.raft.staged_bytes() + command_of(request).len() + ENTRY_OVERHEAD;
         bytes as u64 <= self.scripts.space.bytes
             || self.raft.next_entry().is_none()
             || planted!("effects-need-no-space")
     }
 
-    fn feed_core(&mut self, now: Now, core: &mut raft::Actions) {
+    pub(super) fn feed_core(&mut self, now: Now, core: &mut raft::Actions) {
         self.raft.feed(now, &mut self.inbox, core);
         self.inbox.clear();
     }
@@ -324,32 +303,6 @@ impl<S: StateMachine> Replica<S> {
         Ok(true)
     }
 
-    /// Brings the fork to the entry before `next`. Returns whether this step had the time.
-    fn follow_log(&mut self, next: LogId, out: &mut Actions<S>) -> Result<bool, Refused> {
-        let ahead = match &mut self.scripts.ahead {
-            Some(ahead) => ahead,
-            none => {
-                let machine = self.machine.fork().ok_or(Refused::NotRaised)?;
-                none.insert(Box::new(Ahead { origin: machine.applied.index, machine, work: 0 }))
-            }
-        };
-        for entry in self.raft.entries(ahead.machine.applied.index + 1, next.index - 1) {
-            if self.done.scripting >= self.config.step_work {
-                return Ok(false);
-            }
-            let work = ahead.machine.work(entry).saturating_add(COPY_WORK);
-            (ahead.work, self.done.scripting) =
-                (ahead.work.saturating_add(work), self.done.scripting.saturating_add(work));
-            // The real state meets the same fault, and halts.
-            ahead.machine.apply(entry, &mut self.scripts.unread).map_err(|_| Refused::Busy)?;
-            self.scripts.unread.clear();
-        }
-        if let Some(leftovers) = ahead.machine.state.take_garbage() {
-            out.push(Action::Discard(Garbage::Leftovers(leftovers)));
-        }
-        Ok(true)
-    }
-
     /// Runs a script as the entry `id` of the fork. `None` if the cluster's version has no scripts.
     fn run_ahead(&mut self, id: LogId, stamp: Stamp, once: Option<Numbered>, script: &Bytes) -> Option<Ran> {
         let Scripts { runner, ahead, audience, unread, .. } = &mut self.scripts;
@@ -363,28 +316,6 @@ impl<S: StateMachine> Replica<S> {
         unread.clear();
         ahead.work = ahead.work.saturating_add(ran.work);
         Some(ran)
-    }
-
-    /// Drops a fork that the log does not continue, or that is old. Called after each step.
-    #[inline]
-    pub(super) fn tend_fork(&mut self, out: &mut Actions<S>) {
-        let Some(ahead) = &self.scripts.ahead else { return };
-        let (end, applied) = (ahead.machine.applied, self.machine.applied.index);
-        let mut is_continued =
-            applied < end.index && self.raft.next_entry().is_some_and(|(next, _)| next.term == end.term);
-        planted!("fork-outlives-its-log" => is_continued = true);
-        if !is_continued || applied >= ahead.origin + MAX_AGE {
-            self.drop_fork(out);
-        }
-    }
-
-    fn drop_fork(&mut self, out: &mut Actions<S>) {
-        let Some(mut ahead) = self.scripts.ahead.take() else { return };
-        self.scripts.unread.shrink_to(64 << 10);
-        let leftovers = ahead.machine.state.take_garbage();
-        if ahead.work > MAX_INLINE_DROP || leftovers.is_some() {
-            out.push(Action::Discard(Garbage::Leftovers(Box::new((ahead, leftovers)))));
-        }
     }
 
     /// Answers a script that only reads. Returns `None` without a runner.
