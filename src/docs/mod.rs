@@ -2,7 +2,7 @@
 //!
 //! * **Using the store:** [Connecting an application](applications), [Redis compatibility](redis_compatibility),
 //!   [Collections](collections), [Exactly once](exactly_once), [Scripts](scripts), [Messages](messages),
-//!   [Time](time).
+//!   [Job queues](queues), [Time](time).
 //! * **Running it:** [Operations](operations), [Settings](settings), [Security](security),
 //!   [Users and limits](users), [Backup](backup), [Upgrading](upgrading), [Faults of disks](storage_rows),
 //!   [Performance](performance), [Measuring](measuring).
@@ -45,6 +45,7 @@ page!(
     "performance/growth-connections.svg",
     "performance/growth-keys.svg"
 );
+page!(queues);
 page!(raft);
 page!(redis_compatibility);
 page!(scripts);
