@@ -75,6 +75,16 @@ impl<K, V> CowMap<K, V> {
         }
     }
 
+    pub(crate) fn last(&self) -> Option<&(K, V)> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf(entries) => return entries.last(),
+                Node::Inner(children) => node = &children.last()?.1,
+            }
+        }
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &(K, V)> {
         let mut ahead = if self.is_empty() { Vec::new() } else { alloc::vec![&*self.root] };
         let next_leaf = move || loop {

@@ -4,7 +4,7 @@
 //! effects = 0x42 · effect* · reply                 each with its length
 //! effect  = an encoded write, with its prefix if it has one
 //!         | 0x70 · scope u8 · channel · payload    PUBLISH
-//!         | 0x71 · stays u8 · text                 the text of a script
+//!         | 0x71 · shelf u8 · text                 the text of a script
 //!         | 0x72                                   SCRIPT FLUSH
 //!         | 0x73                                   remove keys for maxmemory
 //! ```
@@ -15,7 +15,7 @@ use core::mem;
 use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Malformed, Packer, Unpacker, fields};
-use super::store::{KvStore, Sources};
+use super::store::{KvStore, Shelf, Sources};
 use super::table;
 use crate::command::Call;
 use crate::pubsub::Scope;
@@ -50,7 +50,9 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
                 store.events.publish(*scope, channel, from.rest());
             }
         }
-        [REMEMBER, stays, text @ ..] => store.sources.remember(text, *stays != 0),
+        [REMEMBER, 0, text @ ..] => store.sources.remember(text, Shelf::Sent),
+        [REMEMBER, 2, text @ ..] if store.level >= 1 => store.sources.remember(text, Shelf::Used),
+        [REMEMBER, _, text @ ..] => store.sources.remember(text, Shelf::Pinned),
         [FORGET] => store.sources = Sources::default(),
         [MAKE_ROOM] => _ = store.make_room(),
         write => {
@@ -166,8 +168,8 @@ impl<'a> Draft<'a> {
         &self.store.sources
     }
 
-    pub(crate) fn remember(&mut self, text: &[u8], stays: bool) {
-        self.record([&[REMEMBER, stays.into()], text].concat().into(), &mut Vec::new());
+    pub(crate) fn remember(&mut self, text: &[u8], shelf: Shelf) {
+        self.record([&[REMEMBER, shelf as u8], text].concat().into(), &mut Vec::new());
     }
 
     pub(crate) fn forget_sources(&mut self) {

@@ -93,7 +93,7 @@ pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;
 pub use selection::parse_in;
-pub(crate) use store::{Classes, Sha, sha_of};
+pub(crate) use store::{Classes, Sha, Shelf, sha_of};
 pub use store::{Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredElement, StoredKey};
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::limit_reply;

@@ -10,7 +10,7 @@ use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, flags, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
-use crate::kv::{Draft, OOM, Prefix, Sha, sha_of};
+use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, sha_of};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
@@ -82,10 +82,13 @@ impl Eval<'_> {
     ) -> Result<(), Failure> {
         let sha = if self.by_sha { unhex(self.script).ok_or(NO_SCRIPT)? } else { sha_of(self.script) };
         let known = calls.draft.sources().get(&sha).cloned();
-        match known {
+        match &known {
             None if self.by_sha => return Err(NO_SCRIPT.into()),
             None if !compiles(interpreter, &sha, self.script, out)? => return Ok(()),
-            None if !self.only_reads => calls.draft.remember(self.script, false),
+            None if !self.only_reads => calls.draft.remember(self.script, Shelf::Sent),
+            Some(text) if !self.only_reads && is_fading(&calls.draft, &sha) => {
+                calls.draft.remember(text, Shelf::Used);
+            }
             None | Some(_) => {}
         }
         let (flags, body) = flags::split(known.as_ref().unwrap_or(self.script))?;
@@ -102,6 +105,11 @@ impl Eval<'_> {
             .run(Script { sha: &sha, body }, self.keys, self.arguments, calls, out)
             .map_err(Failure::Aborted)
     }
+}
+
+/// Whether a use of a text has to save it from eviction. Most uses need not, and write nothing about it.
+fn is_fading(draft: &Draft<'_>, sha: &Sha) -> bool {
+    draft.level() >= 1 && matches!(draft.sources().place(sha), Some((_, true)))
 }
 
 fn compiles(
@@ -127,24 +135,32 @@ fn script(
     match (&subcommand.to_ascii_lowercase()[..], rest) {
         (b"load", [text]) => {
             let sha = sha_of(text);
-            if !draft.sources().stays(&sha) {
+            let is_safe = match draft.sources().place(&sha) {
+                Some((Shelf::Pinned, _)) => true,
+                Some((Shelf::Used, false)) => !draft.sources().has_room_to_pin(text),
+                Some((Shelf::Sent, _) | (Shelf::Used, true)) | None => false,
+            };
+            if !is_safe {
                 if !compiles(interpreter, &sha, text, out)? {
                     return Ok(());
                 }
-                if !draft.sources().has_room_to_stay(text) {
-                    return Err(
-                        "ERR loaded scripts may take 16 MiB together: send SCRIPT FLUSH, or use EVAL".into(),
-                    );
-                }
-                draft.remember(text, true);
+                let shelf = match (draft.sources().has_room_to_pin(text), draft.level()) {
+                    (true, _) => Shelf::Pinned,
+                    (false, 0) => Shelf::Sent,
+                    (false, _) => Shelf::Used,
+                };
+                draft.remember(text, shelf);
             }
             write::bulk(out, hex(&sha).as_bytes());
         }
         (b"exists", [_, ..]) => {
             write::array(out, rest.len());
-            rest.iter().for_each(|name| {
-                write::integer(out, unhex(name).is_some_and(|sha| draft.sources().get(&sha).is_some()).into())
-            });
+            for name in rest {
+                // Clients ask before a pipeline or a transaction, where NOSCRIPT would come too late. So they
+                // load a fading text again.
+                let place = unhex(name).and_then(|sha| draft.sources().place(&sha));
+                write::integer(out, place.is_some_and(|place| place != (Shelf::Used, true)).into());
+            }
         }
         (b"flush", [] | [_]) if rest.iter().all(is_mode) => {
             draft.forget_sources();

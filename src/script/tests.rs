@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use super::*;
 use crate::command::{Call, CommandInfo};
 use crate::kv::Prefix;
-use crate::replica::StateMachine;
+use crate::replica::{Restorer, StateMachine, View};
 
 struct CallsItsArguments;
 
@@ -111,4 +111,70 @@ fn below_level_1_a_script_has_database_0_only() {
     assert!(run(store, script(1, "SET a 1")).starts_with("-ERR malformed"));
     assert_eq!(run(store, script(0, "SELECT 0 / SET a 1 / COPY a b DB 0")), ":1|");
     assert_eq!(run(store, script(0, "FLUSHDB / DBSIZE")), ":0|");
+}
+
+fn ask(store: &mut KvStore, line: &str) -> String {
+    run(store, scripted::pack(&words(line), true, &mut BytesMut::new()))
+}
+
+/// Sixteen of these fill a shelf.
+fn large(number: usize) -> String {
+    alloc::format!("{number:04}{}", "x".repeat(MAX_TEXT - 132))
+}
+
+fn load(store: &mut KvStore, text: &str) {
+    assert!(ask(store, &alloc::format!("SCRIPT LOAD {text}")).starts_with("$40|"));
+}
+
+fn by_sha(store: &mut KvStore, text: &str) -> String {
+    ask(store, &alloc::format!("EVALSHA {} 0 PING", sha1hex(text.as_bytes())))
+}
+
+#[test]
+fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
+    let store = &mut store_at(1);
+    let first = large(0);
+    (0..16).for_each(|number| load(store, &large(number)));
+    ["used", "idle"].into_iter().for_each(|text| load(store, text));
+    let exists = alloc::format!("SCRIPT EXISTS {} {}", sha1hex(b"used"), sha1hex(b"idle"));
+    for number in 16..33 {
+        load(store, &large(number));
+        assert_eq!(by_sha(store, "used"), "+PONG|");
+        assert_eq!(ask(store, &exists), if number < 23 { "*2|:1|:1|" } else { "*2|:1|:0|" });
+    }
+    assert!(by_sha(store, "idle").starts_with("-NOSCRIPT") && by_sha(store, &first) == "+PONG|");
+
+    // A node that starts from a snapshot evicts the same texts.
+    (33..49).for_each(|number| _ = ask(store, &alloc::format!("EVAL {} 0 PING", large(number))));
+    let (mut view, mut restorer, mut piece) = (store.view(), KvStore::restorer(), Vec::new());
+    while view.read(1 << 20, &mut piece) {
+        restorer.push(&core::mem::take(&mut piece)).unwrap();
+    }
+    let restored = &mut restorer.finish().unwrap();
+    [&mut *store, restored].into_iter().for_each(|store| load(store, &large(49)));
+    assert_eq!(store.digest(), restored.digest());
+}
+
+#[test]
+fn from_level_1_on_a_text_of_eval_stays_while_it_is_used() {
+    let survives = |level| {
+        let store = &mut store_at(level);
+        ask(store, "EVAL used 0 PING");
+        (0..600).all(|n| {
+            ask(store, &alloc::format!("EVAL {n} 0 PING"));
+            by_sha(store, "used") == "+PONG|"
+        })
+    };
+    assert_eq!([0, 1].map(survives), [false, true]);
+}
+
+#[test]
+fn below_level_1_a_text_that_cannot_be_pinned_is_kept_like_one_of_eval() {
+    let (loaded, sent) = (&mut store_at(0), &mut store_at(0));
+    for store in [&mut *loaded, sent] {
+        (0..16).for_each(|number| load(store, &large(number)));
+    }
+    load(loaded, "late");
+    ask(sent, "EVAL late 0 PING");
+    assert_eq!((by_sha(loaded, "late"), loaded.digest()), ("+PONG|".into(), sent.digest()));
 }

@@ -26,7 +26,7 @@ pub(super) const SCRIPT: CommandInfo = describe("script", -2, &[], "", "The text
             .packed_by(writes),
         row("script|kill", 2, &["noscript", "allow_busy"], "", "Answers NOTBUSY: the server aborts long scripts.")
             .packed_by(reads),
-        row("script|load", 3, &["noscript", "stale"], "script", "Keep a script until FLUSH, and return its SHA-1.")
+        row("script|load", 3, &["noscript", "stale"], "script", "Keep a script, and return its SHA-1.")
             .packed_by(writes),
         help("script|help").also_in(Categories::SCRIPTING),
     ]);

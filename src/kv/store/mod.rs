@@ -37,7 +37,7 @@ use events::Events;
 pub(super) use hasher::{KeyHasher, Placed};
 pub(super) use removal::Garbage;
 pub use snapshot::{Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredElement, StoredKey};
-pub(crate) use sources::{Sha, Sources, sha_of};
+pub(crate) use sources::{Sha, Shelf, Sources, sha_of};
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
 

@@ -1,8 +1,11 @@
 //! The texts of scripts, by their SHA-1. They are part of the state: a client that has sent EVAL once sends
 //! EVALSHA for as long as its socket lives, and a socket to a follower outlives the leader.
 //!
+//! A text lies on one of three [shelves](Shelf), and is evicted only by newer texts of the same one. So a program
+//! that makes up ever new texts takes nothing from one that has loaded its scripts before, or keeps using them.
+//!
 //! ```text
-//! snapshot = (turn u64 · length u32 · text)*        (little-endian; turn 0 for SCRIPT LOAD)
+//! snapshot = (turn u64 · length u32 · text)*        (little-endian; the turn also names the shelf)
 //! ```
 
 use alloc::vec::Vec;
@@ -17,25 +20,53 @@ use crate::cow_map::CowMap;
 pub(crate) type Sha = [u8; 20];
 
 /// The most texts of EVAL; the oldest are evicted. Frozen with cluster version 5, like the next two.
-const MAX_EVICTABLE: usize = 500;
+const MAX_SENT: usize = 500;
 
-/// The most bytes of the texts of EVAL, and again of those of SCRIPT LOAD.
+/// The most bytes of each shelf.
 pub(super) const MAX_BYTES: usize = 16 << 20;
 
 /// What a text counts besides its length.
 const PER_TEXT: usize = 128;
 
+pub(super) const SHELVES: usize = 3;
+
+/// Turns from here on are those of [`Shelf::Used`]. They count bytes, and the lower ones count texts.
+const FIRST_USED: u64 = 1 << 63;
+
 pub(crate) fn sha_of(text: &[u8]) -> Sha {
     Sha1::digest(text).into()
 }
 
+/// How long a text is kept. The number stands in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shelf {
+    /// Among the newest texts of EVAL.
+    Sent = 0,
+    /// Until SCRIPT FLUSH: the first texts of SCRIPT LOAD.
+    Pinned = 1,
+    /// While it is in use: the later texts of SCRIPT LOAD, and those of EVAL that have proved useful. From
+    /// level 1 on.
+    Used = 2,
+}
+
+impl Shelf {
+    fn of(turn: u64) -> Self {
+        match turn {
+            0 => Self::Pinned,
+            1..FIRST_USED => Self::Sent,
+            FIRST_USED.. => Self::Used,
+        }
+    }
+}
+
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sources {
-    /// Each text with its turn in `evictable`, or 0 if SCRIPT LOAD pinned it.
+    /// Each text with its turn.
     texts: CowMap<Sha, (u64, Bytes)>,
-    evictable: CowMap<u64, Sha>,
-    /// The counted size of the evictable texts, and of the pinned ones.
-    bytes: [usize; 2],
+    /// The texts of each shelf by their turns, but for the pinned ones.
+    turns: [CowMap<u64, Sha>; SHELVES],
+    /// The counted size of each shelf.
+    bytes: [usize; SHELVES],
     pub(in crate::kv) digest: u128,
 }
 
@@ -44,48 +75,58 @@ impl Sources {
         self.texts.get(sha).map(|(_, text)| text)
     }
 
-    pub(crate) fn stays(&self, sha: &Sha) -> bool {
-        self.texts.get(sha).is_some_and(|(turn, _)| *turn == 0)
+    /// The shelf of a text, and whether it is halfway to its eviction.
+    pub(crate) fn place(&self, sha: &Sha) -> Option<(Shelf, bool)> {
+        let turn = self.texts.get(sha)?.0;
+        let shelf = Shelf::of(turn);
+        let age = self.last_turn(shelf).map_or(0, |last| last.saturating_sub(turn));
+        Some((shelf, age >= if shelf == Shelf::Used { MAX_BYTES } else { MAX_SENT } as u64 / 2))
     }
 
-    pub(crate) fn has_room_to_stay(&self, text: &[u8]) -> bool {
-        self.bytes[1] + text.len() + PER_TEXT <= MAX_BYTES
+    fn last_turn(&self, shelf: Shelf) -> Option<u64> {
+        self.turns[shelf as usize].last().map(|(turn, _)| *turn)
     }
 
-    pub(in crate::kv) fn remember(&mut self, text: &[u8], stays: bool) {
-        if stays && !self.has_room_to_stay(text) {
-            return;
-        }
-        self.insert(
-            if stays {
-                0
-            } else {
-                self.evictable.iter().last().map_or(1, |(turn, _)| turn.saturating_add(1))
-            },
-            text,
-        );
-        while (self.evictable.len() > MAX_EVICTABLE || self.bytes[0] > MAX_BYTES)
-            && let Some(&(_, oldest)) = self.evictable.first()
+    pub(crate) fn has_room_to_pin(&self, text: &[u8]) -> bool {
+        self.bytes[Shelf::Pinned as usize] + text.len() + PER_TEXT <= MAX_BYTES
+    }
+
+    pub(in crate::kv) fn remember(&mut self, text: &[u8], shelf: Shelf) {
+        let last = self.last_turn(shelf);
+        let (turn, most) = match shelf {
+            Shelf::Pinned if !self.has_room_to_pin(text) => return,
+            Shelf::Pinned => (0, usize::MAX),
+            Shelf::Sent => (last.unwrap_or(0) + 1, MAX_SENT),
+            Shelf::Used => {
+                (last.unwrap_or(FIRST_USED).saturating_add((text.len() + PER_TEXT) as u64), usize::MAX)
+            }
+        };
+        self.insert(turn, text);
+        while let turns = &self.turns[shelf as usize]
+            && (turns.len() > most || self.bytes[shelf as usize] > MAX_BYTES)
+            && let Some(&(turn, oldest)) = turns.first()
         {
+            self.turns[shelf as usize].remove(&turn);
             self.remove(&oldest);
         }
     }
 
     fn insert(&mut self, turn: u64, text: &[u8]) {
-        let sha = sha_of(text);
+        let (sha, shelf) = (sha_of(text), Shelf::of(turn));
         self.remove(&sha);
-        if turn > 0 {
-            self.evictable.insert(turn, sha);
+        if shelf != Shelf::Pinned {
+            self.turns[shelf as usize].insert(turn, sha);
         }
-        self.bytes[usize::from(turn == 0)] += text.len() + PER_TEXT;
+        self.bytes[shelf as usize] += text.len() + PER_TEXT;
         self.digest = self.digest.wrapping_add(checksum::wide(&sha, turn));
         self.texts.insert(sha, (turn, Bytes::copy_from_slice(text)));
     }
 
     fn remove(&mut self, sha: &Sha) {
         let Some((turn, text)) = self.texts.remove(sha) else { return };
-        self.evictable.remove(&turn);
-        self.bytes[usize::from(turn == 0)] -= text.len() + PER_TEXT;
+        let shelf = Shelf::of(turn) as usize;
+        self.turns[shelf].remove(&turn);
+        self.bytes[shelf] -= text.len() + PER_TEXT;
         self.digest = self.digest.wrapping_sub(checksum::wide(sha, turn));
     }
 

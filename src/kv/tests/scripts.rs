@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::kv::store::DbIndex;
-use crate::kv::{Call, Draft, Effects, KvStore, parse, sha_of, transaction};
+use crate::kv::{Call, Draft, Effects, KvStore, Shelf, parse, sha_of, transaction};
 use crate::replica::{Context, MemoryLimit, Restorer, StateMachine, View};
 use crate::rng::Rng;
 
@@ -99,10 +99,11 @@ fn only_an_empty_store_takes_the_order_by_slot_and_the_secret() {
 #[test]
 fn the_oldest_texts_of_eval_go_and_loaded_ones_stay() {
     let mut store = filled(5, 1);
-    (0..400).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), n == 1));
+    let shelf = |n| if n == 1 { Shelf::Pinned } else { Shelf::Sent };
+    (0..400).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), shelf(n)));
     let mut other = restored(&store);
     for store in [&mut store, &mut other] {
-        (400..600).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), false));
+        (400..600).for_each(|n| store.sources.remember(format!("{n}").as_bytes(), Shelf::Sent));
         assert!(
             (0..600)
                 .filter(|n| store.sources.get(&sha_of(format!("{n}").as_bytes())).is_some())
@@ -125,7 +126,7 @@ fn effects_change_the_state_as_their_script_changed_the_fork() {
             let (key, n) = (rng.below(50), 1 + rng.below(50));
             match rng.below(9) {
                 0 => _ = draft.has_room(),
-                1 => draft.remember(&[n as u8], key < 9),
+                1 => draft.remember(&[n as u8], [Shelf::Pinned, Shelf::Sent, Shelf::Used][key as usize % 3]),
                 2 => draft.run(call(&format!("RENAME {key} {n}")), &mut Vec::new()),
                 _ => draft.run(call(&format!("SET {key} v PX {n}")), &mut Vec::new()),
             }

@@ -116,7 +116,7 @@ impl KvRestorer {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
             Awaits::ExtrasLength => match u32::from_le_bytes(array(part)?) as usize {
-                len if (1..=2 * sources::MAX_BYTES).contains(&len) => Awaits::Extras(len),
+                len if (1..=sources::SHELVES * sources::MAX_BYTES).contains(&len) => Awaits::Extras(len),
                 _ => return Err(RestoreError::Malformed("the length of the scripts")),
             },
             Awaits::Extras(_) => self.take_extras(part)?,
