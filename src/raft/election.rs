@@ -210,6 +210,7 @@ impl Raft {
             thrift: Thrift::default(),
             clock: Clock::new(self.log.last_stamp(), now),
             stamp: None,
+            reserved: None,
             clocks_at: 0,
             wrong_since: None,
             corrected: 0,

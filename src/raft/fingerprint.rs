@@ -130,6 +130,7 @@ impl Raft {
                     thrift,
                     clock: _,
                     stamp: _,
+                    reserved: _,
                     clocks_at: _,
                     wrong_since: _,
                     corrected: _,

@@ -34,7 +34,7 @@ use alloc::vec::Vec;
 
 use super::log::Log;
 use super::role::{State, Votes};
-use super::{Action, Actions, Entry, EntryKind, LogIndex, Message, Raft, Term, Version};
+use super::{Action, Actions, Entry, EntryKind, LogIndex, Message, Raft, Stamp, Term, Version};
 use crate::time::{Micros, Millis};
 
 /// Unix time may be wrong by so many milliseconds,
@@ -249,6 +249,22 @@ impl Raft {
         self.prolongs = prolongs;
     }
 
+    /// A leader's embedder computes a proposal as of this stamp. Until it calls this with `None`, reads are judged as
+    /// if that entry were appended and might prolong a life, and the clock is not corrected.
+    pub(crate) fn reserve_stamp(&mut self, stamp: Option<Stamp>) {
+        if let State::Leader(lead) = &mut self.state {
+            (lead.reserved, lead.stamp) = (stamp, None);
+        }
+    }
+
+    /// Gives the reserved stamp to the entries of this batch, until the reservation ends. None may have been
+    /// appended since it began.
+    pub(crate) fn use_reserved_stamp(&mut self) {
+        if let State::Leader(lead) = &mut self.state {
+            lead.stamp = lead.reserved.map(|stamp| (self.now, stamp));
+        }
+    }
+
     /// The time by which reads are judged.
     pub(crate) fn read_time(&self) -> ReadTime {
         self.read_time
@@ -319,6 +335,7 @@ impl Raft {
             EntryKind::NoOp | EntryKind::Configuration | EntryKind::Version => false,
         };
         let limit = lead.prolonging.limit(time, &self.log, self.commit, may_prolong);
+        let limit = lead.reserved.map_or(limit, |stamp| limit.min(stamp.unix_ms));
         // Not a leader's own clock when it steps down: it may have slept for hours, and clocks do not
         // run alike.
         self.hear_time(self.hard.term, time);
@@ -377,7 +394,7 @@ impl Raft {
     pub(super) fn correct_clock(&mut self, out: &mut Actions) {
         let Some(time) = self.steady_time() else { return };
         let State::Leader(lead) = &mut self.state else { return };
-        if self.now.mono < lead.clocks_at {
+        if self.now.mono < lead.clocks_at || lead.reserved.is_some() {
             return;
         }
         lead.clocks_at = self.now.mono.saturating_add(LOOKS);

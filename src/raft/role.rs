@@ -94,6 +94,8 @@ pub(super) struct Leading {
     pub(super) clock: Clock,
     /// The stamp for this time, until a peer's report changes it.
     pub(super) stamp: Option<(Now, Stamp)>,
+    /// The stamp that the next proposal is to get, however late it comes.
+    pub(super) reserved: Option<Stamp>,
     /// When to compare Unix time with the wall clocks.
     pub(super) clocks_at: Micros,
     /// Since when Unix time has been wrong.
