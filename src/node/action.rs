@@ -10,7 +10,7 @@ use super::fault::Fault;
 use super::job::Job;
 use crate::codec::frame::Frame;
 use crate::raft::NodeId;
-use crate::replica::{Outcome, StateMachine};
+use crate::replica::{LongScript, Outcome, StateMachine};
 use crate::storage::DiskBatch;
 use crate::time::Micros;
 
@@ -26,6 +26,9 @@ pub enum Action<S: StateMachine> {
     Log(DiskBatch),
     /// Run this beside the log lane, one job after the other. Then step `Event::JobDone`.
     Job(Job<S>),
+    /// [Run](LongScript::run) this on another thread, then step `Event::ScriptDone`. Only for a runner that
+    /// [asks for it](crate::replica::Runner::needs_more_time).
+    RunScript(alloc::boxed::Box<LongScript<S>>),
     /// Connect to a peer. Then step `Event::LinkOpened` or `Event::DialFailed`.
     Dial {
         /// The peer.

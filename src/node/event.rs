@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::job::Job;
 use crate::codec::frame::FrameError;
 use crate::raft::NodeId;
-use crate::replica::{Request, StateMachine};
+use crate::replica::{Request, ScriptDone, StateMachine};
 use crate::storage::{BatchId, DiskError};
 use crate::time::Micros;
 
@@ -44,6 +44,8 @@ pub enum Event<S: StateMachine> {
     DiskFree(u64),
     /// A job has ended. It contains its result.
     JobDone(Job<S>),
+    /// The script of `Action::RunScript` has ended.
+    ScriptDone(alloc::boxed::Box<ScriptDone>),
     /// A connection is open: one that `Action::Dial` asked for, or one from a peer.
     LinkOpened {
         /// The connection.

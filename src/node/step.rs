@@ -34,6 +34,7 @@ impl<S: StateMachine> Node<S> {
         match event {
             Event::DiskDone { batch, result } => self.disk_done(batch, result),
             Event::JobDone(job) => self.job_done(job, out),
+            Event::ScriptDone(done) => self.inbox.push(replica::Event::ScriptDone(done)),
             Event::LinkOpened { link, dialled } => self.link_opened(link, dialled, out),
             Event::DialFailed { peer } => self.links.dial_failed(peer, self.now.mono),
             Event::LinkFrame { link, frame } => self.link_frame(link, &frame, out),
@@ -174,6 +175,7 @@ impl<S: StateMachine> Node<S> {
             replica::Action::Send { to, message } => self.send(to, &PeerMessage::Raft(message), out),
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
             replica::Action::LongReply { tag, view } => self.begin_pieces(tag, view, out),
+            replica::Action::RunScript(script) => out.push(Action::RunScript(script)),
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
                 // Mark the directory first. An older build must refuse it by its version, and not

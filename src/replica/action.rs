@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::event::Tag;
 use super::snapshot::{ReplicaRestorer, ReplicaView, Restored};
-use super::{Outcome, StateMachine, View};
+use super::{LongScript, Outcome, StateMachine, View};
 use crate::raft::{
     ClockCorrection, Discarded, DiskTrouble, Fault, Message, NodeId, Persist, RoleChange, SnapshotId,
     SnapshotMeta, SnapshotPoint, Term,
@@ -44,6 +44,9 @@ pub enum Action<S: StateMachine> {
         /// The reply. Read it a piece at a time, and drop it when that delays nothing.
         view: Box<dyn View>,
     },
+    /// [Run](LongScript::run) this on another thread, then step `Event::ScriptDone`. Only for a runner that
+    /// [asks for it](super::Runner::needs_more_time).
+    RunScript(Box<LongScript<S>>),
     /// Save this view of the state. Then step `Event::SnapshotSaved` or `SnapshotNotSaved`.
     SaveSnapshot {
         /// What the file contains besides the state.

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use super::snapshot::Restored;
-use super::{Request, StateMachine};
+use super::{Request, ScriptDone, StateMachine};
 use crate::raft::{Message, NodeId, PersistId, SnapshotId, SnapshotMeta};
 use crate::time::Micros;
 
@@ -40,6 +40,8 @@ pub enum Event<S: StateMachine> {
         /// The request.
         request: Request,
     },
+    /// The script of `Action::RunScript` has ended.
+    ScriptDone(Box<ScriptDone>),
     /// The job of `Action::SaveSnapshot` succeeded.
     SnapshotSaved {
         /// The durable file.

@@ -63,7 +63,7 @@ pub use replay::Replay;
 pub(crate) use request::Origin;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId, Signed, Wrapped};
 pub(crate) use scripts::LogSpace;
-pub use scripts::{Ran, Runner};
+pub use scripts::{Kill, LongScript, Ran, Runner, ScriptDone, StopFlag};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{
     Answer, Context, FromView, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage, View,
@@ -404,6 +404,6 @@ impl<S: StateMachine> Replica<S> {
 
     /// The number of open sessions, and of requests in progress.
     pub fn load(&self) -> (usize, usize) {
-        (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len())
+        (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len() + self.held_reads())
     }
 }

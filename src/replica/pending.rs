@@ -214,6 +214,12 @@ impl Pending {
         self.ready.insert(at, Read { at: 0, waiter, query: Some(query) });
     }
 
+    /// A read that was answerable before all that are now.
+    pub(super) fn put_back(&mut self, waiter: Waiter, query: Bytes) {
+        self.note(waiter.deadline);
+        self.ready.push_front(Read { at: 0, waiter, query: Some(query) });
+    }
+
     /// The round is over: its reads may be answered once `index` is applied.
     pub(super) fn round_ready(&mut self, round: ReadId, index: LogIndex) {
         let start = self.reads.partition_point(|read| read.at < round);

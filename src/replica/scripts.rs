@@ -11,6 +11,21 @@
 //!
 //! Scripts wait in a queue, because a step has time for only so many. Later writes wait behind them.
 //! Effects may be much longer than their request, so the log's space is checked when the queue is left.
+//!
+//! A script that is too long for a step is abandoned, and begun again on a thread of the embedder.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `job` | what that thread gets and returns |
+//! | `long_write`, `long_reads` | what waits meanwhile, and what becomes of the result |
+//! | `queries` | scripts that only read, and those that kill a long one |
+//! | `turns` | the order of clients in the queue |
+
+mod job;
+mod long_reads;
+mod long_write;
+mod queries;
+mod turns;
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -19,6 +34,11 @@ use core::{fmt, mem};
 
 use bytes::Bytes;
 
+use self::job::Run;
+pub use self::job::{Kill, LongScript, ScriptDone, StopFlag};
+use self::long_reads::LongReads;
+use self::long_write::LongWrite;
+use self::turns::Turns;
 use super::apply::Numbered;
 use super::fork::Ahead;
 use super::pending::Waiter;
@@ -42,6 +62,19 @@ pub trait Runner<S>: Send {
     /// The effects of a script that does not look at the state, which saves the fork.
     fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
         let _ = (audience, script);
+        None
+    }
+
+    /// Whether the last [`run`](Self::run) was aborted only because a step is too short for it. The script then
+    /// comes back as [`Action::RunScript`](super::Action::RunScript), which the embedder must know. The later
+    /// reads of its client wait for it, and if it may write, all writes do.
+    fn needs_more_time(&self) -> bool {
+        false
+    }
+
+    /// `Some` if `query` asks to kill a long script. While none runs, it is a query like any other.
+    fn kill(&self, query: &Bytes) -> Option<Kill> {
+        let _ = query;
         None
     }
 }
@@ -77,6 +110,9 @@ pub(super) struct Scripts<S> {
     /// Whether the first of the queue waits until the log's space has grown.
     awaits_space: bool,
     pub(super) ahead: Option<Box<Ahead<S>>>,
+    turns: Turns,
+    long_write: Option<LongWrite>,
+    long_reads: LongReads,
     /// All writes pass the queue until this index is applied.
     queues_until: LogIndex,
     /// Replies of the fork, which are discarded.
@@ -94,6 +130,9 @@ impl<S> Default for Scripts<S> {
             space: LogSpace { bytes: u64::MAX, grows: false },
             awaits_space: false,
             ahead: None,
+            turns: Turns::default(),
+            long_write: None,
+            long_reads: LongReads::default(),
             queues_until: 0,
             unread: Vec::new(),
         }
@@ -158,18 +197,44 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queue.push_back((waiter, request));
     }
 
-    /// Whether the queue stands still: a new leader has yet to apply what earlier ones have left, or the
-    /// log's next segment is being created. Only a leader holds it, so no request outlives its term here.
+    /// Whether a long script has the next entry of the log, or its entry is not applied yet.
+    #[inline]
+    pub(super) fn has_long_write(&self) -> bool {
+        self.scripts.long_write.is_some()
+    }
+
+    /// Whether nothing may be proposed, except the effects of a long script.
     pub(super) fn is_queue_held(&self) -> bool {
+        self.has_long_write() || self.is_log_held()
+    }
+
+    /// Whether the first request of the queue has to wait.
+    fn is_first_held(&self) -> bool {
+        let has_effects = self.scripts.long_write.as_ref().is_some_and(|long| long.effects().is_some());
+        if has_effects { self.is_log_held() } else { self.is_queue_held() }
+    }
+
+    /// Whether a new leader has yet to apply what earlier ones have left, or the log's next segment is being
+    /// created. Only a leader holds the queue, so no request outlives its term here.
+    fn is_log_held(&self) -> bool {
         planted!("waiting-write-outlives-its-term" => if self.raft.next_entry().is_none() { return true });
         let waits = |next: LogId| next.term != self.machine.applied.term || self.scripts.awaits_space;
         self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }
 
-    /// When the queue needs a step.
+    /// When the queue or a long script needs a step.
+    #[inline]
     pub(super) fn wake_for_scripts(&self) -> Option<Micros> {
+        if !self.has_long_write() && self.held_reads() == 0 {
+            return self.wake_for_queue();
+        }
+        let killer = self.scripts.long_write.as_ref().and_then(LongWrite::killer_deadline);
+        [self.wake_for_queue(), killer, self.scripts.long_reads.first_deadline()].into_iter().flatten().min()
+    }
+
+    fn wake_for_queue(&self) -> Option<Micros> {
         self.scripts.queue.front()?;
-        if self.is_queue_held() {
+        if self.is_first_held() {
             self.scripts.queue.iter().map(|(waiter, _)| waiter.deadline).min()
         } else {
             Some(self.mono)
@@ -182,12 +247,14 @@ impl<S: StateMachine> Replica<S> {
         if !planted!("script-overlooks-its-step") {
             self.feed_core(now, core);
         }
-        while !self.is_queue_held()
+        self.tend_long_write();
+        let mut served = None;
+        while !self.is_first_held()
             && let Some((waiter, mut request)) = self.scripts.queue.pop_front()
         {
             let bytes = command_of(&request).len();
             let as_sent = self.scripts.space.grows.then(|| request.clone());
-            let mut prepared = self.prepare(&waiter, &mut request, out);
+            let mut prepared = self.prepare(&waiter, &mut request, &mut served, out);
             if prepared == Ok(true) && !self.has_space_for(&request) {
                 // The script runs again when there is space.
                 self.drop_fork(out);
@@ -201,7 +268,13 @@ impl<S: StateMachine> Replica<S> {
             self.scripts.queued_bytes -= bytes;
             let proposed = prepared.and_then(|_| self.propose(waiter, request));
             let before = self.raft.last_id();
-            self.feed_core(now, core);
+            if self.has_long_write() {
+                self.raft.use_reserved_stamp();
+                self.feed_core(now, core);
+                self.long_write_proposed();
+            } else {
+                self.feed_core(now, core);
+            }
             if let Err(refused) = proposed {
                 self.replies.ended(waiter.tag, Outcome::Refused(refused));
             }
@@ -211,6 +284,9 @@ impl<S: StateMachine> Replica<S> {
                 }
                 self.refuse_queued(Refused::AfterRefusal, |later| later.client == waiter.client);
             }
+        }
+        if let Some(client) = served.filter(|_| !self.has_long_write()) {
+            turns::give_way(&mut self.scripts.queue, client);
         }
         self.bound_queue();
     }
@@ -244,7 +320,9 @@ impl<S: StateMachine> Replica<S> {
             scripts.queued_bytes -= command_of(&request).len();
             self.replies.ended(waiter.tag, Outcome::Refused(Refused::Busy));
         }
-        scripts.awaits_space &= !scripts.queue.is_empty();
+        if scripts.queue.is_empty() {
+            (scripts.awaits_space, scripts.turns) = (false, Turns::default());
+        }
     }
 
     pub(super) fn refuse_queued(&mut self, refused: Refused, mut which: impl FnMut(&Waiter) -> bool) {
@@ -259,10 +337,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Replaces the script of a request by its effects. Returns `false` if this step has no time for that.
+    /// `served` becomes the client whose script has used up the step.
     fn prepare(
         &mut self,
         waiter: &Waiter,
         request: &mut Request,
+        served: &mut Option<u64>,
         out: &mut Actions<S>,
     ) -> Result<bool, Refused> {
         if self.phase != Phase::Running {
@@ -284,53 +364,88 @@ impl<S: StateMachine> Replica<S> {
         if self.raft.transferring().is_some() {
             return Err(Refused::Transferring);
         }
+        if let Some(effects) = self.scripts.long_write.as_ref().and_then(LongWrite::effects) {
+            *script = effects.clone();
+            return Ok(true);
+        }
         if self.done.scripting >= self.config.step_work {
             return Ok(false);
         }
         let runner = self.scripts.runner.as_mut().filter(|_| self.machine.version.has_scripts());
-        let ran = match runner.and_then(|runner| runner.run_stateless(&self.scripts.audience, script)) {
-            Some(ran) => ran,
-            None if self.follow_log(id, out)? => {
-                self.run_ahead(id, stamp, once, script).ok_or(Refused::NotRaised)?
-            }
-            None => return Ok(false),
-        };
+        let (ran, is_long) =
+            match runner.and_then(|runner| runner.run_stateless(&self.scripts.audience, script)) {
+                Some(ran) => (ran, false),
+                None if self.follow_log(id, out)? => {
+                    self.run_ahead(*waiter, (id, stamp), once, script, out).ok_or(Refused::NotRaised)?
+                }
+                None => return Ok(false),
+            };
         if ran.is_aborted && !planted!("fork-keeps-an-aborted-script") {
             self.drop_fork(out);
         }
         self.done.scripting = self.done.scripting.saturating_add(ran.work);
-        *script = ran.effects;
-        Ok(true)
+        if is_long || self.done.scripting >= self.config.step_work {
+            *served = Some(waiter.client);
+        }
+        if !is_long {
+            *script = ran.effects;
+        }
+        Ok(!is_long)
     }
 
-    /// Runs a script as the entry `id` of the fork. `None` if the cluster's version has no scripts.
-    fn run_ahead(&mut self, id: LogId, stamp: Stamp, once: Option<Numbered>, script: &Bytes) -> Option<Ran> {
-        let Scripts { runner, ahead, audience, unread, .. } = &mut self.scripts;
+    /// Runs a script as the entry `id` of the fork, or begins it as a long one. `None` if the cluster's version has
+    /// no scripts. With `true` the script is long, and has no effects yet.
+    fn run_ahead(
+        &mut self,
+        waiter: Waiter,
+        (id, stamp): (LogId, Stamp),
+        once: Option<Numbered>,
+        script: &Bytes,
+        actions: &mut Actions<S>,
+    ) -> Option<(Ran, bool)> {
+        let Scripts { runner, ahead, audience, unread, turns, .. } = &mut self.scripts;
         let (runner, ahead) =
             (runner.as_mut()?, ahead.as_mut().filter(|it| it.machine.version.has_scripts())?);
         // If its session does not let it run here, it does not on any node, and the entry needs no command.
         let mut ran = Ran { effects: Bytes::new(), is_aborted: false, work: 0 };
+        let (mut is_long, mut run) = (false, None);
         ahead.machine.rehearse(id, stamp, once, unread, |fork, context, out| {
-            ran = runner.run(fork, context, audience, script, out)
+            if turns.is_long(waiter)
+                && let Some(own) = fork.fork_state()
+            {
+                run = Some(Run::start((own, context), audience, script, actions));
+            } else {
+                ran = runner.run(fork, context, audience, script, out);
+            }
+            is_long = run.is_some() || runner.needs_more_time();
         });
         unread.clear();
         ahead.work = ahead.work.saturating_add(ran.work);
-        Some(ran)
+        if is_long {
+            turns.note_long(waiter);
+            self.drop_fork(actions);
+        }
+        if let Some(run) = run {
+            self.begin_long_write(waiter, (id, stamp), run);
+        }
+        Some((ran, is_long))
     }
 
-    /// Answers a script that only reads. Returns `None` without a runner.
-    #[inline(never)]
-    pub(super) fn answer_script(&mut self, script: &Bytes) -> Option<()> {
-        let (runner, context) = (self.scripts.runner.as_mut()?, self.machine.context_of_query(self.wall));
-        let ran = runner.run(
-            &mut self.machine.state.fork_state()?,
-            context,
-            &self.scripts.audience,
-            script,
-            self.replies.space(),
-        );
-        self.done.reading_scripts = self.done.reading_scripts.saturating_add(ran.work);
-        self.done.reading = self.done.reading.saturating_add(ran.work);
-        Some(())
+    pub(super) fn script_done(&mut self, done: &ScriptDone) {
+        self.scripts.long_reads.take_result(done);
+        if let Some(long) = &mut self.scripts.long_write {
+            long.take_result(done);
+        }
+    }
+
+    /// Called at the end of each step.
+    #[inline]
+    pub(super) fn tend_long_scripts(&mut self, out: &mut Actions<S>) {
+        if self.has_long_write() {
+            self.tend_long_write();
+        }
+        if self.held_reads() > 0 {
+            self.tend_long_reads(out);
+        }
     }
 }

@@ -52,6 +52,7 @@ impl<S: StateMachine> Replica<S> {
         if fault.is_some() {
             self.phase = Phase::Halted;
         }
+        self.tend_long_scripts(out);
         if woken {
             self.pending.expire(self.mono, &mut self.ended);
         }
@@ -104,6 +105,7 @@ impl<S: StateMachine> Replica<S> {
                     self.replies.ended(tag, Outcome::Refused(refused));
                 }
             }
+            Event::ScriptDone(done) => self.script_done(&done),
             Event::SnapshotSaved { snapshot } => {
                 self.policy.saved(snapshot.len);
                 self.notify_core(raft::Event::Snapshotted { snapshot });
@@ -153,7 +155,7 @@ impl<S: StateMachine> Replica<S> {
             Request::ReadLocal(query) => {
                 if self.may_answer() {
                     self.see_time();
-                    self.answer(waiter.tag, &query, out);
+                    self.answer(waiter, &query, out);
                 } else {
                     self.check_admission(deadline)?;
                     self.pending.read_local(waiter, query);
@@ -220,7 +222,7 @@ impl<S: StateMachine> Replica<S> {
         if deadline <= self.mono {
             return Err(Refused::TimedOut);
         }
-        if self.pending.len().max(self.backlog.len()) >= self.config.max_pending {
+        if (self.pending.len() + self.held_reads()).max(self.backlog.len()) >= self.config.max_pending {
             return Err(Refused::Busy);
         }
         Ok(())

@@ -13,6 +13,7 @@ use crate::time::Millis;
 /// A tape. A command is appended, and its reply is its position. The query `all` returns all items,
 /// each followed by a comma, `long` the same in pieces, and any other query their number. The command `alarm N` appends `rang
 /// N` when log time reaches `N`, unless there was a command `jam`. `toil N`, as a command or a query, counts as this much work.
+/// Those that begin with `script ` are for the runner, if there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tape {
     seed: u128,
@@ -91,6 +92,14 @@ impl StateMachine for Tape {
         let start = out.len();
         self.query(context, query, out);
         if query == b"long" { Answer::Pieces(Box::new(out.split_off(start))) } else { Answer::Appended }
+    }
+
+    fn is_script(command: &[u8]) -> bool {
+        command.starts_with(b"script ")
+    }
+
+    fn fork_state(&self) -> Option<Self> {
+        Some(self.clone())
     }
 
     fn view(&self) -> TapeView {

@@ -82,13 +82,16 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// When to propose the next tick, on the monotonic clock. `None` if there is no deadline, this
-    /// node does not lead, a tick is in progress, or the disk is full.
+    /// node does not lead, a tick or a long script is in progress, or the disk is full.
     fn tick_at(&self, now: Now) -> Option<Micros> {
         let deadline = self.machine.state.next_deadline()?;
         let (term, stamp) =
             self.raft.reading(now).filter(|_| self.phase == Phase::Running && self.disk_room)?;
         let is_in_progress = |(index, of): (LogIndex, Term)| of == term && index > self.machine.applied.index;
-        if self.tick.proposal.is_some() || self.tick.appended.is_some_and(is_in_progress) {
+        if self.tick.proposal.is_some()
+            || self.tick.appended.is_some_and(is_in_progress)
+            || self.has_long_write()
+        {
             return None;
         }
         let now = self.machine.machine_time(stamp.unix_ms);

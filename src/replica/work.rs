@@ -5,8 +5,8 @@ use bytes::Bytes;
 
 use super::apply::Effect;
 use super::envelope::origin_of;
-use super::pending::Applied;
-use super::{Action, Actions, Answer, Outcome, Replica, StateMachine, Tag};
+use super::pending::{Applied, Waiter};
+use super::{Action, Actions, Answer, Outcome, Replica, StateMachine};
 use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
 
 /// The number of commands or queries that the state machine may prefetch at once.
@@ -177,17 +177,26 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
             prefetched -= 1;
-            self.answer(waiter.tag, &query, out);
+            self.answer(waiter, &query, out);
             if !self.may_answer() {
                 self.pending.give_way(waiter.client, applied);
             }
         }
     }
 
-    pub(super) fn answer(&mut self, tag: Tag, query: &Bytes, out: &mut Actions<S>) {
+    pub(super) fn answer(&mut self, waiter: Waiter, query: &Bytes, out: &mut Actions<S>) {
+        if self.hold_behind_script(waiter, query) {
+            return;
+        }
         self.done.reading = self.done.reading.saturating_add(self.machine.state.work(query));
-        let start = self.replies.mark();
-        if !S::is_script(query) || self.answer_script(query).is_none() {
+        let (tag, start) = (waiter.tag, self.replies.mark());
+        if S::is_script(query)
+            && let Some(is_answered) = self.answer_script(waiter, query)
+        {
+            if !is_answered {
+                return;
+            }
+        } else {
             match self.machine.query(query, self.wall, self.replies_in_pieces, self.replies.space()) {
                 Answer::Appended => {}
                 Answer::Shared(shared) => {

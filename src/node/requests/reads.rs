@@ -97,8 +97,10 @@ impl<S: StateMachine> Node<S> {
                     Err(refused) => self.refuse(&asked, Refused::Raise(refused), out),
                 },
                 (Destination::Here, _) => self.ask_replica(asked),
-                (Destination::Link(link), Request::Read(_))
-                    if self.requests.reads.forwards_until.is_some() =>
+                (Destination::Link(link), Request::Read(query))
+                    if self.requests.reads.forwards_until.is_some()
+                        || (S::is_script(query)
+                            && self.replica().is_some_and(|it| it.is_kill_for_leader(query))) =>
                 {
                     let tag = self.requests.tag();
                     forwards.push(self.forward(tag, &asked));
@@ -192,7 +194,10 @@ impl<S: StateMachine> Node<S> {
         if self.role == Role::Leader || !self.config.forward || planted!("slow-reads-stay") {
             return;
         }
-        let Some((_, first)) = self.requests.reads.local.iter().find(|(_, it)| is_query(it)) else { return };
+        // A long script would be no quicker at the leader.
+        let is_long = |asked: &Asked| self.replica().is_some_and(|it| it.has_long_read(asked.id.connection));
+        let first = self.requests.reads.local.iter().find(|(_, it)| is_query(it) && !is_long(it));
+        let Some((_, first)) = first else { return };
         let (now, due) = (self.now.mono, first.since.saturating_add(self.slow_read_timeout()));
         if due > now {
             return self.requests.wake_by(due);

@@ -142,6 +142,8 @@ pub(super) struct Machine {
     pub(super) jobs_from_the_end: bool,
     /// The names of the jobs that were done.
     pub(super) jobs_done: Vec<&'static str>,
+    /// The long scripts that it was given to run.
+    pub(super) scripts: Vec<crate::replica::LongScript<Tape>>,
     log: VecDeque<DiskBatch>,
     jobs: VecDeque<Job<Tape>>,
     inbox: Vec<Event<Tape>>,
@@ -424,6 +426,7 @@ impl World {
             match action {
                 Action::Log(batch) => self.machine(id).log.push_back(batch),
                 Action::Job(job) => self.machine(id).jobs.push_back(job),
+                Action::RunScript(script) => self.machine(id).scripts.push(*script),
                 Action::Dial { peer, .. } => self.dial(id, peer),
                 Action::Send { link, frame } => self.send(id, link, &frame),
                 Action::CloseLink { link } => self.close(link),
@@ -546,6 +549,7 @@ impl Machine {
             jobs_stall: false,
             jobs_from_the_end: false,
             jobs_done: Vec::new(),
+            scripts: Vec::new(),
             log: VecDeque::new(),
             jobs: VecDeque::new(),
             inbox: Vec::new(),

@@ -151,6 +151,8 @@ impl<S: StateMachine> Cluster<S> {
                 self.machine(node).note(note.0);
             }
             Action::Deliver { to, delivery } => self.deliver_message(node, &to, *delivery),
+            // No runner of the simulator asks for more time.
+            Action::RunScript(_) => {}
             Action::Dismiss { connection } => self.step_gateway(connection, crate::gateway::Event::Kill),
             Action::Discard(garbage) => drop(garbage),
             Action::Stopped => self.end(node, super::Crash::Process),
