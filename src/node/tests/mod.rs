@@ -8,6 +8,7 @@ mod pieces;
 mod priorities;
 mod promises;
 mod reads;
+mod scripts;
 mod snapshots;
 mod upgrade;
 mod world;
