@@ -16,8 +16,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Malformed, Packer, Unpacker, fields};
 use super::store::{KvStore, Shelf, Sources};
-use super::table;
-use crate::command::Call;
+use super::{Prefix, reply, table};
+use crate::command::{Call, CommandError};
+use crate::glob;
 use crate::pubsub::Scope;
 use crate::replica::{Context, EXPIRED_BY_ENTRY};
 use crate::time::Millis;
@@ -28,6 +29,9 @@ const PUBLISH: u8 = 0x70;
 const REMEMBER: u8 = 0x71;
 const FORGET: u8 = 0x72;
 const MAKE_ROOM: u8 = 0x73;
+
+/// The most steps of pattern matching for one key of KEYS: some milliseconds.
+const MAX_STEPS: u64 = 1 << 22;
 
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let mut fields =
@@ -139,6 +143,41 @@ impl<'a> Draft<'a> {
             Call::Write(command) => self.record(command, out),
             Call::Read(query) => table::read(self.store, self.at, &query, false, out)
                 .unwrap_or_else(|malformed| malformed.reply(out)),
+        }
+    }
+
+    /// About how many nanoseconds an encoded command takes.
+    pub(crate) fn work(&self, call: &Call) -> u64 {
+        let (Call::Write(packed) | Call::Read(packed)) = call;
+        table::work(self.store, packed).saturating_add(packed.len() as u64)
+    }
+
+    /// Answers KEYS however many there are, so not within a step. It ends early once the reply `is_unwanted`.
+    pub(crate) fn list_keys(
+        &self,
+        prefix: Prefix,
+        pattern: &[u8],
+        is_unwanted: impl Fn() -> bool,
+        out: &mut Vec<u8>,
+    ) {
+        let (db, start, mut found) = (prefix.db(self.store).at(self.at.now_ms), out.len(), 0);
+        let entries = db.entries_from(0).take_while(|_| !is_unwanted());
+        let listed = entries.filter(|(_, entry)| db.is_live(*entry)).try_for_each(|(_, entry)| {
+            let mut steps = MAX_STEPS;
+            let matches = glob::matches(pattern, entry.key(), &mut steps);
+            if matches.ok_or(CommandError::Text("ERR KEYS pattern is too expensive for a key"))? {
+                reply::bulk(out, entry.key());
+                found += 1;
+            }
+            reply::check_length(out, start)
+        });
+        let keys = out.split_off(start);
+        match listed {
+            Ok(()) => {
+                reply::array(out, found);
+                out.extend(keys);
+            }
+            Err(error) => error.reply(out),
         }
     }
 

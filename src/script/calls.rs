@@ -4,11 +4,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::place::{Apart, MOST_WORK_IN_STEP, Place};
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
 use crate::gateway::Caller;
-use crate::kv::{Draft, OOM, Prefix};
+use crate::kv::{Draft, OOM, Prefix, TOO_MANY_TO_LIST};
 use crate::pubsub::Audience;
 use crate::replica::Context;
 use crate::rng::Rng;
@@ -19,6 +20,9 @@ pub(super) struct Calls<'a> {
     pub(super) draft: Draft<'a>,
     pub(super) audience: &'a Audience,
     caller: &'a Caller,
+    place: &'a Place,
+    /// The work of the writes of a long script.
+    work: u64,
     rng: Rng,
     /// It starts as the caller's. A script's SELECT ends with the script.
     pub(super) database: Prefix,
@@ -28,11 +32,19 @@ pub(super) struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    pub(super) fn new(draft: Draft<'a>, caller: &'a Caller, audience: &'a Audience, at: Context) -> Self {
+    pub(super) fn new(
+        draft: Draft<'a>,
+        caller: &'a Caller,
+        place: &'a Place,
+        audience: &'a Audience,
+        at: Context,
+    ) -> Self {
         Self {
             draft,
             audience,
             caller,
+            place,
+            work: 0,
             rng: Rng::stream(at.unix_ms, at.index),
             database: Prefix::NONE,
             may_write: false,
@@ -48,7 +60,7 @@ impl<'a> Calls<'a> {
                 Err(error) => error.reply(out),
             },
             Some(info) => {
-                self.data(info, words, self.database.with_resp2(is_resp2 && info.is_by_protocol), out)
+                self.data(info, words, self.database.with_resp2(is_resp2 && info.is_by_protocol), out)?;
             }
             None => {}
         }
@@ -64,24 +76,68 @@ impl<'a> Calls<'a> {
         Ok(())
     }
 
-    fn data(&mut self, info: &CommandInfo, words: &[Bytes], prefix: Prefix, out: &mut Vec<u8>) {
+    fn data(
+        &mut self,
+        info: &CommandInfo,
+        words: &[Bytes],
+        prefix: Prefix,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Abort> {
         let call = info.encode(words, self.draft.level(), self.draft.effects.space());
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
-                return write::error(out, READ_ONLY);
+                write::error(out, READ_ONLY);
+                return Ok(());
             }
             if !self.may_grow && info.has(Flag::DenyOom) && !self.draft.has_room() {
-                return write::error(out, OOM);
+                write::error(out, OOM);
+                return Ok(());
             }
             self.may_grow = true;
         }
         match call {
             Ok(call) => {
                 let call = prefix.wrap(call.drawing(|| self.rng.next_u64()), self.draft.effects.space());
-                self.draft.run(call, out);
+                let pattern = words.get(1).filter(|_| info.name == "keys");
+                self.perform(call, pattern.map(|pattern| (prefix, &pattern[..])), out)?;
             }
             Err(error) => error.reply(out),
         }
+        Ok(())
+    }
+
+    /// Runs an encoded command if the script's place allows it. `keys` has the database and the pattern of KEYS.
+    pub(super) fn perform(
+        &mut self,
+        call: Call,
+        keys: Option<(Prefix, &[u8])>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Abort> {
+        match (self.place, keys) {
+            (Place::OnlyStep, _) => self.draft.run(call, out),
+            (Place::Step, _) if self.draft.work(&call) > MOST_WORK_IN_STEP => return Err(Abort::Time),
+            (Place::Step, _) => {
+                let start = out.len();
+                self.draft.run(call, out);
+                if keys.is_some() && out[start..].starts_with(TOO_MANY_TO_LIST) {
+                    return Err(Abort::Time);
+                }
+            }
+            (Place::Apart(Apart { stop, .. }), Some((prefix, pattern))) => {
+                self.draft.list_keys(prefix, pattern, || stop.is_set(), out);
+            }
+            (Place::Apart(_), None) if matches!(call, Call::Read(_)) => self.draft.run(call, out),
+            (Place::Apart(Apart { most_work, clock, .. }), None) => {
+                // The estimate is far too high where a search ends early, and the time where the thread was paused.
+                let (estimate, begun) = (self.draft.work(&call), clock());
+                self.draft.run(call, out);
+                self.work = self.work.saturating_add(estimate.min(clock().saturating_sub(begun)));
+                if self.work > *most_work {
+                    return Err(Abort::Work);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.

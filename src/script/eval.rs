@@ -167,7 +167,7 @@ fn script(
             write::simple(out, "OK");
         }
         (b"flush", _) => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
-        // A script has ended, or was aborted, before the next command runs.
+        // The replica answers this itself while a long script runs.
         (b"kill", []) => return Err("NOTBUSY No scripts in execution right now.".into()),
         (name, _) => {
             return Err(format!(

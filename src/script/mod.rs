@@ -14,6 +14,7 @@ mod calls;
 mod eval;
 mod flags;
 mod messages;
+mod place;
 #[cfg(test)]
 mod tests;
 
@@ -25,8 +26,9 @@ use crate::codec::resp::write;
 use crate::gateway::{Caller, Commands, Settings};
 use crate::kv::{self, Draft, Effects, KvStore, scripted};
 use crate::pubsub::Audience;
-use crate::replica::{Context, Ran, Runner};
+use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
 use calls::Calls;
+use place::{Apart, Place};
 
 /// The longest text of a script, in bytes.
 pub const MAX_TEXT: usize = 1 << 20;
@@ -36,6 +38,8 @@ pub const MAX_EFFECTS: usize = 15 << 20;
 
 /// What any script takes besides its interpreter, in nanoseconds.
 const LEAST_WORK: u64 = 1_000;
+
+const KILLED: &[u8] = b"-ERR Script killed by user with SCRIPT KILL, and nothing of it was done\r\n";
 
 /// A script.
 #[derive(Debug, Clone, Copy)]
@@ -69,6 +73,8 @@ pub enum Abort {
     Memory,
     /// It exceeded [`MAX_EFFECTS`].
     Size,
+    /// Its writes would take a node too long to apply: see [`Engine::for_long_script`].
+    Work,
 }
 
 /// A language for scripts. It must bound time and memory: the node does nothing else meanwhile.
@@ -140,12 +146,37 @@ pub struct Engine<I> {
     interpreter: I,
     caller: Caller,
     effects: Effects,
+    place: Place,
+    needs_more_time: bool,
 }
 
 impl<I: Interpreter> Engine<I> {
     /// An engine whose scripts keep the limits that `settings` has for keys and values.
     pub fn new(interpreter: I, settings: Settings) -> Self {
-        Self { interpreter, caller: Caller::new(&Commands::KEY_VALUE, settings), effects: Effects::default() }
+        let caller = Caller::new(&Commands::KEY_VALUE, settings);
+        Self {
+            interpreter,
+            caller,
+            effects: Effects::default(),
+            place: Place::OnlyStep,
+            needs_more_time: false,
+        }
+    }
+
+    /// For a driver that performs [`Action::RunScript`](crate::node::Action::RunScript). A script that meets the
+    /// interpreter's limit of time or memory, or calls a slow command, then [goes there](Runner::needs_more_time).
+    #[must_use]
+    pub fn deferring(self) -> Self {
+        Self { place: Place::Step, ..self }
+    }
+
+    /// For [`LongScript::run`](crate::replica::LongScript::run). KEYS then reads any number of keys.
+    ///
+    /// Every node applies the writes of a script in one step, so they may take `most_work` nanoseconds. Each counts
+    /// as the time that it took by `clock`, which shows nanoseconds, and at most as its estimated work.
+    #[must_use]
+    pub fn for_long_script(self, stop: StopFlag, most_work: u64, clock: fn() -> u64) -> Self {
+        Self { place: Place::Apart(Apart { stop, most_work, clock }), ..self }
     }
 }
 
@@ -161,8 +192,8 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         let ((rules, script), start) = (scripted::unrestrict(script), out.len());
         self.caller.assume(rules);
         self.interpreter.begin();
-        let mut calls =
-            Calls::new(Draft::new(fork, context, &mut self.effects), &self.caller, audience, context);
+        let draft = Draft::new(fork, context, &mut self.effects);
+        let mut calls = Calls::new(draft, &self.caller, &self.place, audience, context);
         if !scripted::is_read(&script) && !planted!("script-evicts-at-its-first-write") {
             calls.draft.make_room();
         }
@@ -174,11 +205,14 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         };
         let abort =
             ended.err().or((self.effects.len() + out.len() - start > MAX_EFFECTS).then_some(Abort::Size));
+        self.needs_more_time =
+            matches!((&self.place, abort), (Place::Step, Some(Abort::Time | Abort::Memory)));
         if let Some(abort) = abort {
             let what = match abort {
                 Abort::Time => "takes too long",
                 Abort::Memory => "needs too much memory",
-                Abort::Size => "writes and returns too much for one entry of the log",
+                Abort::Size => "writes and returns too much for one entry of the log (15 MiB)",
+                Abort::Work => "writes more than a node can apply within its election timeout",
             };
             self.effects.clear();
             out.truncate(start);
@@ -202,6 +236,21 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         let matching = 20 * audience.topics(crate::pubsub::Scope::Pattern) as u64;
         Some(Ran { effects: self.effects.finish(&reply), is_aborted: false, work: LEAST_WORK + matching })
     }
+
+    fn needs_more_time(&self) -> bool {
+        self.needs_more_time
+    }
+
+    fn kill(&self, query: &Bytes) -> Option<Kill> {
+        let (_, words) = scripted::words(&scripted::unrestrict(query).1, u64::MAX)?;
+        let [name, subcommand] = &words[..] else { return None };
+        let is_kill = name.eq_ignore_ascii_case(b"script") && subcommand.eq_ignore_ascii_case(b"kill");
+        (is_kill && matches!(self.place, Place::Step)).then(|| Kill {
+            reply: Bytes::from_static(b"+OK\r\n"),
+            error: Bytes::from_static(KILLED),
+            effects: Effects::default().finish(KILLED),
+        })
+    }
 }
 
 /// EXEC with scripts among its commands.
@@ -218,7 +267,7 @@ fn transaction(
         let last = out.len();
         match scripted::words(&command, calls.draft.level()) {
             Some((database, words)) => eval::command(interpreter, calls, database, &words, out)?,
-            None => calls.draft.run(scripted::call_of(command), out),
+            None => calls.perform(scripted::call_of(command), None, out)?,
         }
         kv::limit_reply(out, start, last);
         // Scripts may have made values longer than the cost of the transaction has foreseen.

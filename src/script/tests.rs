@@ -178,3 +178,47 @@ fn below_level_1_a_text_that_cannot_be_pinned_is_kept_like_one_of_eval() {
     ask(sent, "EVAL late 0 PING");
     assert_eq!((by_sha(loaded, "late"), loaded.digest()), ("+PONG|".into(), sent.digest()));
 }
+
+/// The reply of an engine, and whether it asks for more time. The store stays as it is.
+fn tried(store: &KvStore, mut engine: Engine<CallsItsArguments>, commands: &str) -> (String, bool) {
+    let (Call::Write(script) | Call::Read(script), mut reply) = (script(0, commands), Vec::new());
+    engine.run(
+        &mut store.fork_state().unwrap(),
+        Context::at(9, 1_000),
+        &Audience::default(),
+        &script,
+        &mut reply,
+    );
+    (String::from_utf8(reply).unwrap().replace("\r\n", "|"), engine.needs_more_time())
+}
+
+fn engine() -> Engine<CallsItsArguments> {
+    Engine::new(CallsItsArguments, Settings::default())
+}
+
+#[test]
+fn only_a_long_script_lists_more_keys_than_a_step_does() {
+    let store = &mut store_at(1);
+    let pairs: String = (0..=kv::MAX_LISTED_KEYS / 4).map(|n| alloc::format!(" #{n} v")).collect();
+    for part in ["a", "b", "c", "d"] {
+        run(store, script(0, &alloc::format!("MSET{}", pairs.replace('#', part))));
+    }
+    let (refusal, needs_more_time) = tried(store, engine(), "KEYS b750?");
+    assert!(refusal.starts_with("-ERR KEYS looks at no more than") && !needs_more_time);
+    assert!(tried(store, engine().deferring(), "KEYS b750?").1);
+    let long = engine().for_long_script(StopFlag::default(), 0, || 0);
+    assert_eq!(tried(store, long, "KEYS b750?"), ("*1|$5|b7500|".into(), false));
+}
+
+#[test]
+fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_time() {
+    use core::sync::atomic::{AtomicU64, Ordering};
+    static TIME: AtomicU64 = AtomicU64::new(0);
+    let (quick, paused): (fn() -> u64, fn() -> u64) = (|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed));
+    let reply = |sets, clock| {
+        let long = engine().for_long_script(StopFlag::default(), 10_000, clock);
+        tried(&store_at(1), long, &alloc::format!("{}GET k", "SET k v / ".repeat(sets))).0
+    };
+    assert_eq!([reply(5, paused), reply(50, quick)], ["$1|v|"; 2]);
+    assert!(reply(50, paused).starts_with("-ERR the script writes more than a node can apply"));
+}

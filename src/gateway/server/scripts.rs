@@ -24,7 +24,7 @@ pub(super) const SCRIPT: CommandInfo = describe("script", -2, &[], "", "The text
             .packed_by(reads),
         row("script|flush", -2, &["noscript"], "[ASYNC|SYNC]", "Forget all scripts, on all nodes.")
             .packed_by(writes),
-        row("script|kill", 2, &["noscript", "allow_busy"], "", "Answers NOTBUSY: the server aborts long scripts.")
+        row("script|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")
             .packed_by(reads),
         row("script|load", 3, &["noscript", "stale"], "script", "Keep a script, and return its SHA-1.")
             .packed_by(writes),
