@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use quorate::gateway::{Commands, UserFile};
 use quorate::node::RequestId;
+use quorate::replica::ScriptDone;
 
 use crate::flags::Usage;
 use crate::os::wakeup::Wakeup;
@@ -22,6 +23,7 @@ pub(crate) enum Message {
     /// New values, as CONFIG SET takes them.
     Settings(Vec<(&'static str, String)>),
     Reply(RequestId, Answer),
+    Script(Box<ScriptDone>),
 }
 
 impl Message {

@@ -42,6 +42,7 @@
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
 //! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
+//! | `script` | runs one long script on its fork of the state | reads and heartbeats go on |
 //! | `http`, `notify` | probes, metrics, and reports to systemd | they answer even if the loop does not |
 //! | `stderr` | writes the log for operators | a pipe that nobody reads stalls nothing |
 //!
@@ -87,6 +88,7 @@ use self::alarm::Alarm;
 use self::backups::Backups;
 use self::busy_poll::{Awaited, Polling};
 use self::mailbox::{Mailbox, Message};
+use self::scripts::Scripts;
 use self::sleep_timer::SleepTimer;
 use crate::clients::Clients;
 use crate::disk::job_lane::JobLanes;
@@ -150,6 +152,7 @@ pub struct EventLoop<S: StateMachine> {
     /// This turn's writes to the log.
     batches: Vec<DiskBatch>,
     jobs: JobLanes<S>,
+    scripts: Scripts,
     peers: Peers,
     clients: Clients,
     /// Reloads the settings of TLS.
@@ -394,6 +397,14 @@ where
                     self.batches.push(batch);
                 }
                 Action::Job(job) => self.jobs.submit(job),
+                Action::RunScript(script) => {
+                    if let Err(error) =
+                        self.scripts.start(*script, self.settings.script_timeout, &self.mailbox)
+                    {
+                        self.stderr
+                            .warn(format_args!("a long script gets no thread, and times out: {error}"));
+                    }
+                }
                 Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
                 Action::Send { link, frame } => self.peers.send(link, frame, events),
                 Action::CloseLink { link } => self.peers.close(now.mono, link, events),

@@ -5,7 +5,7 @@ use std::{io, thread};
 
 use quorate::codec::resp::write;
 use quorate::gateway::{Context, Order};
-use quorate::node::RequestId;
+use quorate::node::{Event, RequestId};
 use quorate::replica::{Outcome, StateMachine};
 
 use super::EventLoop;
@@ -132,6 +132,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 }
             },
             Message::Reply(request, answer) => return self.answer(request, answer),
+            Message::Script(done) => return self.events.push(Event::ScriptDone(done)),
         }
         self.process.settings = self.settings.shown().into();
     }

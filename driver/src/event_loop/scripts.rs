@@ -1,34 +1,85 @@
-//! Gives a node of the key-value store its runner of scripts.
+//! Gives a node of the key-value store its runner of scripts, and each long script a thread.
 
-use std::any::{Any, TypeId};
-use std::time::Duration;
+use std::any::Any;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use bytes::Bytes;
 use quorate::gateway::Settings;
 use quorate::kv::KvStore;
+use quorate::node;
 use quorate::pubsub::Audience;
-use quorate::replica::{Context, Ran, Runner, StateMachine};
+use quorate::replica::{Context, Kill, LongScript, Ran, Runner, StateMachine};
 use quorate::script::Engine;
-use quorate::time::Micros;
 
+use super::mailbox::{Mailbox, Message};
 #[cfg(feature = "lua")]
 use crate::lua::Lua;
 use crate::timed::Timed;
 #[cfg(not(feature = "lua"))]
 use without::Lua;
 
-/// The runner for `S`, if that is the store. A script may take a third of the election timeout, because the
-/// leader sends no heartbeat meanwhile.
-pub(crate) fn runner<S: StateMachine>(
-    election_timeout: Micros,
-    settings: &Settings,
-) -> Option<Box<dyn Runner<Timed<S>>>> {
-    if TypeId::of::<S>() != TypeId::of::<KvStore>() {
-        return None;
+/// A script that takes longer is begun again as a long one. So this time is lost, and delays every client.
+const MOST_IN_STEP: Duration = Duration::from_millis(20);
+
+/// That of a main thread.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The limits of scripts.
+#[derive(Debug)]
+pub(super) struct Scripts {
+    gateway: Settings,
+    /// The time within a step, during which the leader sends no heartbeat.
+    in_step: Duration,
+    /// The most time of a long script, whatever is set. It ends with its own error before its request times out.
+    longest: Duration,
+    /// The nanoseconds for applying its writes. A follower would campaign after more.
+    most_work: u64,
+}
+
+impl Scripts {
+    pub(super) fn new(node: &node::Config, gateway: &Settings) -> Self {
+        let raft = &node.raft;
+        Self {
+            gateway: gateway.clone(),
+            in_step: Duration::from_micros(raft.election_timeout / 3).min(MOST_IN_STEP),
+            longest: Duration::from_micros(node.request_timeout / 5 * 4),
+            most_work: raft.election_timeout.saturating_sub(raft.heartbeat_interval).saturating_mul(1_000),
+        }
     }
-    let engine = Engine::new(Lua::new(Duration::from_micros(election_timeout / 3)), settings.clone());
+
+    /// The runner within steps, if `S` is the store.
+    pub(super) fn runner<S: StateMachine>(&self) -> Option<Box<dyn Runner<Timed<S>>>> {
+        runner_of(Engine::new(Lua::new(self.in_step, None), self.gateway.clone()).deferring())
+    }
+
+    /// Runs a long script on a new thread, which posts the result.
+    #[cold]
+    pub(super) fn start<S: StateMachine>(
+        &self,
+        script: LongScript<Timed<S>>,
+        timeout: Duration,
+        mailbox: &Mailbox,
+    ) -> io::Result<()> {
+        let lua = Lua::new(timeout.min(self.longest), Some(script.stop_flag()));
+        let engine =
+            Engine::new(lua, self.gateway.clone()).for_long_script(script.stop_flag(), self.most_work, nanos);
+        let (mut runner, mailbox) = (runner_of(engine).ok_or(io::ErrorKind::Unsupported)?, mailbox.clone());
+        let run = move || mailbox.post(Message::Script(script.run(&mut *runner)));
+        thread::Builder::new().name("script".into()).stack_size(STACK_BYTES).spawn(run).map(drop)
+    }
+}
+
+/// `None` unless `S` is the store.
+fn runner_of<S: StateMachine>(engine: Engine<Lua>) -> Option<Box<dyn Runner<Timed<S>>>> {
     let runner: Box<dyn Runner<Timed<KvStore>>> = Box::new(TimedEngine(engine));
     (Box::new(runner) as Box<dyn Any>).downcast().ok().map(|same| *same)
+}
+
+fn nanos() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    START.elapsed().as_nanos().try_into().unwrap_or(u64::MAX)
 }
 
 struct TimedEngine(Engine<Lua>);
@@ -43,12 +94,22 @@ impl Runner<Timed<KvStore>> for TimedEngine {
         out: &mut Vec<u8>,
     ) -> Ran {
         let ran = self.0.run(&mut fork.state, context, audience, script, out);
-        fork.note_spent(script, ran.work / 1_000);
+        if !self.needs_more_time() {
+            fork.note_spent(script, ran.work / 1_000);
+        }
         ran
     }
 
     fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
         self.0.run_stateless(audience, script)
+    }
+
+    fn needs_more_time(&self) -> bool {
+        self.0.needs_more_time()
+    }
+
+    fn kill(&self, query: &Bytes) -> Option<Kill> {
+        self.0.kill(query)
     }
 }
 
@@ -61,7 +122,7 @@ mod without {
     pub(super) struct Lua;
 
     impl Lua {
-        pub(super) fn new(_: Duration) -> Self {
+        pub(super) fn new(_: Duration, _: Option<quorate::replica::StopFlag>) -> Self {
             Self
         }
     }

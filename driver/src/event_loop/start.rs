@@ -14,6 +14,7 @@ use quorate::replica::StateMachine;
 use super::alarm::Alarm;
 use super::backups::Backups;
 use super::mailbox::{Mailbox, Message};
+use super::scripts::Scripts;
 use super::sleep_timer::SleepTimer;
 use super::{CLIENT_LISTENER, EventLoop, FIRST_CLIENT, FIRST_LINK, STOP, TIMER, WAKEUP};
 use crate::clients::Clients;
@@ -119,10 +120,10 @@ where
         let mut actions = Actions::with_warnings();
         let (id, request_timeout) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
-        let runner = super::scripts::runner(setup.node.raft.election_timeout, &setup.gateway);
+        let scripts = Scripts::new(&setup.node, &setup.gateway);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
         node.reply_in_pieces();
-        if let Some(runner) = runner {
+        if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }
         // A size that the operator has set counts plain bytes.
@@ -176,6 +177,7 @@ where
             log,
             batches: Vec::new(),
             jobs,
+            scripts,
             peers,
             clients,
             tls_reloader: None,

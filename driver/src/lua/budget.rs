@@ -1,14 +1,16 @@
 //! The limits of the running script. Once one is met, every check fails, so `pcall` cannot go on.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
+use quorate::replica::StopFlag;
 use quorate::script::Abort;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The bytes that a script may allocate, garbage included, besides its arguments.
-pub(super) const MEMORY: usize = 32 << 20;
+/// The bytes that a script may allocate, garbage included, besides its arguments: within a step, and as a long
+/// script. Some functions of C are bounded by nothing else.
+const MEMORY: [usize; 2] = [8 << 20, 128 << 20];
 
 /// Reading the processor's time is a system call, which short scripts are spared.
 const SHORT: Duration = Duration::from_micros(500);
@@ -22,13 +24,22 @@ thread_local! {
     static HAS_LONG: Cell<bool> = const { Cell::new(false) };
     static BEGUN: Cell<Option<(Instant, Duration)>> = const { Cell::new(None) };
     static PROCESSOR: Cell<Option<Duration>> = const { Cell::new(None) };
+    /// That of a long script.
+    static STOP: RefCell<Option<StopFlag>> = const { RefCell::new(None) };
+    static IS_LONG: Cell<bool> = const { Cell::new(false) };
     static ABORT: Cell<Option<Abort>> = const { Cell::new(None) };
 }
 
-pub(super) fn begin(limit: Duration) {
+pub(super) fn begin(limit: Duration, stop: Option<StopFlag>) {
+    IS_LONG.set(stop.is_some());
+    STOP.set(stop);
     BEGUN.set(Some((Instant::now(), limit)));
     PROCESSOR.set(None);
     ABORT.set(None);
+}
+
+pub(super) fn memory() -> usize {
+    MEMORY[usize::from(IS_LONG.get())]
 }
 
 pub(super) fn set_hook(lua: &Lua, has_long: bool) -> mlua::Result<()> {
@@ -55,11 +66,15 @@ fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-/// Fails if the time is over. A script must have had a processor for half of it: a pause of the process is not
-/// its fault.
+/// Fails if the time is over. Within a step, a script must have had a processor for half of it: a pause of the
+/// process does not make it a long one.
 pub(super) fn check() -> mlua::Result<()> {
     verdict().or_else(abort)?;
     let Some((begun, limit)) = BEGUN.get() else { return Ok(()) };
+    if IS_LONG.get() {
+        let is_stopped = STOP.with_borrow(|stop| stop.as_ref().is_some_and(StopFlag::is_set));
+        return if is_stopped || begun.elapsed() >= limit { abort(Abort::Time) } else { Ok(()) };
+    }
     match (begun.elapsed(), PROCESSOR.get()) {
         (elapsed, None) if elapsed >= SHORT => PROCESSOR.set(Some(processor_time())),
         (elapsed, Some(first)) if elapsed >= limit && processor_time() >= first + limit / 2 => {
@@ -72,7 +87,12 @@ pub(super) fn check() -> mlua::Result<()> {
 
 /// The same, for a library function that builds `bytes` outside of Lua's memory.
 pub(super) fn check_with(bytes: usize) -> mlua::Result<()> {
-    if bytes > MEMORY { abort(Abort::Memory) } else { check() }
+    if bytes > memory() { abort(Abort::Memory) } else { check() }
+}
+
+/// The same, before a function of C that may take longer than a step has.
+pub(super) fn check_long() -> mlua::Result<()> {
+    if IS_LONG.get() { check() } else { abort(Abort::Time) }
 }
 
 pub(super) fn abort<T>(why: Abort) -> mlua::Result<T> {

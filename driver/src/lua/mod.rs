@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate::codec::resp::write;
+use quorate::replica::StopFlag;
 use quorate::script::{Abort, Host, Interpreter, Script};
 
 use vm::Vm;
@@ -39,27 +40,32 @@ thread_local! {
 
 pub(crate) struct Lua {
     limit: Duration,
+    stop: Option<StopFlag>,
 }
 
 impl Lua {
-    pub(crate) fn new(limit: Duration) -> Self {
-        Self { limit }
+    /// With `stop` it runs a long script, and without within a step.
+    pub(crate) fn new(limit: Duration, stop: Option<StopFlag>) -> Self {
+        Self { limit, stop }
     }
 }
 
-/// Lets `work` append a reply. A VM that has met a limit is dropped, with all its garbage.
+/// Lets `work` append a reply. A VM that has failed or is bloated is dropped, with all its garbage.
 fn with_vm(
     out: &mut Vec<u8>,
     work: impl FnOnce(&mut Vm, &mut Vec<u8>) -> mlua::Result<bool>,
 ) -> Result<bool, Abort> {
     let start = out.len();
-    let ended = VM.take().map_or_else(Vm::new, Ok).and_then(|mut vm| Ok((work(&mut vm, out)?, vm)));
+    let ended = VM.take().map_or_else(Vm::new, Ok).and_then(|mut vm| {
+        let ended = work(&mut vm, out);
+        // A long script must not cost the short ones their compiled code.
+        let is_sound = budget::verdict().map_or_else(|abort| abort == Abort::Time, |()| ended.is_ok());
+        VM.set(Some(vm).filter(|vm| is_sound && !vm.is_bloated()));
+        ended
+    });
     budget::verdict()?;
     match ended {
-        Ok((is_compiled, vm)) => {
-            VM.set(Some(vm).filter(|vm| !vm.is_bloated()));
-            Ok(is_compiled)
-        }
+        Ok(is_compiled) => Ok(is_compiled),
         Err(error) if matches!(cause(&error), mlua::Error::MemoryError(_)) => Err(Abort::Memory),
         Err(error) => {
             out.truncate(start);
@@ -83,7 +89,7 @@ fn fail<T>(text: impl std::fmt::Display) -> mlua::Result<T> {
 
 impl Interpreter for Lua {
     fn begin(&mut self) {
-        budget::begin(self.limit);
+        budget::begin(self.limit, self.stop.clone());
     }
 
     fn spent(&self) -> u64 {

@@ -12,6 +12,9 @@ use super::{budget, fail, values};
 
 scoped_thread_local!(static mut HOST: for<'a> &'a mut (dyn Host + 'a));
 
+/// The most bytes of the words of one command.
+const MAX_COMMAND: usize = 32 << 20;
+
 thread_local! {
     /// Set by `redis.setresp(3)`.
     pub(super) static RESP3: Cell<bool> = const { Cell::new(false) };
@@ -45,7 +48,7 @@ impl Space {
             }
             total += self.bytes.len();
             self.words.push(self.bytes.split().freeze());
-            if total > budget::MEMORY {
+            if total > budget::memory().min(MAX_COMMAND) {
                 return budget::abort(Abort::Memory);
             }
         }

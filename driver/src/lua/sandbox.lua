@@ -83,10 +83,37 @@ function string.gmatch(text, pattern)
 end
 string.gfind = string.gmatch
 
-function table.concat(...)
-  local text = concat(...)
+-- C takes a microsecond to print a number, and no hook runs meanwhile.
+local PIECE = 1024
+function table.concat(t, separator, first, last)
+  local from, to = tonumber(first or 1), tonumber(last or type(t) == 'table' and #t)
+  if from and to and to - from >= PIECE then
+    local pieces = {}
+    for at = from - from % 1, to, PIECE do
+      check()
+      pieces[#pieces + 1] = concat(t, separator, at, math.min(at + PIECE - 1, to))
+    end
+    t, first, last = pieces, nil, nil
+  end
+  local text = concat(t, separator, first, last)
   native.note_string(#text)
   return text
+end
+
+-- C copies the pattern, and the text of %q, byte by byte. A number may have 400 digits.
+local format, find = string.format, string.find
+function string.format(pattern, ...)
+  local count = select('#', ...)
+  local is_long = count > 64
+  if type(pattern) == 'string' and not is_long then
+    is_long = #pattern > 65536
+    for at = 1, count do
+      local value = select(at, ...)
+      is_long = is_long or type(value) == 'string' and #value > 65536 and find(pattern, 'q', 1, true)
+    end
+  end
+  if is_long then native.check_long() end
+  return (format(pattern, ...))
 end
 
 function table.insert(t, ...)

@@ -9,10 +9,9 @@ use quorate::script::{Abort, Script};
 
 use super::{bit, budget, cause, cjson, cmsgpack, redis, strings, structs, values};
 
-/// A VM is replaced when it keeps more scripts or bytes. The collector runs when memory has doubled, so these bytes
-/// must be well below what a script may add.
+/// A VM is replaced when it keeps more scripts or bytes.
 const MAX_SCRIPTS: usize = 4096;
-const MAX_KEPT: usize = budget::MEMORY / 2;
+const MAX_KEPT: usize = 16 << 20;
 
 pub(super) struct Vm {
     scripts: BTreeMap<[u8; 20], RegistryKey>,
@@ -33,6 +32,7 @@ impl Vm {
             ("struct", structs::library(&lua)?),
         ])?;
         native.set("check", lua.create_function(|_, ()| budget::check())?)?;
+        native.set("check_long", lua.create_function(|_, ()| budget::check_long())?)?;
         native.set("line", lua.create_function(|lua, ()| Ok(line(lua)))?)?;
         native.set("note_string", lua.create_function(budget::note_string)?)?;
         native.set("text_of", lua.create_function(text_of)?)?;
@@ -48,7 +48,7 @@ impl Vm {
 
     /// Runs Lua code. The limit is off otherwise, because mlua then protects each of its operations.
     fn limited<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.lua.set_memory_limit(self.lua.used_memory() + budget::MEMORY)?;
+        self.lua.set_memory_limit(self.lua.used_memory() + budget::memory())?;
         let result = work();
         self.lua.set_memory_limit(0)?;
         result
@@ -123,6 +123,10 @@ fn line(lua: &Lua) -> Option<usize> {
 /// An error of a Rust function as the string that scripts expect.
 fn text_of(lua: &Lua, error: Value) -> Result<Value> {
     budget::check()?;
+    // If a script could catch this, its result would depend on whether it runs within a step.
+    if matches!(&error, Value::String(text) if *text == "not enough memory") {
+        return budget::abort(Abort::Memory);
+    }
     let Value::Error(error) = error else { return Ok(error) };
     let text = match cause(&error) {
         mlua::Error::MemoryError(_) => budget::abort(Abort::Memory)?,

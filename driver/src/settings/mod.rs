@@ -78,6 +78,8 @@ pub struct Settings {
     /// While events follow each other within this time, a leader polls for the next one instead of
     /// sleeping. Zero for never.
     pub busy_poll: Duration,
+    /// A script is aborted after so long, or after four fifths of the request timeout if that is less.
+    pub script_timeout: Duration,
     /// A command that takes so long enters SLOWLOG.
     pub slowlog_threshold: Option<Duration>,
     /// The most entries of SLOWLOG, up to 10,000.
@@ -113,6 +115,7 @@ impl Default for Settings {
             tcp_keepalive: Some(crate::net::listener::KEEPALIVE),
             thrifty: false,
             busy_poll: Duration::from_micros(50),
+            script_timeout: Duration::from_millis(3_000),
             slowlog_threshold: Some(Duration::from_micros(gateway::SlowLog::THRESHOLD)),
             slowlog_max_len: gateway::SlowLog::MAX,
             log_level: LogLevel::Info,

@@ -315,6 +315,14 @@ pub(crate) const ROWS: &[Row] = &[
     )
     .by(Changes::Set),
     setting(
+        "script-timeout-ms",
+        "N",
+        |to, flag, value| set(&mut to.settings.script_timeout, time(flag, &value, 50, 3_600_000)),
+        |of| millis(of.script_timeout),
+        "a script is aborted after this time, or after four fifths of --request-timeout-ms if that is less",
+    )
+    .by(Changes::Set),
+    setting(
         "slowlog-log-slower-than",
         "N",
         |to, flag, value| {

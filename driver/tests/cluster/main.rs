@@ -14,6 +14,8 @@ mod long_replies;
 mod membership;
 mod operate;
 mod recover;
+#[cfg(feature = "lua")]
+mod scripts;
 mod server;
 mod set_back;
 #[path = "../support/mod.rs"]

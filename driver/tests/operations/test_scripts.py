@@ -34,13 +34,13 @@ ENDLESS = [
 
 
 def test_a_script_that_meets_a_limit_has_done_nothing_and_the_leader_stays():
-    with Nodes(3, "--election-timeout-ms=900") as nodes:
+    with Nodes(3, "--election-timeout-ms=900", "--script-timeout-ms=300") as nodes:
         abort_all(nodes)
 
 
 @pytest.mark.long
 def test_the_same_at_the_default_election_timeout():
-    with Nodes(3, "--election-timeout-ms=150") as nodes:
+    with Nodes(3, "--election-timeout-ms=150", "--script-timeout-ms=300") as nodes:
         abort_all(nodes)
 
 

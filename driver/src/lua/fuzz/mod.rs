@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use mlua::{Function, LuaOptions, StdLib};
 use quorate::codec::resp::Value;
+use quorate::replica::StopFlag;
 use quorate::script::{Abort, Host, Interpreter};
 use quorate::sim::fuzz::script;
 
@@ -100,7 +101,7 @@ fn lines(data: &[u8]) -> [&[u8]; 3] {
 
 fn run((id, body): Check, arguments: &[&[u8]], limit: Duration) -> Result<Value, Abort> {
     let arguments: Vec<_> = arguments.iter().copied().map(Bytes::copy_from_slice).collect();
-    let (mut lua, mut reply) = (Lua::new(limit), Vec::new());
+    let (mut lua, mut reply) = (Lua::new(limit, Some(StopFlag::default())), Vec::new());
     lua.begin();
     lua.run(script(&[id; 20], body.as_bytes()), &[], &arguments, &mut NoStore, &mut reply)?;
     Ok(Value::parse(&reply.into()).expect("a whole reply"))

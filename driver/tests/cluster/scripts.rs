@@ -1,0 +1,93 @@
+//! Scripts that are too long for a step of the event loop.
+
+use std::thread;
+
+use quorate::codec::resp::Value;
+
+use crate::support::{Cluster, ask};
+
+/// However busy the machine is, nothing times out and the leader stays.
+const CALM: &[&str] =
+    &["--request-timeout-ms=60000", "--script-timeout-ms=40000", "--election-timeout-ms=2000"];
+
+const ENDLESS: &str = "redis.call('set', 'k', 'script') while true do end";
+
+fn error(value: Value) -> String {
+    let Value::Error(text) = value else { panic!("{value:?} is no error") };
+    String::from_utf8_lossy(&text).into()
+}
+
+fn kill(cluster: &Cluster, id: u64) {
+    let mut connection = cluster.connection(id);
+    cluster.wait_for("a script to kill", || match ask(&mut connection, &["SCRIPT", "KILL"]) {
+        idle @ Value::Error(_) => {
+            assert!(error(idle).starts_with("NOTBUSY"));
+            None
+        }
+        _ => Some(()),
+    });
+}
+
+#[test]
+fn a_script_that_is_killed_or_out_of_time_has_done_nothing() {
+    let cluster = Cluster::start(3, CALM);
+    let (leader, follower) = (cluster.leader(), cluster.follower());
+    for (eval, script, at, killed_at) in [
+        ("EVAL", ENDLESS, leader, follower),
+        ("EVAL", ENDLESS, follower, leader),
+        ("EVAL_RO", "while true do end", follower, follower),
+        ("EVAL_RO", "while true do end", leader, follower),
+    ] {
+        let mut connection = cluster.connection(at);
+        let running = thread::spawn(move || ask(&mut connection, &[eval, script, "0"]));
+        kill(&cluster, killed_at);
+        assert!(error(running.join().unwrap()).starts_with("ERR Script killed by user"));
+    }
+    let connection = &mut cluster.connection(leader);
+    ask(connection, &["CONFIG", "SET", "script-timeout-ms", "100"]);
+    assert!(error(ask(connection, &["EVAL", ENDLESS, "0"])).starts_with("ERR the script takes too long"));
+    assert_eq!(ask(connection, &["DBSIZE"]), Value::Integer(0));
+}
+
+#[test]
+fn a_script_clears_a_prefix_among_more_keys_than_a_step_lists() {
+    let cluster = Cluster::start(3, CALM);
+    let connection = &mut cluster.connection(cluster.follower());
+    let mut eval = |script: &str| ask(connection, &["EVAL", script, "0"]);
+    for part in 0..4 {
+        let fill = format!("for n = 1, 10000 do redis.call('set', '{part}:' .. n, n) end return 1");
+        assert_eq!(eval(&fill), Value::Integer(1));
+    }
+    let by_keys = "local keys, gone = redis.call('keys', '0:*'), 0
+        for at = 1, #keys, 5000 do gone = gone + redis.call('del', unpack(keys, at, math.min(at + 4999, #keys))) end
+        return gone";
+    let by_scan = "local cursor, gone = '0', 0
+        repeat
+          local page = redis.call('scan', cursor, 'match', '1:*')
+          for _, key in ipairs(page[2]) do gone = gone + redis.call('del', key) end
+          cursor = page[1]
+        until cursor == '0'
+        return gone";
+    assert_eq!([by_keys, by_scan].map(&mut eval), [10_000, 10_000].map(Value::Integer));
+    assert_eq!(eval("return redis.call('dbsize')"), Value::Integer(20_000));
+    cluster.converged();
+}
+
+#[test]
+fn a_script_has_the_same_result_whether_or_not_it_fits_into_a_step() {
+    let cluster = Cluster::start(1, CALM);
+    let connection = &mut cluster.connection(cluster.leader());
+    for (script, result) in [
+        ("local t = {} for n = 1, 2e5 do t[n] = n % 10 end return #table.concat(t, ', ')", 599_998),
+        ("local t = {} for n = 1, 3000 do t[n] = n end return #table.concat(t, '-', 1000, 2024)", 5_124),
+        ("return #string.format('%q', ('x'):rep(1e6))", 1_000_002),
+        (
+            "return select(2, pcall(function() local s = 'x' for _ = 1, 24 do s = s .. s end return #s end))",
+            1 << 24,
+        ),
+    ] {
+        for eval in ["EVAL", "EVAL_RO"] {
+            assert_eq!(ask(connection, &[eval, script, "0"]), Value::Integer(result), "{script}");
+        }
+    }
+}
