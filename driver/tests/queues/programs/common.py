@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 from redis import Redis, Sentinel
 
-URL = os.environ.get("REDIS_URL")
+URL = os.environ["REDIS_URL"] or None
 SENTINELS = [("127.0.0.1", int(port)) for port in os.environ["SENTINELS"].split()]
 PRIMARY = "jobs"
 
