@@ -199,6 +199,23 @@ fn a_long_script_that_never_returns_is_refused_at_its_deadline_and_frees_the_que
 }
 
 #[test]
+fn the_write_behind_a_result_that_comes_too_late_has_its_own_time() {
+    let (mut world, leader, _) = cluster();
+    let time = |world: &World| world.node(leader).replica().unwrap().context().unix_ms;
+    world.write_through(leader, b"a");
+    let (begun, deadline) = (time(&world), world.now + SECOND);
+    let (id, request) = (RequestId { connection: 3, number: 0 }, Request::Write("script L".into()));
+    world.tell(leader, Event::Request { id, epoch: 0, deadline: Some(deadline), request });
+    let script = started(&mut world, leader);
+    let later = write(&mut world, leader, 2, "b");
+    world.run_until(SECOND, |world| world.now + 20_000 >= deadline);
+    world.now = deadline;
+    finish(&mut world, leader, script);
+    assert_eq!(world.answer(leader, later), reply("2"));
+    assert!(time(&world) >= begun + 1_000);
+}
+
+#[test]
 fn a_write_waits_for_one_long_script_at_most_and_clients_take_turns() {
     let (mut world, leader, _) = cluster();
     for (connection, command) in [(1, "script La"), (1, "script La"), (2, "script Lb"), (3, "script Lc")] {
