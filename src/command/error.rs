@@ -61,6 +61,8 @@ pub enum CommandError {
     Empty,
     /// The cluster was not raised to the [level](super::CommandInfo::level) of the command with this name.
     TooNew(&'static str),
+    /// Another error, with a text of Redis that repeats arguments of the command.
+    Quoting(Vec<u8>),
 }
 
 /// Redis shows at most so many bytes of an unknown command's name, and about as many of its arguments.
@@ -100,7 +102,7 @@ impl CommandError {
     /// Appends the error as a RESP reply. The bytes are those of Redis, and may not be UTF-8.
     pub fn reply(&self, out: &mut Vec<u8>) {
         match self {
-            Self::Unknown(text) => write::error_bytes(out, &[text]),
+            Self::Unknown(text) | Self::Quoting(text) => write::error_bytes(out, &[text]),
             Self::UnsupportedOption(name) => {
                 // Redis shows it as C does, where a NUL is the end.
                 let shown = name.split(|&byte| byte == 0).next().unwrap_or_default();
@@ -125,7 +127,9 @@ fn one_line(mut text: Vec<u8>) -> Vec<u8> {
 impl fmt::Display for CommandError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown(text) => f.write_str(&alloc::string::String::from_utf8_lossy(text)),
+            Self::Unknown(text) | Self::Quoting(text) => {
+                f.write_str(&alloc::string::String::from_utf8_lossy(text))
+            }
             Self::Arity(name) => {
                 write!(f, "ERR wrong number of arguments for '{}' command", name.to_ascii_lowercase())
             }

@@ -74,6 +74,8 @@ pub enum Group {
     Set,
     /// Commands for sorted sets.
     SortedSet,
+    /// Commands for streams.
+    Stream,
 }
 
 impl Group {
@@ -94,6 +96,7 @@ impl Group {
             Self::List => "list",
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
+            Self::Stream => "stream",
         }
     }
 
@@ -106,6 +109,7 @@ impl Group {
             Self::List => const { Categories::of("list") },
             Self::Set => const { Categories::of("set") },
             Self::SortedSet => const { Categories::of("sortedset") },
+            Self::Stream => const { Categories::of("stream") },
             Self::Generic | Self::Server => const { Categories::of("keyspace") },
             Self::Module
             | Self::Cluster

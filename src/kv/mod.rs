@@ -23,8 +23,8 @@
 //! table                all commands and operations, by name and by opcode
 //! prefix               the database and the protocol of a command
 //! keys/, generic/      commands for any key, and those that look into any value: one file a family
-//! strings/, hashes/, lists/, sets/, sorted_sets/      the commands of each type
-//! collections/         what the last four share: listings, scans, scores, random ranks
+//! strings/, hashes/, lists/, sets/, sorted_sets/, streams/      the commands of each type
+//! collections/         what the last five share: listings, scans, scores, random ranks
 //! encoding/            opcodes, arguments and costs
 //! store/               databases, values, collections, deadlines, events, the digest and snapshots
 //! reply, number, limits
@@ -72,6 +72,7 @@ mod selection;
 mod sets;
 mod sorted_sets;
 mod store;
+mod streams;
 mod strings;
 mod table;
 mod transaction;
@@ -94,7 +95,10 @@ pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;
 pub use selection::parse_in;
 pub(crate) use store::{Classes, Sha, Shelf, sha_of};
-pub use store::{Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredElement, StoredKey};
+pub use store::{
+    Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredElement, StoredKey, StreamEntry,
+    StreamId,
+};
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::limit_reply;
 #[cfg(feature = "sim")]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
 use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
-use super::{collections, generic, hashes, keys, lists, sets, sorted_sets, strings};
+use super::{collections, generic, hashes, keys, lists, sets, sorted_sets, streams, strings};
 use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 use crate::time::Millis;
@@ -21,6 +21,7 @@ const FOLDERS: &[&[Family]] = &[
     lists::FAMILIES,
     sets::FAMILIES,
     sorted_sets::FAMILIES,
+    streams::FAMILIES,
 ];
 
 const KEYS_AND_STRINGS: &[Family] = &[
@@ -312,7 +313,9 @@ mod tests {
     fn a_command_and_its_operation_agree_on_maxmemory_and_level() {
         for (info, line, Call::Write(packed) | Call::Read(packed)) in examples() {
             let (operation, _) = split(&packed).expect(line);
-            assert_eq!(operation.grows, info.flags.contains(&"denyoom"), "{line}");
+            let is_called = |row: &&CommandInfo| row.names().1 == line.split(' ').nth(1);
+            let row = info.subcommands.iter().find(is_called).unwrap_or(info);
+            assert_eq!(operation.grows, row.flags.contains(&"denyoom"), "{line}");
             assert_eq!(operation.level, info.level(), "{line}");
         }
     }

@@ -8,11 +8,12 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use super::write_entry;
 use crate::command::CommandError;
 use crate::kv::encoding::{Done, Malformed, Operation, Replied, Row, Run, admitted, whole};
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::reply::{self, Protocol};
-use crate::kv::store::{Collection, Db, Element, Shared};
+use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
 use crate::replica::{Answer, View};
 
 /// A reply of up to this many bytes is short. A client may have a thousand pending, and the driver closes
@@ -75,6 +76,8 @@ pub(crate) enum Form {
     Scored(Protocol),
     /// Pairs of name and value.
     Fields(Protocol),
+    /// An array of the entries of a stream.
+    Entries,
 }
 
 impl Form {
@@ -84,13 +87,13 @@ impl Form {
         match self {
             Self::Names | Self::Set | Self::Scored(_) => element.name.len(),
             Self::Values => element.value.len(),
-            Self::Map | Self::Fields(_) => element.name.len() + element.value.len(),
+            Self::Map | Self::Fields(_) | Self::Entries => element.name.len() + element.value.len(),
         }
     }
 
     pub(crate) fn write_head(self, len: usize, out: &mut Vec<u8>) {
         match self {
-            Self::Names | Self::Values => reply::array(out, len),
+            Self::Names | Self::Values | Self::Entries => reply::array(out, len),
             Self::Set => reply::set(out, len),
             Self::Map => reply::map(out, len),
             Self::Scored(protocol) | Self::Fields(protocol) => reply::pairs(out, protocol, len),
@@ -113,6 +116,7 @@ impl Form {
         match self {
             Self::Names | Self::Set => reply::bulk(out, element.name),
             Self::Values => reply::bulk(out, element.value),
+            Self::Entries => write_entry(out, StreamEntry::of(element)),
             Self::Map => Self::write_field(element, out),
             Self::Fields(protocol) => {
                 reply::pair(out, protocol);

@@ -1,5 +1,6 @@
-//! What the commands for lists, sets, sorted sets and hashes have in common.
+//! What the commands for lists, sets, sorted sets, hashes and streams have in common.
 
+mod entry;
 mod listing;
 pub(super) mod refusal;
 pub(super) mod sample;
@@ -8,6 +9,7 @@ mod score;
 
 use core::ops::Range;
 
+pub(super) use entry::{write_entry, write_id};
 pub(super) use listing::{Form, Listing, Lists};
 pub(super) use sample::Draw;
 pub(super) use score::Score;
@@ -25,7 +27,7 @@ pub(super) const FAMILY: Family = Family {
     examples: &[],
 };
 
-/// Any type but a list.
+/// Any type but a list and a stream.
 impl Byte for Kind {
     fn to_byte(self) -> u8 {
         self as u8
@@ -43,7 +45,7 @@ impl Byte for Kind {
 /// The name of a command for a set, a sorted set or a hash.
 const fn by_kind(kind: Kind, [set, sorted_set, hash]: [&'static str; 3]) -> &'static str {
     match kind {
-        Kind::Set | Kind::List => set,
+        Kind::Set | Kind::List | Kind::Stream => set,
         Kind::SortedSet => sorted_set,
         Kind::Hash => hash,
     }

@@ -95,7 +95,7 @@ impl Read for Scan {
                 _ if !has_pairs => {}
                 // Scores are strings here, also in RESP3.
                 Kind::SortedSet => reply::bulk(out, &Score(element.score).to_text()),
-                Kind::Hash | Kind::Set | Kind::List => reply::bulk(out, element.value),
+                Kind::Hash | Kind::Set | Kind::List | Kind::Stream => reply::bulk(out, element.value),
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use super::Pairs;
 use super::argument::{Argument, Blob, Key};
 use crate::kv::limits::{MAX_LISTED_KEYS, MAX_VALUE};
-use crate::kv::store::{Collection, Db, DbIndex, Entry, SortedSetRef};
+use crate::kv::store::{Collection, Db, DbIndex, Entry, SortedSetRef, StreamRef};
 
 /// The most work of a transaction. No client is served while it runs.
 pub(crate) const MOST: u64 = 50_000_000;
@@ -119,6 +119,12 @@ impl<'a> Meter<'a> {
     /// How many members of the sorted set at `key` are in a range, at most. `count` counts those that are stored.
     pub(crate) fn members(&self, key: &[u8], count: impl Fn(SortedSetRef<'_>) -> usize) -> usize {
         let stored = self.db.map_or(1 << 30, |db| db.peek_sorted_set(key).map_or(0, count));
+        stored.saturating_add(self.written(key).elements)
+    }
+
+    /// The same for the entries or the rows of the stream at `key`.
+    pub(crate) fn in_stream(&self, key: &[u8], count: impl Fn(StreamRef<'_>) -> usize) -> usize {
+        let stored = self.db.map_or(1 << 30, |db| db.peek_stream(key).map_or(0, count));
         stored.saturating_add(self.written(key).elements)
     }
 

@@ -5,6 +5,8 @@ mod pattern;
 mod sort;
 mod sorting;
 
+pub(super) use object::subcommand;
+
 use super::encoding::Family;
 
 pub(super) const FAMILIES: &[Family] = &[object::FAMILY, sort::FAMILY];

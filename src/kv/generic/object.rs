@@ -161,6 +161,7 @@ fn encoding(value: Value<'_>) -> &'static str {
         Kind::Hash if is_short(512) && all.iter().any(|it| it.score != 0.0) => "listpackex",
         Kind::Hash if is_short(512) => "listpack",
         Kind::Set | Kind::Hash => "hashtable",
+        Kind::Stream => "stream",
     }
 }
 
@@ -182,7 +183,7 @@ fn fits_listpack(list: Collection<'_>) -> bool {
 }
 
 /// The parser of a container, for [`parse`](crate::kv::parse). The gateway finds subcommands by itself.
-fn subcommand(rows: &[CommandInfo], args: &[Bytes], space: &mut BytesMut) -> Parsed {
+pub(in crate::kv) fn subcommand(rows: &[CommandInfo], args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let is_called = |row: &&CommandInfo| row.names().1.is_some_and(|name| Parser::new(args).flag(name));
     rows.iter().find(is_called).ok_or_else(|| CommandError::unknown(args))?.encode(args, u64::MAX, space)
 }

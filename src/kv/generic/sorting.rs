@@ -52,7 +52,8 @@ pub(super) fn values<'d>(
     (Key(key), order, limit, Blob(by), gets): Query<'_>,
 ) -> Result<Vec<Option<&'d [u8]>>, CommandError> {
     let Some(entry) = db.get(key) else { return Ok(Vec::new()) };
-    let source = entry.typed(|value| value.as_collection().filter(|it| it.kind() != Kind::Hash))?;
+    let source = entry
+        .typed(|value| value.as_collection().filter(|it| !matches!(it.kind(), Kind::Hash | Kind::Stream)))?;
     let (ranks, len) = (limited(limit, source.len()), source.len());
     let mut sorting = Sorting { db, elements: 0, bytes: 0, key: Vec::new() };
     let elements = match Pattern::new(by) {

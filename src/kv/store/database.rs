@@ -164,6 +164,11 @@ impl<'a> Db<'a> {
         self.store.time
     }
 
+    /// The Unix time of the read, or of the entry.
+    pub(crate) const fn unix_ms(self) -> Millis {
+        self.store.time.unix_end(self.now_ms)
+    }
+
     /// The milliseconds that remain until `deadline`.
     pub(crate) fn remaining(self, deadline: Millis) -> Millis {
         self.store.time.end(deadline).saturating_sub(self.now_ms)

@@ -23,6 +23,7 @@ impl Classes {
     pub(crate) const SET: Self = Self::of(b's');
     pub(crate) const HASH: Self = Self::of(b'h');
     pub(crate) const SORTED_SET: Self = Self::of(b'z');
+    pub(crate) const STREAM: Self = Self::of(b't');
     pub(crate) const EXPIRED: Self = Self::of(b'x');
     pub(crate) const EVICTED: Self = Self::of(b'e');
     pub(crate) const NEW: Self = Self::of(b'n');

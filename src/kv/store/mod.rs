@@ -26,8 +26,10 @@ use core::fmt;
 use core::sync::atomic::AtomicUsize;
 
 pub(super) use collection::{
-    Collection, Element, Kind, ListMut, ListRef, SetMut, SetRef, Shared, SortedSetMut, SortedSetRef,
+    Collection, ConsumerGroup, Element, Head, Kind, ListMut, ListRef, Pending, PendingList, SetMut, SetRef,
+    Shared, SortedSetMut, SortedSetRef, StreamMut, StreamRef,
 };
+pub use collection::{StreamEntry, StreamId};
 use database::Database;
 pub(super) use database::Db;
 pub(crate) use database::{DATABASES, DbIndex};

@@ -36,7 +36,8 @@ pub(crate) enum Value<'a> {
 
 impl<'a> Value<'a> {
     /// Every result of [`type_name`](Self::type_name).
-    pub(crate) const TYPE_NAMES: &'static [&'static str] = &["string", "list", "set", "zset", "hash"];
+    pub(crate) const TYPE_NAMES: &'static [&'static str] =
+        &["string", "list", "set", "zset", "hash", "stream"];
 
     /// The name for TYPE and SCAN.
     pub(crate) const fn type_name(self) -> &'static str {
@@ -129,7 +130,7 @@ impl Record {
     /// A hash ends with its last field.
     #[inline(never)]
     fn has_live_element(&self, time: Time) -> bool {
-        self.value().as_collection().is_some_and(|it| it.at(time).len() > 0)
+        self.value().as_collection().is_some_and(|it| it.at(time).is_alive())
     }
 
     /// The soonest date and the soonest lifetime of its fields. 0 where there is none.

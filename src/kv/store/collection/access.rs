@@ -25,6 +25,7 @@ impl Kind {
             Self::Set => Classes::SET,
             Self::SortedSet => Classes::SORTED_SET,
             Self::Hash => Classes::HASH,
+            Self::Stream => Classes::STREAM,
         }
     }
 }
@@ -62,6 +63,10 @@ macro_rules! readers {
         pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$lifetime>, CommandError> {
             Ok(HashRef(self.collection(key, Kind::Hash)?, &self.store.hasher))
         }
+
+        pub(crate) fn stream(&self, key: &[u8]) -> Result<StreamRef<$lifetime>, CommandError> {
+            self.collection(key, Kind::Stream).map(StreamRef)
+        }
     };
 }
 
@@ -88,6 +93,11 @@ impl<'a> Db<'a> {
     /// Like [`sorted_set`](Self::sorted_set), but counts no hit or miss.
     pub(crate) fn peek_sorted_set(self, key: &[u8]) -> Result<SortedSetRef<'a>, CommandError> {
         Ok(SortedSetRef(typed(self.peek(key), Kind::SortedSet)?, &self.store.hasher))
+    }
+
+    /// Like [`stream`](Self::stream), but counts no hit or miss.
+    pub(crate) fn peek_stream(self, key: &[u8]) -> Result<StreamRef<'a>, CommandError> {
+        typed(self.peek(key), Kind::Stream).map(StreamRef)
     }
 }
 
@@ -130,6 +140,16 @@ impl DbMut<'_> {
         edit: impl FnOnce(&mut HashMut<'_, '_>) -> R,
     ) -> Result<R, CommandError> {
         self.edit_as(key, Kind::Hash, |editor| edit(&mut HashMut(editor)))
+    }
+
+    /// An emptied stream keeps its key.
+    #[inline]
+    pub(crate) fn edit_stream<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut StreamMut<'_, '_>) -> R,
+    ) -> Result<R, CommandError> {
+        self.edit_as(key, Kind::Stream, |editor| edit(&mut StreamMut(editor)))
     }
 
     /// Builds a collection, much faster than by insertions. The names must be distinct, except in a list, which
@@ -183,12 +203,14 @@ impl DbMut<'_> {
         let was_large = matches!(body, Body::Large(_));
 
         let (built, dropped, events) = (Built { kind, body }, &mut garbage.nodes, SmallVec::new());
-        let mut editor = Editor { built, hasher, time, scratch, dropped, is_changed: false, events };
+        let keeps_version = kind == Kind::Stream;
+        let mut editor =
+            Editor { built, hasher, time, scratch, dropped, is_changed: false, keeps_version, events };
         edit(&mut editor);
         editor.shrink();
         let new = editor.collection();
-        let (size, deadlines, is_empty) = (new.size(), new.field_deadlines(), new.len() == 0);
-        let Editor { built, is_changed, events, .. } = editor;
+        let (size, deadlines, is_empty) = (new.size(), new.field_deadlines(), !new.is_alive());
+        let Editor { built, is_changed, keeps_version, events, .. } = editor;
 
         let Some(record) = record else {
             if !is_empty {
@@ -199,7 +221,7 @@ impl DbMut<'_> {
         };
         // The removal of expired fields has no version, and changes nothing that clients see.
         let mut meta = record.meta();
-        meta.version = meta.version.max(if is_changed { self.version } else { 0 });
+        meta.version = meta.version.max(if is_changed && !keeps_version { self.version } else { 0 });
         match built.body {
             Body::Large(large) if was_large => record.return_large(meta, large),
             _ => {

@@ -31,6 +31,8 @@ pub(super) struct Editor<'a> {
     /// Subtrees that take too long to drop within a step.
     pub(super) dropped: &'a mut Vec<Node>,
     pub(super) is_changed: bool,
+    /// Whether WATCH ignores the changes.
+    pub(super) keeps_version: bool,
     pub(super) events: SmallVec<[&'static str; 2]>,
 }
 
@@ -89,6 +91,7 @@ impl Editor<'_> {
                 let (rope, order) = match (part, kind) {
                     (Part::Elements, _) => (&mut large.elements, kind.order()),
                     (Part::Index, Kind::SortedSet) => (&mut large.index, Order::Fingerprint),
+                    (Part::Index, Kind::Stream) => (&mut large.index, Order::Key),
                     (Part::Index, _) => (&mut large.index, Order::Score),
                 };
                 let (layout, spot) = (Layout(order, self.hasher), locate(Leaves::Many(rope))?);
@@ -102,20 +105,22 @@ impl Editor<'_> {
         Some(replaced)
     }
 
-    /// Removes the elements of these ranks, in logarithmic time. Does not change the index.
-    pub(super) fn remove_ranks(&mut self, ranks: Range<usize>) {
-        let (start, mut end) = (ranks.start, ranks.end.min(self.built.len()));
+    /// Removes the elements of these ranks, in logarithmic time. Does not change the other part.
+    pub(super) fn remove_ranks(&mut self, part: Part, ranks: Range<usize>) {
+        let all = self.built.collection();
+        let len = if part == Part::Elements { all.slots() } else { all.index().len() };
+        let (start, mut end) = (ranks.start, ranks.end.min(len));
         if let Body::Large(large) = &mut self.built.body
             && end > start + 1
-            && end > large.elements.at(start).end()
+            && let rope = (if part == Part::Elements { &mut large.elements } else { &mut large.index })
+            && end > rope.at(start).end()
         {
-            let before = large.elements.sum.len;
-            large.elements.cut(start..end, self.dropped);
-            end -= before - large.elements.sum.len;
+            rope.cut(start..end, self.dropped);
+            end -= len - rope.sum.len;
             self.is_changed = true;
         }
         while start < end {
-            end -= self.patch(Part::Elements, None, |all| Some(all.at(start).spot(start..end))).unwrap_or(1);
+            end -= self.patch(part, None, |all| Some(all.at(start).spot(start..end))).unwrap_or(1);
         }
     }
 
@@ -136,6 +141,7 @@ impl Editor<'_> {
     pub(super) fn shrink(&mut self) {
         if let Body::Large(large) = &self.built.body
             && self.is_changed
+            && self.built.kind != Kind::Stream
             && large.elements.sum.bytes <= LEAF / 2
             && self.collection().expired().is_none()
         {
@@ -164,7 +170,7 @@ impl Built {
             Kind::Set if may_be_small && elements.iter().all(|it| parse_i64(it.name).is_some()) => {
                 elements.sort_by_cached_key(|it| parse_i64(it.name));
             }
-            Kind::Set | Kind::List | Kind::Hash => {}
+            Kind::Set | Kind::List | Kind::Hash | Kind::Stream => {}
         }
         let payload = may_be_small.then(|| payload_of(len, elements.iter().copied()));
         let body = match payload.filter(|it| kind.order().is_one_leaf(len, it.len() - EMPTY.len())) {

@@ -5,7 +5,7 @@ use core::hint::black_box;
 use core::ops::Range;
 
 use super::element::{Element, Elements};
-use super::order::{LEAF, score_bound};
+use super::order::{LEAF, key_bound, score_bound};
 use super::rope::{Leaf, Node, Rope};
 
 /// A page of a scan ends with the leaf that brings it to this many bytes.
@@ -34,6 +34,11 @@ impl<'a> Spot<'a> {
     /// The elements from here to the end of the leaf.
     pub(super) fn onward(&self) -> Elements<'a> {
         Elements(&self.leaf.bytes[self.bytes.start..])
+    }
+
+    /// Its first element, unless it is a gap.
+    pub(super) fn found(&self) -> Option<Element<'a>> {
+        Elements(&self.leaf.bytes[self.bytes.clone()]).next()
     }
 
     /// The element before it, if a search has passed one in this leaf.
@@ -115,6 +120,19 @@ impl<'a> Leaves<'a> {
         }
     }
 
+    /// The packed bytes of all elements.
+    pub(super) const fn bytes(self) -> usize {
+        match self {
+            Self::One(bytes, _) => bytes.len(),
+            Self::Many(rope) => rope.sum.bytes,
+        }
+    }
+
+    /// The gap before the element of this rank, or at the end.
+    pub(super) fn gap(self, rank: usize) -> Spot<'a> {
+        self.at(rank).spot(rank..rank)
+    }
+
     /// The leaf with the element of this rank, or the last one.
     pub(super) fn at(self, rank: usize) -> Leaf<'a> {
         match self {
@@ -145,6 +163,14 @@ impl<'a> Leaves<'a> {
         let spot = leaf.find(|it| it.score >= score && (it.score > score || it.name >= name));
         let is_found = spot.onward().next().is_some_and(|it| it.score == score && it.name == name);
         if is_found { spot } else { spot.before() }
+    }
+
+    /// The element with this name among sorted names, or the gap where it belongs.
+    pub(super) fn by_key(self, name: &[u8]) -> Spot<'a> {
+        let bound = key_bound(name);
+        let leaf = self.seek(|node| node.bound < bound || node.bound == bound && first(node).name <= name);
+        let spot = leaf.find(|it| it.name >= name);
+        if spot.found().is_some_and(|it| it.name == name) { spot } else { spot.before() }
     }
 
     /// The number of leading elements for which `is_before` holds.

@@ -59,9 +59,7 @@ impl ListMut<'_, '_> {
 
     /// Inserts an element before the one at `index`, or at the end.
     pub(crate) fn insert(&mut self, index: usize, element: &[u8]) {
-        self.0.patch(Part::Elements, Some(Element::named(element)), |all| {
-            Some(all.at(index).spot(index..index))
-        });
+        self.0.patch(Part::Elements, Some(Element::named(element)), |all| Some(all.gap(index)));
     }
 
     pub(crate) fn replace(&mut self, index: usize, element: &[u8]) {
@@ -71,7 +69,7 @@ impl ListMut<'_, '_> {
     }
 
     pub(crate) fn remove(&mut self, ranks: Range<usize>) {
-        self.0.remove_ranks(ranks);
+        self.0.remove_ranks(Part::Elements, ranks);
     }
 
     /// Removes those elements of `ranks` that equal `element`. Returns their number.

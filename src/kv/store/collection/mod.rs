@@ -1,4 +1,4 @@
-//! Lists, sets, sorted sets and hashes.
+//! Lists, sets, sorted sets, hashes and streams.
 //!
 //! A *small* collection is packed into its record, behind the number of its elements. A *large* one is a
 //! rope of packed leaves, and may have a second rope as its index:
@@ -9,6 +9,7 @@
 //! | set | hash of the member | |
 //! | sorted set | score and member | the scores, by the hash of the member |
 //! | hash | hash of the field | the fields that expire, by deadline |
+//! | stream | id | its last id, groups, consumers and pending entries |
 //!
 //! A leaf contains no log index and no log time, and hashes depend only on the cluster's secret. So
 //! leaves can move to another key or cluster as they are.
@@ -16,6 +17,7 @@
 //! ```text
 //! access                        the accessors of Db and DbMut
 //! list, set, sorted_set, hash   what each type reads and changes
+//! stream, groups                the same for streams
 //! editor, stored                a collection that is being changed; its form in snapshots
 //! order                         when leaves split and merge
 //! leaves, rope, element         searches and walks; the tree; the packed form
@@ -24,6 +26,7 @@
 mod access;
 mod editor;
 mod element;
+mod groups;
 mod hash;
 mod leaves;
 mod list;
@@ -32,6 +35,7 @@ mod rope;
 mod set;
 mod sorted_set;
 mod stored;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +45,7 @@ use core::ops::Range;
 
 pub(crate) use element::Element;
 use element::Elements;
+pub(crate) use groups::{ConsumerGroup, Pending, PendingList};
 use hash::Expired;
 pub(crate) use hash::{HashMut, HashRef};
 use leaves::Leaves;
@@ -51,6 +56,8 @@ use rope::{Leaf, Rope};
 pub(crate) use set::{SetMut, SetRef};
 pub(crate) use sorted_set::{SortedSetMut, SortedSetRef};
 pub(super) use stored::{Assembly, MAX_LEAF};
+pub(crate) use stream::{Head, StreamMut, StreamRef};
+pub use stream::{StreamEntry, StreamId};
 
 use super::deadlines::Time;
 use super::hasher::KeyHasher;
@@ -63,6 +70,7 @@ pub(crate) enum Kind {
     Set = 2,
     SortedSet = 3,
     Hash = 4,
+    Stream = 5,
 }
 
 impl Kind {
@@ -73,6 +81,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::Hash => "hash",
+            Self::Stream => "stream",
         }
     }
 
@@ -82,6 +91,7 @@ impl Kind {
             2 => Some(Self::Set),
             3 => Some(Self::SortedSet),
             4 => Some(Self::Hash),
+            5 => Some(Self::Stream),
             _ => None,
         }
     }
@@ -91,6 +101,7 @@ impl Kind {
             Self::List => Order::Position,
             Self::SortedSet => Order::Score,
             Self::Set | Self::Hash => Order::Name,
+            Self::Stream => Order::Key,
         }
     }
 }
@@ -173,6 +184,12 @@ impl<'a> Collection<'a> {
         self.slots().saturating_sub(expired)
     }
 
+    /// Whether its key lives. A stream does without entries, and is small only if its key is missing.
+    #[inline]
+    pub(super) fn is_alive(self) -> bool {
+        if self.kind == Kind::Stream { !self.is_small() } else { self.len() > 0 }
+    }
+
     /// The number of its ranks. Expired fields keep theirs until they are removed.
     #[inline]
     pub(crate) fn slots(self) -> usize {
@@ -245,7 +262,8 @@ fn small_leaves(payload: &[u8]) -> Leaves<'_> {
 /// Whether untrusted bytes are the payload of a small collection.
 pub(super) fn is_small_payload(kind: Kind, payload: &[u8]) -> bool {
     let Leaf { bytes, len, .. } = small_leaves(payload).at(0);
-    len > 0 && kind.order().is_one_leaf(len, bytes.len()) && Elements::verify(bytes) == Some(len)
+    let may_be_small = kind != Kind::Stream && len > 0 && kind.order().is_one_leaf(len, bytes.len());
+    may_be_small && Elements::verify(bytes) == Some(len)
 }
 
 /// A large collection as it was at some time. Dropping it can take long.

@@ -40,6 +40,8 @@ pub(super) enum Order {
     Name,
     /// As `Name`, but an element with a value has its hash there, in place of a name.
     Fingerprint,
+    /// By the bytes of the name. A bound is the beginning of the first name.
+    Key,
 }
 
 /// A number that sorts as the score does.
@@ -47,6 +49,11 @@ pub(super) fn score_bound(score: f64) -> u64 {
     // The addition turns -0 into 0.
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
+}
+
+/// A number that sorts as the first eight bytes of the name do.
+pub(super) fn key_bound(name: &[u8]) -> u64 {
+    (0..8).fold(0, |bound, at| bound << 8 | name.get(at).map_or(0, |byte| u64::from(*byte)))
 }
 
 /// The bytes of a name's hash.
@@ -85,6 +92,7 @@ impl Layout<'_> {
         match self.0 {
             Order::Position => 0,
             Order::Score => score_bound(element.score),
+            Order::Key => key_bound(element.name),
             Order::Fingerprint if !element.value.is_empty() => {
                 element.value.iter().rev().fold(0, |hash, byte| hash << 8 | u64::from(*byte))
             }
@@ -94,8 +102,8 @@ impl Layout<'_> {
 
     /// `bound` is ignored where it follows from the elements.
     fn leaf(self, bound: u64, len: usize, bytes: &[u8]) -> Node {
-        let first = (self.0 == Order::Score).then(|| Elements(bytes).next()).flatten();
-        Node::leaf(first.map_or(bound, |first| score_bound(first.score)), len, bytes, self.1)
+        let first = matches!(self.0, Order::Score | Order::Key).then(|| Elements(bytes).next()).flatten();
+        Node::leaf(first.map_or(bound, |first| self.bound(first)), len, bytes, self.1)
     }
 
     /// A rope of elements that are in order, unless the order is by hash.
@@ -172,6 +180,7 @@ impl Layout<'_> {
         let is_end = spot.len == 0 && !self.0.is_hashed() && (spot.rank == 0 || spot.rank == total);
         if !fits
             && (is_long || is_end)
+            && len == leaf.len + 1
             && let Some(both) = self.beside(spot, &scratch[new])
         {
             return both;

@@ -174,7 +174,7 @@ impl SortedSetMut<'_, '_> {
             Leaves::Many(&elements).walk(ranks.clone(), false).for_each(|member| self.unindex(member));
             self.0.enlarge().elements = elements;
         }
-        self.0.remove_ranks(ranks);
+        self.0.remove_ranks(Part::Elements, ranks);
         if let Body::Large(large) = &mut self.0.built.body
             && is_most
         {

@@ -8,12 +8,12 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::Large;
 use super::element::{Elements, MAX_ELEMENT};
 use super::rope::{IntoLeaves, Node, Rope};
+use super::{Kind, Large};
 use crate::checksum;
 use crate::kv::store::hasher::KeyHasher;
-use crate::kv::store::record::Meta;
+use crate::kv::store::record::{Meta, TREE};
 
 /// The longest leaf in a snapshot. Two names with equal hashes share one.
 pub(in crate::kv::store) const MAX_LEAF: usize = 8 + 2 * MAX_ELEMENT;
@@ -51,10 +51,12 @@ pub(in crate::kv::store) struct Assembly {
 
 impl Assembly {
     /// `None` if the payload is malformed.
-    pub(in crate::kv::store) fn new(payload: &[u8]) -> Option<Self> {
+    pub(in crate::kv::store) fn new(tag: u8, payload: &[u8]) -> Option<Self> {
         let word = |at: usize| Some(u64::from_le_bytes(*payload.get(8 * at..)?.first_chunk()?));
-        let parts = [(Vec::new(), word(1).filter(|len| *len > 0)?), (Vec::new(), word(2)?)];
-        (payload.len() == 24).then_some(Self { base: word(0)?, parts })
+        let parts = [(Vec::new(), word(1)?), (Vec::new(), word(2)?)];
+        // A stream may have no entries, but its index has its head.
+        let (_, needed) = parts[usize::from(tag == Kind::Stream as u8 | TREE)];
+        (payload.len() == 24 && needed > 0).then_some(Self { base: word(0)?, parts })
     }
 
     /// Adds the next leaf. Returns whether it was the last, or `None` if it is malformed.

@@ -196,8 +196,8 @@ impl KvRestorer {
         if record.tag() & TREE == 0 {
             return self.add(record);
         }
-        let assembly =
-            Assembly::new(record.payload()).ok_or(RestoreError::Malformed("a collection's head"))?;
+        let assembly = Assembly::new(record.tag(), record.payload())
+            .ok_or(RestoreError::Malformed("a collection's head"))?;
         self.large = Some((record, assembly));
         Ok(Awaits::Length)
     }

@@ -49,6 +49,8 @@ pub enum KeyType {
     SortedSet,
     /// A hash.
     Hash,
+    /// A stream.
+    Stream,
 }
 
 /// A key of any type and database, which has not expired.
@@ -88,6 +90,7 @@ impl<'a> StoredKey<'a> {
                 Kind::Set => KeyType::Set,
                 Kind::SortedSet => KeyType::SortedSet,
                 Kind::Hash => KeyType::Hash,
+                Kind::Stream => KeyType::Stream,
             },
         }
     }
@@ -98,7 +101,7 @@ impl<'a> StoredKey<'a> {
     }
 
     /// The elements of a collection, without expired fields. Those of a list or a sorted set come in their
-    /// order. A string has none.
+    /// order. A string or a stream has none.
     pub fn elements(self) -> impl Iterator<Item = StoredElement<'a>> {
         let time = self.time;
         let of = move |all: Collection<'a>| {
@@ -116,7 +119,7 @@ impl<'a> StoredKey<'a> {
                 }
             })
         };
-        self.record.value().as_collection().into_iter().flat_map(of)
+        self.record.value().as_collection().filter(|it| it.kind() != Kind::Stream).into_iter().flat_map(of)
     }
 }
 

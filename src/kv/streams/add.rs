@@ -1,0 +1,197 @@
+//! XADD and XSETID.
+
+use alloc::vec::Vec;
+
+use super::arguments::{Rest, parts};
+use super::remove::Trim;
+use super::shared::{checked, existing, row};
+use crate::command::{CommandError, CommandInfo, GROW_FAST, KeyAccess};
+use crate::kv::collections::write_id;
+use crate::kv::encoding::meter::{copying, touching};
+use crate::kv::encoding::*;
+use crate::kv::limits::MAX_VALUE;
+use crate::kv::reply;
+use crate::kv::store::{Db, DbMut, StreamId};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    row("xadd", -5, GROW_FAST, |args, space| checked::<Add, _>(args, space, Addition::parse),
+        "Add an entry at the end of a stream")
+        .with_arguments("key [NOMKSTREAM] [(MAXLEN|MINID) [=|~] threshold [LIMIT count:int]] (*|id) (field value)...")
+        .using(KeyAccess::RW_UPDATE),
+    row("xsetid", -3, GROW_FAST, |args, space| checked::<SetId, _>(args, space, NewHead::parse),
+        "Set the last id of a stream, and its counters")
+        .with_arguments("key last-id [ENTRIESADDED entries-added:int] [MAXDELETEDID max-deleted-id]")
+        .using(KeyAccess::RW_UPDATE)
+        .complexity("O(log N)"),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::growing::<Add>(), Row::growing::<SetId>()],
+    #[cfg(test)]
+    examples: &[
+        "xadd k * f v",
+        "xadd k nomkstream maxlen ~ 5 limit 9 1-* f v g w",
+        "xsetid k 1-1 entriesadded 3",
+    ],
+};
+
+/// What each field and each value counts besides its bytes: more than it takes in a leaf or in a reply.
+const PER_STRING: usize = 16;
+
+struct Addition<'a> {
+    creates: bool,
+    trim: Trim,
+    /// The parts of the id that the client has given.
+    id: Option<(u64, Option<u64>)>,
+    fields: Rest<'a>,
+}
+
+impl<'a> Addition<'a> {
+    fn parse(mut words: Rest<'a>) -> Result<Self, CommandError> {
+        let (mut creates, mut trim, mut id) = (true, Trim::default(), None);
+        while words.len() > 0 && id.is_none() && !words.option("*", 0) {
+            if words.option("NOMKSTREAM", 0) {
+                creates = false;
+            } else if !trim.take_option(&mut words)? {
+                id = Some(parts(words.word()?, 0)?);
+            }
+        }
+        trim.check(false)?;
+        if words.len() == 0 || words.len() % 2 == 1 {
+            return Err(CommandError::Arity("xadd"));
+        }
+        if id == Some((0, Some(0))) {
+            return Err(CommandError::Text("ERR The ID specified in XADD must be greater than 0-0"));
+        }
+        if words.map(|Blob(word)| word.len() + PER_STRING).sum::<usize>() > MAX_VALUE {
+            return Err(CommandError::Text("ERR Elements are too large to be stored"));
+        }
+        Ok(Self { creates, trim, id, fields: words })
+    }
+
+    /// The id behind `last`. It does not go back when the clock does.
+    fn id_after(&self, last: StreamId, now: u64) -> Result<StreamId, CommandError> {
+        const EXHAUSTED: &str = "ERR The stream has exhausted the last possible ID, unable to add more items";
+        const TOO_SMALL: &str =
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item";
+        let next = last.next().ok_or(CommandError::Text(EXHAUSTED))?;
+        let id = match self.id {
+            None => next.max(StreamId { ms: now, seq: 0 }),
+            Some((ms, None)) if ms == next.ms => next,
+            Some((ms, seq)) => StreamId { ms, seq: seq.unwrap_or(0) },
+        };
+        if id > last { Ok(id) } else { Err(CommandError::Text(TOO_SMALL)) }
+    }
+}
+
+struct Add;
+
+impl Operation for Add {
+    const OPCODE: u8 = 0x60;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XADD";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (Key<'a>, Rest<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
+        meter.adds(key, 1, words.bytes());
+        touching(2) + 2 * copying(words.bytes())
+    }
+
+    fn work(_: Db<'_>, packed: &[u8]) -> u64 {
+        touching(2) + 2 * copying(packed.len())
+    }
+}
+
+impl Write for Add {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let (addition, now) = (Addition::parse(words)?, db.as_read().unix_ms());
+        db.edit_stream(key, |stream| {
+            if !addition.creates && !stream.view().exists() {
+                reply::null(out);
+                return Ok(());
+            }
+            let (id, mut fields) = (addition.id_after(stream.view().head().last, now)?, addition.fields);
+            stream.append(id, core::iter::from_fn(|| Some((fields.next()?.0, fields.next()?.0))));
+            stream.notify("xadd");
+            addition.trim.apply(stream);
+            write_id(out, id);
+            Ok(())
+        })?
+    }
+}
+
+struct NewHead {
+    last: StreamId,
+    added: Option<u64>,
+    /// 0-0 keeps the old one.
+    max_deleted: StreamId,
+}
+
+impl NewHead {
+    fn parse(mut words: Rest<'_>) -> Result<Self, CommandError> {
+        const BELOW_DELETED: &str =
+            "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id";
+        let mut new = Self { last: words.id()?, added: None, max_deleted: StreamId::ZERO };
+        while words.len() > 0 {
+            if words.option("ENTRIESADDED", 1) {
+                new.added = Some(words.natural("ERR entries_added must be positive")?);
+            } else if words.option("MAXDELETEDID", 1) {
+                new.max_deleted = words.id()?;
+                if new.last < new.max_deleted {
+                    return Err(CommandError::Text(BELOW_DELETED));
+                }
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        Ok(new)
+    }
+}
+
+struct SetId;
+
+impl Operation for SetId {
+    const OPCODE: u8 = 0x61;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XSETID";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (Key<'a>, Rest<'a>);
+
+    fn cost<'a>(_: &mut Meter<'a>, (_, words): Self::Arguments<'a>) -> u64 {
+        touching(1) + copying(words.bytes())
+    }
+}
+
+impl Write for SetId {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        const BELOW_TOP: &str = "ERR The ID specified in XSETID is smaller than the target stream top item";
+        const BELOW_LENGTH: &str =
+            "ERR The entries_added specified in XSETID is smaller than the target stream length";
+        let new = NewHead::parse(words)?;
+        db.edit_stream(key, |stream| {
+            let old = existing(stream.view())?;
+            if old.last().is_some_and(|top| new.last < top.id()) {
+                return Err(CommandError::Text(BELOW_TOP));
+            }
+            if new.added.is_some_and(|added| added < old.len() as u64) {
+                return Err(CommandError::Text(BELOW_LENGTH));
+            }
+            let mut head = old.head();
+            (head.last, head.added) = (new.last, new.added.unwrap_or(head.added));
+            if new.max_deleted != StreamId::ZERO {
+                head.max_deleted = new.max_deleted;
+            }
+            stream.set_head(head);
+            stream.notify("xsetid");
+            reply::ok(out);
+            Ok(())
+        })?
+    }
+}

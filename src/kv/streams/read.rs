@@ -1,0 +1,390 @@
+//! XREAD and XREADGROUP.
+//!
+//! Here they never wait: BLOCK is checked and ignored, as in a transaction or a script. [`shape`] and `is_ready`
+//! are for those who make them wait.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use bytes::Bytes;
+
+use super::arguments::{Rest, id};
+use super::lag::Counters;
+use super::shared::{ENOUGH_BYTES, MOST_ENTRIES, group_of, prepend, row, showing};
+use crate::command::{Categories, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec};
+use crate::kv::collections::{write_entry, write_id};
+use crate::kv::encoding::meter::{FIND, combining, touching};
+use crate::kv::encoding::*;
+use crate::kv::limits::MAX_KEYS;
+use crate::kv::reply::{self, Protocol};
+use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, StreamId, StreamMut, StreamRef};
+use crate::time::Millis;
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    row("xread", -4, &["readonly", "blocking", "movablekeys"], |args, space| ReadStreams::encode(words_of(args, false)?, space),
+        "Return the entries of streams behind an id for each, or wait for some")
+        .with_arguments("[COUNT count:int] [BLOCK milliseconds:int] STREAMS key... id...")
+        .with_keys(KeyPositions::NONE)
+        .with_key_specs(&[KEYS.after("STREAMS", 1, 2)])
+        .also_in(Categories::of("blocking"))
+        .by_protocol(),
+    row("xreadgroup", -7, &["write", "blocking", "movablekeys"], |args, space| ReadGroup::encode(words_of(args, true)?, space),
+        "Deliver new entries of streams to a consumer, or its pending ones again, or wait for some")
+        .with_arguments("GROUP (group consumer) [COUNT count:int] [BLOCK milliseconds:int] [NOACK] STREAMS key... id...")
+        .with_keys(KeyPositions::NONE)
+        .with_key_specs(&[KEYS.after("STREAMS", 4, 2)])
+        .also_in(Categories::of("blocking"))
+        .by_protocol(),
+];
+
+const KEYS: KeySpec = KeySpec::new(KeyPositions::ALL, KeyAccess::RO_ACCESS);
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::read::<ReadStreams>(), Row::write::<ReadGroup>(), Row::read::<LastIds>()],
+    #[cfg(test)]
+    examples: &["xread count 2 block 5 streams a b 0 $", "xreadgroup group g c noack streams a b > 0"],
+};
+
+const UNBALANCED: &str =
+    "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
+const ONLY_GROUP: &str = "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.";
+const ONLY_NOACK: &str = "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.";
+const NO_DOLLAR: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
+    this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an \
+    empty result set.";
+const NO_ARROW: &str =
+    "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
+
+#[derive(Clone, Copy)]
+pub(in crate::kv) struct Request<'a> {
+    /// The names of the group and the consumer.
+    reader: Option<[&'a [u8]; 2]>,
+    count: usize,
+    block_ms: Option<Millis>,
+    needs_ack: bool,
+    /// The keys, and then as many ids.
+    streams: Rest<'a>,
+}
+
+impl<'a> Request<'a> {
+    pub(in crate::kv) fn parse(mut words: Rest<'a>, has_group: bool) -> Result<Self, CommandError> {
+        let (mut reader, mut count, mut block_ms, mut needs_ack) = (None, 0, None, true);
+        let only_with_group = |error| if has_group { Ok(()) } else { Err(CommandError::Text(error)) };
+        while !words.option("STREAMS", 1) {
+            if words.option("GROUP", 2) {
+                only_with_group(ONLY_GROUP)?;
+                reader = Some([words.word()?, words.name()?]);
+            } else if words.option("COUNT", 1) {
+                count = words.amount()?;
+            } else if words.option("BLOCK", 1) {
+                let ms = words.integer_or("ERR timeout is not an integer or out of range")?;
+                block_ms = Some(ms.try_into().map_err(|_| CommandError::Text("ERR timeout is negative"))?);
+            } else if words.option("NOACK", 0) {
+                only_with_group(ONLY_NOACK)?;
+                needs_ack = false;
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        let count = if count == 0 { MOST_ENTRIES } else { count.min(MOST_ENTRIES) };
+        match words.len() {
+            len if len % 2 == 1 => Err(CommandError::Text(UNBALANCED)),
+            _ if has_group && reader.is_none() => {
+                Err(CommandError::Text("ERR Missing GROUP option for XREADGROUP"))
+            }
+            len if len / 2 > MAX_KEYS => Err(CommandError::TooManyKeys),
+            _ => Ok(Self { reader, count, block_ms, needs_ack, streams: words }),
+        }
+    }
+
+    /// Each key with the word for its id.
+    pub(in crate::kv) fn streams(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.streams.zip(self.streams.skip(self.streams.len() / 2)).map(|(Blob(key), Blob(id))| (key, id))
+    }
+
+    /// What it reads of the stream at `key`, or the error of Redis.
+    fn source(self, stream: StreamRef<'_>, key: &[u8], word: &[u8]) -> Result<Source, CommandError> {
+        let find = |[group, _]: [&[u8]; 2]| group_of(stream, key, group, " in XREADGROUP with GROUP option");
+        Ok(match (self.reader.map(find).transpose()?, word) {
+            (None, b">") => return Err(CommandError::Text(NO_ARROW)),
+            (Some(_), b"$") => return Err(CommandError::Text(NO_DOLLAR)),
+            (None, b"$") => Source::Entries(0..0),
+            (None, _) => Source::Entries(stream.after(id(word)?)),
+            (Some(group), _) => match if word == b">" { None } else { id(word)?.next() } {
+                Some(first) => Source::History(group, first),
+                // Redis takes the highest id for `>`.
+                None => Source::New(group, stream.after(group.last)),
+            },
+        })
+    }
+
+    /// Whether any stream has something to return. Fails as the command does.
+    fn has_reply(self, db: Db<'_>) -> Result<bool, CommandError> {
+        self.streams().try_fold(false, |any, (key, word)| {
+            Ok(any | !self.source(db.peek_stream(key)?, key, word)?.is_empty())
+        })
+    }
+
+    /// Lets `serve` append entries of each stream, and return how many. `None` leaves the stream out.
+    fn reply(
+        self,
+        protocol: Protocol,
+        out: &mut Vec<u8>,
+        mut serve: impl FnMut(&[u8], &[u8], Room, &mut Vec<u8>) -> Result<Option<usize>, CommandError>,
+    ) -> Replied {
+        let (start, mut left, mut served) = (out.len(), MOST_ENTRIES, 0);
+        for (key, word) in self.streams() {
+            let (at, room) = (out.len(), Room { entries: self.count.min(left), end: start + ENOUGH_BYTES });
+            if left == 0 || at >= room.end {
+                break;
+            }
+            let Some(count) = serve(key, word, room, out)? else { continue };
+            prepend(out, at, |out| {
+                if protocol == Protocol::Resp2 {
+                    reply::array(out, 2);
+                }
+                reply::bulk(out, key);
+                reply::array(out, count);
+            });
+            (left, served) = (left - count, served + 1);
+        }
+        prepend(out, start, |out| match (served, protocol) {
+            (0, _) => reply::null_array(out, protocol),
+            (_, Protocol::Resp2) => reply::array(out, served),
+            (_, Protocol::Resp3) => reply::map(out, served),
+        });
+        Ok(())
+    }
+
+    fn cost(self, meter: &mut Meter<'a>) -> u64 {
+        let mut left = MOST_ENTRIES;
+        let each = self.streams().map(|(key, word)| {
+            let stored = |stream: StreamRef<'_>| match self.source(stream, key, word) {
+                Ok(Source::Entries(ranks) | Source::New(_, ranks)) => ranks.len(),
+                Ok(Source::History(group, _)) => stream.all_pending(group, None).len(),
+                Err(_) => 0,
+            };
+            let count = meter.in_stream(key, stored).min(self.count).min(left);
+            left -= count;
+            let pending = match self.reader {
+                None => 0,
+                Some(_) if word == b">" => touching(4) + combining(count),
+                Some(_) => touching(2 + 2 * count),
+            };
+            // A later command of a transaction may find them pending.
+            meter.adds(key, if self.reader.is_some() { count } else { 0 }, 0);
+            FIND + showing(meter, key, count) + pending
+        });
+        each.sum()
+    }
+}
+
+enum Source {
+    /// The entries of these ranks.
+    Entries(Range<usize>),
+    /// The same, which the group has not delivered.
+    New(ConsumerGroup, Range<usize>),
+    /// The pending entries of the consumer from this id on.
+    History(ConsumerGroup, StreamId),
+}
+
+impl Source {
+    /// Whether the reply leaves its stream out.
+    fn is_empty(&self) -> bool {
+        matches!(self, Self::Entries(ranks) | Self::New(_, ranks) if ranks.is_empty())
+    }
+}
+
+/// What a reply may still take of one stream.
+#[derive(Clone, Copy)]
+struct Room {
+    entries: usize,
+    /// The length of the buffer from which no entry is added.
+    end: usize,
+}
+
+impl Room {
+    /// Appends the first of `all` by `write`, and returns how many.
+    fn fill<T>(
+        self,
+        all: impl Iterator<Item = T>,
+        out: &mut Vec<u8>,
+        mut write: impl FnMut(&mut Vec<u8>, T),
+    ) -> usize {
+        all.take(self.entries).map_while(|item| (out.len() < self.end).then(|| write(out, item))).count()
+    }
+}
+
+/// The words of a client behind the name, if they need no data to be refused.
+fn words_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
+    let words = Parser::new(args).take()?;
+    Request::parse(words, has_group)?.streams().try_for_each(|(key, _)| Key(key).check())?;
+    Ok(words)
+}
+
+/// How long an XREAD or an XREADGROUP waits, and for what.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Shape {
+    /// `None` without BLOCK. 0 is for ever.
+    pub(crate) block_ms: Option<Millis>,
+    /// Positions among the client's words, whose first is the name.
+    pub(crate) keys: Range<usize>,
+    pub(crate) ids: Range<usize>,
+}
+
+/// The shape of a client's XREAD or XREADGROUP. `None` if its options are refused.
+#[allow(dead_code)]
+pub(crate) fn shape(args: &[Bytes]) -> Option<Shape> {
+    let has_group = args.first()?.eq_ignore_ascii_case(ReadGroup::NAME.as_bytes());
+    let Request { block_ms, streams, .. } = Request::parse(Parser::new(args).take().ok()?, has_group).ok()?;
+    let ids = args.len() - streams.len() / 2..args.len();
+    Some(Shape { block_ms, keys: args.len() - streams.len()..ids.start, ids })
+}
+
+/// XREAD.
+pub(in crate::kv) struct ReadStreams;
+
+impl ReadStreams {
+    /// False where Redis would block: the reply is null, and no error.
+    #[allow(dead_code)]
+    pub(in crate::kv) fn is_ready(db: Db<'_>, words: Rest<'_>) -> bool {
+        Request::parse(words, false).and_then(|request| request.has_reply(db)).unwrap_or(true)
+    }
+}
+
+impl Operation for ReadStreams {
+    const OPCODE: u8 = 0xe3;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XREAD";
+    type Arguments<'a> = Rest<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
+        Request::parse(words, false).map_or(FIND, |request| request.cost(meter))
+    }
+}
+
+impl Read for ReadStreams {
+    fn run(db: Db<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let request = Request::parse(words, false)?;
+        request.has_reply(db)?;
+        request.reply(db.protocol(), out, |key, word, room, out| {
+            let stream = db.stream(key)?;
+            Ok(match request.source(stream, key, word)? {
+                Source::Entries(ranks) if !ranks.is_empty() => {
+                    Some(room.fill(stream.walk(ranks), out, write_entry))
+                }
+                _ => None,
+            })
+        })
+    }
+}
+
+/// XREADGROUP. It changes nothing unless it is ready.
+pub(in crate::kv) struct ReadGroup;
+
+impl ReadGroup {
+    /// False where Redis would block: the reply is null, and no error.
+    #[allow(dead_code)]
+    pub(in crate::kv) fn is_ready(db: Db<'_>, words: Rest<'_>) -> bool {
+        Request::parse(words, true).and_then(|request| request.has_reply(db)).unwrap_or(true)
+    }
+}
+
+impl Operation for ReadGroup {
+    const OPCODE: u8 = 0x64;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XREADGROUP";
+    type Arguments<'a> = Rest<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
+        Request::parse(words, true).map_or(FIND, |request| request.cost(meter))
+    }
+}
+
+impl Write for ReadGroup {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let request = Request::parse(words, true)?;
+        // An error of a later stream must come before the first one changes.
+        if request.streams.len() > 2 {
+            request.has_reply(db.as_read())?;
+        }
+        let (protocol, now) = (db.protocol(), db.as_read().unix_ms());
+        let [name, consumer] = request.reader.unwrap_or_default();
+        request.reply(protocol, out, |key, word, room, out| {
+            db.edit_stream(key, |stream| match request.source(stream.view(), key, word)? {
+                Source::New(mut group, ranks) if !ranks.is_empty() => {
+                    let (counters, mut ids) = (Counters::of(stream.view()), Vec::new());
+                    room.fill(stream.view().walk(ranks), out, |out, entry| {
+                        write_entry(out, entry);
+                        counters.advance(&mut group, entry.id());
+                        ids.push(entry.id());
+                    });
+                    stream.update_group(name, group);
+                    let owner = stream.see(group, consumer, now);
+                    if request.needs_ack {
+                        stream.deliver(group, owner, &ids, now);
+                    }
+                    Ok(Some(ids.len()))
+                }
+                Source::History(group, first) => {
+                    let owner = stream.see(group, consumer, now);
+                    Ok(Some(deliver_again(stream, (group, owner, first), now, room, protocol, out)))
+                }
+                Source::New(..) | Source::Entries(_) => Ok(None),
+            })?
+        })
+    }
+}
+
+/// Appends the pending entries of a consumer from the id `first` on. Returns how many.
+fn deliver_again(
+    stream: &mut StreamMut<'_, '_>,
+    (group, owner, first): (ConsumerGroup, u64, StreamId),
+    now: Millis,
+    room: Room,
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+) -> usize {
+    let (view, mut again) = (stream.view(), Vec::new());
+    let all = view.pending_within(group, Some(owner), [first, StreamId::MAX]).walk();
+    let count = room.fill(all, out, |out, old| {
+        let Some(entry) = view.get(old.id) else {
+            reply::array(out, 2);
+            write_id(out, old.id);
+            return reply::null_array(out, protocol);
+        };
+        write_entry(out, entry);
+        again.push(Pending { delivered: now, deliveries: old.deliveries.wrapping_add(1), ..old });
+    });
+    again.into_iter().for_each(|pending| stream.assign(group, pending));
+    count
+}
+
+/// The last id of each stream, which `$` stands for. It is 0-0 for a missing key. No command is encoded as it.
+pub(in crate::kv) struct LastIds;
+
+impl Operation for LastIds {
+    const OPCODE: u8 = 0xe4;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XREAD";
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, keys: Self::Arguments<'a>) -> u64 {
+        keys.len() as u64 * FIND
+    }
+
+    fn words(keys: Self::Arguments<'_>) -> Words {
+        keys.fold(keys.words(Words::of(Self::NAME).and(b"STREAMS")), |words, _| words.and(b"$"))
+    }
+}
+
+impl Read for LastIds {
+    fn run(db: Db<'_>, mut keys: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::array(out, keys.len());
+        keys.try_for_each(|Key(key)| db.peek_stream(key).map(|stream| write_id(out, stream.head().last)))
+    }
+}

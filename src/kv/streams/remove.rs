@@ -1,0 +1,192 @@
+//! XTRIM and XDEL, and the options with which XADD trims.
+
+use alloc::vec::Vec;
+
+use super::arguments::{Rest, id, saturated};
+use super::shared::{checked, row};
+use crate::command::{CommandError, CommandInfo, KeyAccess, WRITE, WRITE_FAST};
+use crate::kv::collections::check_work;
+use crate::kv::encoding::meter::{copying, touching};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{DbMut, StreamId, StreamMut, StreamRef};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    row("xdel", -3, WRITE_FAST, positional::<Delete>, "Remove entries of a stream by their ids")
+        .with_arguments("key id...")
+        .using(KeyAccess::RW_DELETE),
+    row("xtrim", -4, WRITE, |args, space| checked::<Shorten, _>(args, space, Trim::parse),
+        "Remove the oldest entries of a stream")
+        .with_arguments("key (MAXLEN|MINID) [=|~] threshold [LIMIT count:int]")
+        .using(KeyAccess::RW_DELETE)
+        .complexity("O(log N)"),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<Shorten>(), Row::write::<Delete>()],
+    #[cfg(test)]
+    examples: &["xdel k 1-1 2", "xtrim k maxlen 5", "xtrim k minid ~ 5-1 limit 100"],
+};
+
+/// With its default settings, Redis packs entries into nodes of at most so many entries and bytes.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+
+/// The most entries that `~` removes without a LIMIT.
+const DEFAULT_LIMIT: usize = 100 * NODE_ENTRIES;
+
+/// About how many entries of this stream Redis would have in a node. `~` removes multiples of that.
+pub(super) fn per_node(stream: StreamRef<'_>) -> usize {
+    let each = stream.bytes().checked_div(stream.len()).unwrap_or(0);
+    (NODE_BYTES / each.max(1)).clamp(1, NODE_ENTRIES)
+}
+
+#[derive(Clone, Copy)]
+enum Threshold {
+    Length(usize),
+    Id(StreamId),
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Trim {
+    threshold: Option<Threshold>,
+    is_approximate: bool,
+    /// 0 is none.
+    limit: Option<u64>,
+}
+
+impl Trim {
+    fn parse(mut words: Rest<'_>) -> Result<Self, CommandError> {
+        let mut trim = Self::default();
+        while words.len() > 0 {
+            if !trim.take_option(&mut words)? {
+                return Err(CommandError::Syntax);
+            }
+        }
+        trim.check(true).map(|()| trim)
+    }
+
+    /// Takes MAXLEN, MINID or LIMIT with its values. Returns whether one was next.
+    pub(super) fn take_option(&mut self, words: &mut Rest<'_>) -> Result<bool, CommandError> {
+        const BOTH: &str = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
+        if words.option("LIMIT", 1) {
+            self.limit = Some(words.natural("ERR The LIMIT argument must be >= 0.")?);
+            return Ok(true);
+        }
+        let is_length = words.option("MAXLEN", 1);
+        if !is_length && !words.option("MINID", 1) {
+            return Ok(false);
+        }
+        if self.threshold.is_some() {
+            return Err(CommandError::Text(BOTH));
+        }
+        self.is_approximate = !words.option("=", 1) && words.option("~", 1);
+        self.threshold = Some(match is_length {
+            true => Threshold::Length(saturated(words.natural("ERR The MAXLEN argument must be >= 0.")?)),
+            false => Threshold::Id(words.id()?),
+        });
+        Ok(true)
+    }
+
+    /// Checks the options together.
+    pub(super) fn check(self, needs_threshold: bool) -> Result<(), CommandError> {
+        Err(CommandError::Text(match (self.threshold, self.limit) {
+            (None, Some(1..)) => {
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
+            }
+            (None, _) if needs_threshold => "ERR syntax error, XTRIM must be called with a trimming strategy",
+            (_, Some(_)) if !self.is_approximate => {
+                "ERR syntax error, LIMIT cannot be used without the special ~ option"
+            }
+            _ => return Ok(()),
+        }))
+    }
+
+    /// Returns how many entries it has removed.
+    pub(super) fn apply(self, stream: &mut StreamMut<'_, '_>) -> usize {
+        let old = stream.view();
+        let mut count = match self.threshold {
+            None => return 0,
+            Some(Threshold::Length(len)) => old.len().saturating_sub(len),
+            Some(Threshold::Id(id)) => old.rank(id),
+        };
+        if self.is_approximate {
+            let limit = self.limit.map_or(DEFAULT_LIMIT, saturated);
+            count = if limit == 0 { count } else { count.min(limit) };
+            // The last node need not be full.
+            count -= if count < old.len() { count % per_node(old) } else { 0 };
+        }
+        if count > 0 {
+            stream.trim(count);
+            stream.notify("xtrim");
+        }
+        count
+    }
+}
+
+struct Shorten;
+
+impl Operation for Shorten {
+    const OPCODE: u8 = 0x62;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XTRIM";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (Key<'a>, Rest<'a>);
+
+    fn cost<'a>(_: &mut Meter<'a>, (_, words): Self::Arguments<'a>) -> u64 {
+        touching(4) + copying(words.bytes())
+    }
+}
+
+impl Write for Shorten {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let trim = Trim::parse(words)?;
+        db.edit_stream(key, |stream| reply::count(out, trim.apply(stream)))
+    }
+}
+
+/// Fails unless all words are ids, and few enough for one step.
+pub(super) fn ids(words: Rest<'_>) -> Result<impl Iterator<Item = StreamId>, CommandError> {
+    { words }.try_for_each(|Blob(word)| id(word).map(drop))?;
+    check_work(words.len(), 0)?;
+    Ok(words.filter_map(|Blob(word)| id(word).ok()))
+}
+
+struct Delete;
+
+impl Operation for Delete {
+    const OPCODE: u8 = 0x63;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "XDEL";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = (Key<'a>, Rest<'a>);
+
+    fn cost<'a>(_: &mut Meter<'a>, (_, ids): Self::Arguments<'a>) -> u64 {
+        touching(1 + ids.len())
+    }
+}
+
+impl Write for Delete {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        db.edit_stream(key, |stream| {
+            let (mut head, mut count) = (stream.view().head(), 0);
+            if stream.view().exists() {
+                for id in ids(words)?.filter(|id| stream.remove(*id)) {
+                    (head.max_deleted, count) = (head.max_deleted.max(id), count + 1);
+                }
+            }
+            if count > 0 {
+                stream.set_head(head);
+                stream.notify("xdel");
+            }
+            reply::count(out, count);
+            Ok(())
+        })?
+    }
+}
