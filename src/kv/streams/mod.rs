@@ -18,6 +18,9 @@ pub(super) mod read;
 mod remove;
 mod shared;
 
+#[cfg(test)]
+mod tests;
+
 use super::encoding::Family;
 
 pub(super) const FAMILIES: &[Family] = &[

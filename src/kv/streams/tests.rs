@@ -1,0 +1,223 @@
+//! Replies beside those of Redis, and what depends on time, size and the rest of the store.
+
+mod model;
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::read::{LastIds, ReadGroup, ReadStreams, Shape, shape};
+use super::shared::MOST_ENTRIES;
+use crate::kv::encoding::{Operation, Parser};
+use crate::kv::store::DbIndex;
+use crate::kv::tests::{Client, packed};
+use crate::kv::{Call, MAX_REPLY, MAX_VALUE, Prefix, transaction};
+use crate::replica::{Answer, Context, MemoryLimit, StateMachine};
+
+/// A store with the stream `s` of the entries 1-0 to `len`-0, and its group `g`, which has read none.
+fn client(len: usize) -> Client {
+    let mut client = Client::at_level(1);
+    client.say("xgroup create s g 0 mkstream");
+    (1..=len).for_each(|id| _ = client.say(&format!("xadd s {id} f v")));
+    client
+}
+
+fn words(line: &str) -> Vec<Bytes> {
+    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+}
+
+/// Runs an encoded command as an entry.
+fn apply(client: &mut Client, call: Call) -> String {
+    let (mut out, (Call::Write(packed) | Call::Read(packed))) = (Vec::new(), call);
+    client.store.apply(Context::at(1 << 30, client.ms), &packed, &mut out);
+    String::from_utf8(out).unwrap().replace("\r\n", "|")
+}
+
+#[test]
+fn replies_are_those_of_redis() {
+    for block in include_str!("tests/replies.txt").split("\n\n").skip(1) {
+        let mut client = Client::at_level(1);
+        for (line, reply) in block.lines().map(|line| line.split_once(" => ").unwrap()) {
+            client.check(&[(line, reply)]);
+            client = client.restored();
+        }
+    }
+}
+
+#[test]
+fn resp2_has_pairs_and_null_arrays() {
+    let mut client = client(1);
+    client.say("xadd s 2 f v");
+    for (line, reply) in [
+        ("xpending s g", "*4|:0|_|_|*-1|"),
+        ("xrange s - + count 0", "*-1|"),
+        ("xread streams s 2", "*-1|"),
+        ("xreadgroup group g c count 1 streams s >", "*1|*2|$1|s|*1|*2|$3|1-0|*2|$1|f|$1|v|"),
+        ("xdel s 1", ":1|"),
+        ("xreadgroup group g c streams s 0", "*1|*2|$1|s|*1|*2|$3|1-0|*-1|"),
+    ] {
+        let call =
+            Prefix::NONE.with_resp2(true).wrap(crate::kv::parse(&words(line)).unwrap(), &mut BytesMut::new());
+        assert_eq!(apply(&mut client, call), reply, "{line}");
+    }
+}
+
+#[test]
+fn ids_and_idle_times_follow_unix_time_and_never_go_back() {
+    let mut client = client(0);
+    client.store.correct_unix_time(500);
+    client.check(&[("xadd s * f v", "$9|1000500-0|"), ("xadd s * f v", "$9|1000500-1|")]);
+    client.say("xreadgroup group g a count 1 streams s >");
+    client.tick(70, 0);
+    client.check(&[
+        ("xpending s g idle 70 - + 9", "*1|*4|$9|1000500-0|$1|a|:70|:1|"),
+        ("xpending s g idle 71 - + 9", "*0|"),
+        ("xinfo consumers s g", "*1|%3|$4|name|$1|a|$7|pending|:1|$4|idle|:70|"),
+        ("xclaim s g b 71 1000500 justid", "*0|"),
+        ("xautoclaim s g b 71 - justid", "*3|$3|0-0|*0|*0|"),
+        ("xclaim s g b 70 1000500 justid idle 5 retrycount 7", "*1|$9|1000500-0|"),
+        ("xpending s g - + 9 b", "*1|*4|$9|1000500-0|$1|b|:5|:7|"),
+    ]);
+    client.store.correct_unix_time(-9_000);
+    client.check(&[
+        ("xadd s * f v", "$9|1000500-2|"),
+        ("xpending s g - + 9", "*1|*4|$9|1000500-0|$1|b|:0|:7|"),
+    ]);
+}
+
+#[test]
+fn approximate_trimming_removes_whole_nodes_of_redis() {
+    let mut client = client(1_050);
+    client.check(&[
+        ("xtrim s maxlen ~ 951", ":0|"),
+        ("xtrim s maxlen ~ 900", ":100|"),
+        ("xtrim s maxlen ~ 0 limit 99", ":0|"),
+        ("xtrim s maxlen ~ 0 limit 299", ":200|"),
+        ("xtrim s minid ~ 555 limit 0", ":200|"),
+        ("xtrim s maxlen ~ 0", ":550|"),
+        ("exists s", ":1|"),
+    ]);
+    (0..9).for_each(|_| _ = client.say(&format!("xadd s maxlen ~ 3 * f {}", "v".repeat(5_000))));
+    client.check(&[("xlen s", ":3|")]);
+}
+
+#[test]
+fn events_are_those_of_redis_and_only_entries_end_a_watch() {
+    let mut client = Client::at_level(1);
+    for (line, events, ends_watch) in [
+        ("xgroup create s g 0 mkstream", "new xgroup-create", true),
+        ("xreadgroup group g a streams s >", "", false),
+        ("xadd s 1 f v", "xadd", true),
+        ("xadd s maxlen 1 2 f v", "xadd xtrim", true),
+        ("xreadgroup group g a streams s >", "xgroup-createconsumer", false),
+        ("xclaim s g b 0 2", "xgroup-createconsumer", false),
+        ("xack s g 2", "", false),
+        ("xgroup delconsumer s g a", "xgroup-delconsumer", false),
+        ("xgroup setid s g 0", "xgroup-setid", false),
+        ("xgroup destroy s g", "xgroup-destroy", false),
+        ("xsetid s 5", "xsetid", false),
+        ("xtrim s maxlen 1", "", false),
+        ("xdel s 1", "", false),
+        ("xdel s 2", "xdel", true),
+    ] {
+        let before = client.store.db(DbIndex::DEFAULT).version(b"s");
+        assert_eq!(client.events_of(line).join(" ").replace(" s", ""), events, "{line}");
+        assert_eq!(client.store.db(DbIndex::DEFAULT).version(b"s") != before, ends_watch, "{line}");
+    }
+}
+
+#[test]
+fn a_stream_is_a_key_like_any_other() {
+    let mut client = client(100);
+    client.say("xreadgroup group g a streams s >");
+    let full = client.say("xinfo stream s full count 0");
+    client.check(&[("copy s t", ":1|"), ("xgroup destroy s g", ":1|"), ("xtrim s maxlen 0", ":100|")]);
+    client.check(&[("rename t u", "+OK|"), ("xinfo stream u full count 0", &full), ("move u 1", ":1|")]);
+    client.check(&[("scan 0 type stream", "*2|$1|0|*1|$1|s|"), ("pexpire s 5", ":1|")]);
+    client.store.limit_memory(MemoryLimit { bytes: 1, evicts: false });
+    assert!(["xadd s * f v", "xgroup create s h 0"].iter().all(|line| client.say(line).starts_with("-OOM")));
+    client.check(&[("xgroup destroy s h", ":0|")]);
+    client = client.restored();
+    client.tick(5, 0);
+    client.check(&[
+        ("exists s", ":0|"),
+        ("xadd s 1 f v", "$3|1-0|"),
+        ("pttl s", ":-1|"),
+        ("swapdb 0 2", "+OK|"),
+    ]);
+    client.store.db_mut(DbIndex::DEFAULT, 0).flush_all();
+    assert_eq!(client.store.usage().bytes, Some(0));
+    assert_eq!(&packed("xadd k * f v")[..], b"\x60\x01k\x01*\x01f\x01v");
+    assert!(Client::at_level(0).say("xlen k").starts_with("-ERR no command of this version"));
+}
+
+#[test]
+fn a_long_stream_is_read_in_parts_and_dropped_elsewhere() {
+    let mut client = client(MOST_ENTRIES + 1);
+    let range =
+        client.store.query_in_pieces(Context::at(1, client.ms), &packed("xrange s - +"), &mut Vec::new());
+    assert!(matches!(range, Answer::Pieces(_)));
+    assert!(client.say("xread streams s s 0 0").starts_with("%1|$1|s|*100000|"));
+    assert!(client.say("xreadgroup group g a streams s >").starts_with("%1|$1|s|*100000|"));
+    assert!(client.say("xreadgroup group g a streams s >").starts_with("%1|$1|s|*1|"));
+    // Costs go by the range, not by the stream.
+    let few = [
+        "xrange s 5 6",
+        "xpending s g - + 3",
+        "xpending s g",
+        "xinfo stream s full",
+        "xread streams s 99999",
+    ];
+    let calls: Vec<_> = few.iter().cycle().take(500).map(|line| Call::Read(packed(line))).collect();
+    assert!(apply(&mut client, transaction(&[], &calls)).starts_with("*500|"));
+    client.say("copy s t");
+    for line in ["xgroup destroy s g", "xgroup delconsumer t g a", "xtrim s maxlen 1", "del t"] {
+        client.store.take_garbage();
+        assert!(client.say(line).starts_with(':') && client.store.take_garbage().is_some(), "{line}");
+    }
+}
+
+#[test]
+fn no_reply_of_a_write_is_too_long_to_relay() {
+    let mut client = client(0);
+    let add = |len| [&words("xadd s * f")[..], &[alloc::vec![b'v'; len].into()]].concat();
+    assert_eq!(client.run(&add(MAX_VALUE - 32)), b"-ERR Elements are too large to be stored\r\n");
+    (0..3).for_each(|_| assert_eq!(client.run(&add(MAX_VALUE - 33))[0], b'$'));
+    let lines = ["xreadgroup group g a streams s >"; 3].into_iter();
+    for line in lines.chain(["xreadgroup group g a streams s 0", "xautoclaim s g b 0 -"]) {
+        assert!((MAX_VALUE - 33..MAX_REPLY).contains(&client.run(&words(line)).len()), "{line}");
+    }
+    assert!(client.say("xclaim s g c 0 1000000-0 1000000-1 1000000-2").contains("nothing was done"));
+    client.check(&[("xpending s g - + 9 c", "*0|")]);
+    assert!(client.say(&format!("xgroup createconsumer s g {}", "c".repeat(65_537))).contains("at most"));
+}
+
+#[test]
+fn a_read_is_ready_unless_redis_would_block() {
+    let mut client = client(1);
+    client.say("set string v");
+    client.say("xgroup create s late $");
+    for (line, is_ready) in [
+        ("xread streams s 0", true),
+        ("xread streams s none s 1 0 $", false),
+        ("xread streams s string 1 0", true),
+        ("xread streams s x", true),
+        ("xreadgroup group g c streams s >", true),
+        ("xreadgroup group late c streams s >", false),
+        ("xreadgroup group late c streams s 0", true),
+        ("xreadgroup group none c streams s >", true),
+    ] {
+        let (args, db) = (words(line), client.store.db(DbIndex::DEFAULT));
+        let ask = if args[0] == "xread" { ReadStreams::is_ready } else { ReadGroup::is_ready };
+        assert_eq!(ask(db, Parser::new(&args).take().unwrap()), is_ready, "{line}");
+        assert_eq!(client.say(line) != "_|", is_ready, "{line}");
+    }
+    let found = shape(&words("XREADGROUP group streams block block 7 streams a b > >"));
+    assert_eq!(found, Some(Shape { block_ms: Some(7), keys: 7..9, ids: 9..11 }));
+    let last =
+        |keys| LastIds::encode(Parser::over(&words(keys)).take().unwrap(), &mut BytesMut::new()).unwrap();
+    assert_eq!(apply(&mut client, last("s none")), "*2|$3|1-0|$3|0-0|");
+    assert!(apply(&mut client, last("s string")).starts_with("-WRONGTYPE"));
+}
