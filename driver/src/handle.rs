@@ -426,6 +426,11 @@ impl Calls {
     /// may not have applied the raise yet.
     fn send<S: StateMachine>(&mut self, now: Micros, level: u64, mut call: Call, events: &mut Vec<Event<S>>) {
         self.next += 1;
+        if matches!(call.request, Request::Unblock) {
+            return call
+                .slot
+                .fill(Answer::Impossible("only the connection that is blocked can unblock".into()));
+        }
         if call.level <= level {
             call.slot.otherwise = Answer::Lost;
             let id = RequestId { connection: self.next, number: 0 };

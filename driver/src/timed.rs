@@ -194,6 +194,26 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         })
     }
 
+    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
+        self.state.is_ready(command, is_new)
+    }
+
+    fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
+        S::awaits(command, visit);
+    }
+
+    fn keep_changes(&mut self, keeps: bool) {
+        self.state.keep_changes(keeps);
+    }
+
+    fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.state.take_changes(visit);
+    }
+
+    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
+        S::feeds(command, visit);
+    }
+
     fn keep_published(&mut self, events: Option<&[u8]>) {
         self.state.keep_published(events);
     }

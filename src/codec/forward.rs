@@ -72,6 +72,9 @@ impl Forwarded {
             // Sent only to a leader that has sent a piece.
             Request::NextPiece => (7, 0, 0, 0),
             Request::DropPieces => (8, 0, 0, 0),
+            // Sent from cluster version 6 on.
+            Request::Block { is_query, waited, .. } => (9, u64::from(*is_query), *waited, 0),
+            Request::Unblock => (10, 0, 0, 0),
             // These are not sent on; a reader refuses them.
             Request::ReadLocal(_)
             | Request::Reconfigure(_)
@@ -130,6 +133,8 @@ impl Forwarded {
                 6 => Request::Amend(data),
                 7 if data.is_empty() => Request::NextPiece,
                 8 if data.is_empty() => Request::DropPieces,
+                9 if session <= 1 => Request::Block { command: data, is_query: session == 1, waited: seq },
+                10 if data.is_empty() => Request::Unblock,
                 _ => return Err(MALFORMED),
             };
             if owner.is_some() {
@@ -145,7 +150,7 @@ impl Forwarded {
 pub fn payload(request: &Request) -> &[u8] {
     match request.bare() {
         Request::Write(data) | Request::Read(data) | Request::ReadLocal(data) | Request::Amend(data) => data,
-        Request::Once { command, .. } => command,
+        Request::Once { command, .. } | Request::Block { command, .. } => command,
         Request::Wrapped(Wrapped(data)) => data,
         Request::OpenSession { nonce } => nonce,
         Request::CloseSession { .. }
@@ -156,6 +161,7 @@ pub fn payload(request: &Request) -> &[u8] {
         | Request::ReadIndex
         | Request::NextPiece
         | Request::DropPieces
+        | Request::Unblock
         | Request::Signed(_) => &[],
     }
 }
@@ -268,6 +274,8 @@ const fn refused_code(refused: Refused) -> u64 {
         Refused::Transferring => 7,
         // Only for scripts, which no build sends that lacks this code.
         Refused::NotRaised => 8,
+        // Likewise for blocking commands.
+        Refused::TooManyBlocked => 9,
         // Kind 7 stands for them.
         Refused::Change(_) | Refused::Transfer(_) | Refused::Raise(_) => u64::MAX,
     }
@@ -284,6 +292,7 @@ const fn refused(code: u64) -> Option<Refused> {
         6 => Refused::TimedOut,
         7 => Refused::Transferring,
         8 => Refused::NotRaised,
+        9 => Refused::TooManyBlocked,
         _ => return None,
     })
 }

@@ -228,6 +228,9 @@ fn refusal(refused: Refused) -> &'static str {
         Refused::NotRaised => {
             "ERR the command needs a newer cluster version: upgrade every node, then run 'quorate upgrade'"
         }
+        Refused::TooManyBlocked => {
+            "TRYAGAIN too many commands are blocked, or they wait for too many keys; nothing was done"
+        }
         Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
         Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
         Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",

@@ -77,6 +77,7 @@ pub(super) struct Harness {
     pub(super) requests: VecDeque<(u64, u32, Request)>,
     pub(super) lists: usize,
     pub(super) snapshots: usize,
+    pub(super) unblocks: usize,
     pub(super) closed: bool,
     pub(super) actions: Actions,
     pub(super) catalog: replica::Catalog,
@@ -100,6 +101,7 @@ impl Harness {
             requests: VecDeque::new(),
             lists: 0,
             snapshots: 0,
+            unblocks: 0,
             closed: false,
             actions: Actions::new(),
             catalog: replica::Catalog::default(),
@@ -115,6 +117,7 @@ impl Harness {
         while let Some(action) = self.actions.pop() {
             assert!(!self.closed, "nothing comes after Close: {action:?}");
             match action {
+                Action::Request { request: Request::Unblock, .. } => self.unblocks += 1,
                 Action::Request { id, epoch, request } => {
                     assert_eq!(id.connection, 5);
                     self.requests.push_back((id.number, epoch, request));
@@ -140,7 +143,11 @@ impl Harness {
     pub(super) fn outcome(&mut self, request: &Request) -> Outcome {
         let mut out = Vec::new();
         match request {
-            Request::Write(command) | Request::Once { command, .. } => {
+            Request::Block { command, .. } if !self.store.is_ready(command, true) => {
+                return Outcome::Refused(replica::Refused::TooManyBlocked);
+            }
+            Request::Unblock => panic!("it has no outcome"),
+            Request::Write(command) | Request::Once { command, .. } | Request::Block { command, .. } => {
                 self.applied += 1;
                 let context = replica::Context::at(self.applied, self.now.wall);
                 self.store.apply(context, command, &mut out);
@@ -237,6 +244,7 @@ impl Harness {
             | Request::Barrier
             | Request::ReadIndex => 'A',
             Request::NextPiece | Request::DropPieces => 'P',
+            Request::Block { .. } | Request::Unblock => 'B',
         };
         self.requests.iter().map(letter).collect()
     }

@@ -77,7 +77,7 @@ pub enum Event<S: StateMachine> {
         /// The error, if the decoder rejected the peer's bytes.
         error: Option<FrameError>,
     },
-    /// A client's request. Answered by exactly one `Action::Reply`.
+    /// A client's request. Answered by exactly one `Action::Reply`, except for [`Request::Unblock`].
     Request {
         /// The id of the request.
         id: RequestId,
@@ -99,7 +99,7 @@ pub enum Event<S: StateMachine> {
         /// Whether it subscribes.
         listens: bool,
     },
-    /// A client's connection is gone. Its requests continue, and their replies are dropped.
+    /// A client's connection is gone. Its requests continue unless they are blocked, and their replies are dropped.
     ConnectionClosed {
         /// The connection.
         connection: u64,

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | this one | admits requests, and ends those that the replica has answered |
 //! | `writes` | sends the writes of this node's clients until each has run exactly once |
+//! | `blocked` | lets some of those wait at the leader, until they are ready or withdrawn |
 //! | `reads` | sends their other requests, and asks again after a failover |
 //! | `queue` | where both wait |
 //! | `forward` | the frames between a follower and the leader |
@@ -11,6 +12,7 @@
 //! | `refusals` | keeps a pipeline free of gaps |
 //! | `pieces` | continues the replies that are too long for one step |
 
+mod blocked;
 mod delegated;
 mod forward;
 mod pieces;
@@ -25,6 +27,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use self::blocked::Blocked;
 use self::delegated::{Delegated, Senders};
 pub(super) use self::forward::{BATCH_BYTES, batches};
 use self::pieces::LongReplies;
@@ -44,6 +47,7 @@ use crate::time::Micros;
 pub(super) struct Requests {
     next: Tag,
     writes: Writes,
+    blocked: Blocked,
     pub(super) reads: Reads,
     /// The requests of peers in this node's replica.
     delegated: Tagged<Delegated>,
@@ -70,16 +74,16 @@ enum Destination {
     Elsewhere(NodeId),
 }
 
-/// The bytes of a write, including the overhead of its entry. 0 for other requests.
+/// The bytes of a write, including the overhead of its entry. 0 for other requests, and for one that blocks.
 #[inline]
 fn write_len(request: &Request) -> usize {
-    if request.is_write() { payload(request).len() + ENTRY_OVERHEAD } else { 0 }
+    if request.is_write() && !request.is_block() { payload(request).len() + ENTRY_OVERHEAD } else { 0 }
 }
 
-/// The request of an event, if that is a write.
+/// The request of an event, if that is a write that does not block.
 pub(super) fn write_of<S: StateMachine>(event: &replica::Event<S>) -> Option<&Request> {
     match event {
-        replica::Event::Request { request, .. } if request.is_write() => Some(request),
+        replica::Event::Request { request, .. } if request.is_write() && !request.is_block() => Some(request),
         _ => None,
     }
 }
@@ -90,12 +94,14 @@ pub(super) fn write_bytes<S: StateMachine>(events: &[replica::Event<S>]) -> usiz
 }
 
 impl Requests {
+    /// Without those that are blocked at the leader.
     pub(super) fn in_progress(&self) -> usize {
-        self.writes.len() + self.reads.len() + self.delegated.len() + self.long.asked()
+        let delegated = self.delegated.len() - self.blocked.of_peers.len();
+        self.writes.len() + self.reads.len() + delegated + self.long.asked()
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.in_progress() == 0
+        self.in_progress() == 0 && self.blocked.is_empty()
     }
 
     pub(super) fn expires_at(&self) -> Option<Micros> {
@@ -151,6 +157,9 @@ impl<S: StateMachine> Node<S> {
         let since = self.now.mono;
         let deadline = deadline.unwrap_or_else(|| since.saturating_add(self.config.request_timeout));
         let asked = Asked { id, epoch, deadline, since, request };
+        if matches!(asked.request, Request::Unblock) {
+            return self.withdraw(id..=id, out);
+        }
         if let Some(refused) = self.check_request(&asked.request) {
             return self.refuse(&asked, refused, out);
         }
@@ -162,8 +171,12 @@ impl<S: StateMachine> Node<S> {
                 self.answer(&asked, Outcome::Reply(Bytes::new()), out);
             }
             _ if !asked.request.is_write() => self.requests.reads.queue.push(asked),
-            _ if self.requests.refusals.contain(id.connection, epoch) => {
+            _ if self.requests.refusals.covers(&asked) => {
                 self.refuse(&asked, Refused::AfterRefusal, out);
+            }
+            Request::Block { .. } => {
+                self.requests.blocked.add(id);
+                self.requests.writes.queue.push(asked);
             }
             _ => self.requests.writes.queue.push(asked),
         }
@@ -176,6 +189,7 @@ impl<S: StateMachine> Node<S> {
             Request::ReadLocal(_) => self.member.is_none().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
             Request::Amend(_) if !self.version().has_catalog() => Some(Refused::NotRaised),
+            Request::Block { .. } if !self.version().has_origins() => Some(Refused::NotRaised),
             _ => long.then_some(Refused::TooLarge),
         }
     }
@@ -246,10 +260,13 @@ impl<S: StateMachine> Node<S> {
     fn answer(&mut self, asked: &Asked, outcome: Outcome, out: &mut Actions<S>) {
         match outcome {
             Outcome::Refused(_) if asked.request.is_write() => {
-                self.requests.refusals.note(asked.id.connection, asked.epoch);
+                self.requests.refusals.note(asked.id.connection, asked.epoch, asked.id.number);
             }
             Outcome::Undetermined => self.counters.undetermined += 1,
             _ => {}
+        }
+        if matches!(asked.request, Request::Block { .. }) {
+            self.requests.blocked.remove(asked.id);
         }
         out.push(Action::Reply { request: asked.id, outcome });
     }
@@ -263,6 +280,9 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.answers.remove(&link);
+        if !planted!("closed-link-is-served") {
+            self.unblock_peer(link, 0..=u64::MAX);
+        }
         self.drop_pieces_of_link(link, out);
         self.subscriptions.forget_link(link);
         self.give_up_forwards(|other, _| other == link, out);

@@ -53,6 +53,7 @@ impl<S: StateMachine> Node<S> {
                 self.requests.forget(connection);
                 let id = |number| RequestId { connection, number };
                 self.drop_pieces(id(0)..=id(u64::MAX), out);
+                self.withdraw(id(0)..=id(u64::MAX), out);
                 self.subscriptions.forget(connection);
             }
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),

@@ -51,6 +51,7 @@ impl<S: StateMachine> Node<S> {
         }
         // Requests that came earlier in this batch were accepted, so they are passed on.
         self.dispatch(out);
+        self.withdraw(.., out);
         self.phase = Phase::Stopping;
         self.refuse_queued(Refused::Stopping, out);
         let wait = self.config.raft.election_timeout.saturating_mul(STOP_TIMEOUTS);

@@ -75,6 +75,7 @@ impl<S: StateMachine> Node<S> {
         self.resolve_duplicates(out);
         self.seek_leader(out);
         self.expire_requests(out);
+        self.unblock_silent_peers();
         if self.timers.take_housekeeping(now) {
             self.housekeep(out);
         }
@@ -94,6 +95,7 @@ impl<S: StateMachine> Node<S> {
         self.notices.warn_of_idle_ticks(self.replica().map_or(0, Replica::ticks_in_vain), out);
         self.close_lingering_guests(out);
         self.check_subscribers(out);
+        self.housekeep_blocked(out);
         self.housekeep_digests(out);
     }
 

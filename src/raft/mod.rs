@@ -587,6 +587,14 @@ impl Raft {
         peers.into_iter().flat_map(Peers::iter).map(|(id, peer)| (id, peer.matched))
     }
 
+    /// For a leader: the peers that have owed an answer for an election timeout.
+    pub(crate) fn silent_peers(&self, now: Micros) -> impl Iterator<Item = NodeId> + '_ {
+        let peers = if let State::Leader(lead) = &self.state { Some(&lead.peers) } else { None };
+        let is_long = move |since| now.saturating_sub(since) >= self.config.election_timeout;
+        let peers = peers.into_iter().flat_map(Peers::iter);
+        peers.filter(move |(_, peer)| peer.silent_since().is_some_and(is_long)).map(|(id, _)| id)
+    }
+
     /// For a leader: its term, and the stamp of an entry that is appended at `now`.
     pub fn reading(&self, now: Now) -> Option<(Term, Stamp)> {
         let State::Leader(lead) = &self.state else { return None };

@@ -87,6 +87,8 @@ impl<'a> Envelope<'a> {
             | Request::ReadIndex
             | Request::NextPiece
             | Request::DropPieces
+            | Request::Block { .. }
+            | Request::Unblock
             | Request::ReadLocal(_)
             | Request::Reconfigure(_)
             | Request::Transfer(_)

@@ -95,6 +95,11 @@ pub enum Event<S: StateMachine> {
         /// The member.
         peer: NodeId,
     },
+    /// End a [`Request::Block`] with an empty reply, unless it is about to run.
+    Unblock {
+        /// The tag of that request.
+        tag: Tag,
+    },
     /// Save a snapshot of the applied state now, unless one is being saved.
     TakeSnapshot,
     /// Whether the disk has space for the log. Without space writes are refused, and reads

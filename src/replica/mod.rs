@@ -14,6 +14,7 @@
 //!   (ReadIndex, dissertation §6.4), and until the commit index of that time is applied. All reads
 //!   of a batch share one round.
 //! - A **script** runs at the leader only, and the log gets its effects (see [`Runner`]).
+//! - A **blocked command** waits at the leader until it is ready (see [`Request::Block`]).
 //! - A **snapshot** contains the state, the sessions with their replies, and the clocks of the log.
 //!   It is a view of the state between two commands. It is written while commands continue.
 //!
@@ -23,6 +24,7 @@
 mod action;
 mod apply;
 mod backlog;
+mod blocked;
 mod catalog;
 mod config;
 mod envelope;
@@ -152,6 +154,7 @@ pub struct Replica<S: StateMachine> {
     /// The oldest write that this node has forwarded and still waits for, and the term that it was sent for.
     awaited: Option<(Origin, Term)>,
     scripts: scripts::Scripts<S>,
+    blocked: blocked::Blocked,
     /// How often a snapshot has replaced the state.
     switches: u64,
     policy: SnapshotPolicy,
@@ -265,6 +268,7 @@ impl<S: StateMachine> Replica<S> {
             pending: Pending::default(),
             awaited: None,
             scripts: scripts::Scripts::default(),
+            blocked: blocked::Blocked::default(),
             switches: 0,
             aside: BTreeMap::new(),
             leader: None,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::Tag;
 use crate::raft::{Change, ChangeRefused, LogIndex, NodeId, TransferFailed, Version};
+use crate::time::Micros;
 
 /// The id of a session: the log index of the entry that opened it.
 pub type SessionId = u64;
@@ -66,6 +67,20 @@ pub enum Request {
     NextPiece,
     /// Give up the rest of a reply in pieces. This request has the id of the read, and its reply is empty.
     DropPieces,
+    /// A command that waits at the leader until it [is ready](super::StateMachine::is_ready), and then runs as a
+    /// write. Its deadline begins only then. An empty reply says that it has stopped waiting and did not run: it was
+    /// unblocked, or it is a query. A node sends it again after a failover. From cluster version 6 on.
+    Block {
+        /// The command.
+        command: Bytes,
+        /// Whether it changes nothing. The caller then sends it as a read once it is ready.
+        is_query: bool,
+        /// How long its client has waited already. The longest wait is served first.
+        waited: Micros,
+    },
+    /// Ask a node to end a [`Block`](Self::Block), unless that is about to run. This request has the id of that one,
+    /// and no outcome of its own.
+    Unblock,
 }
 
 /// A write with its sender: a user, a node, or both.
@@ -103,17 +118,24 @@ impl Request {
             | Self::CloseSession { .. }
             | Self::Signed(_)
             | Self::Wrapped(_)
+            | Self::Block { .. }
             | Self::Amend(_) => true,
             Self::Read(_)
             | Self::Barrier
             | Self::ReadIndex
             | Self::NextPiece
             | Self::DropPieces
+            | Self::Unblock
             | Self::ReadLocal(_)
             | Self::Reconfigure(_)
             | Self::Transfer(_)
             | Self::Raise(_) => false,
         }
+    }
+
+    #[inline]
+    pub(crate) fn is_block(&self) -> bool {
+        matches!(self.bare(), Self::Block { .. })
     }
 
     /// Lets the entry of this write name its origin.
@@ -225,6 +247,8 @@ pub enum Refused {
     Raise(RaiseRefused),
     /// The request needs a higher cluster version than the applied log has.
     NotRaised,
+    /// The blocked commands of the cluster take 256 MiB.
+    TooManyBlocked,
 }
 
 impl core::fmt::Display for Refused {
@@ -245,6 +269,7 @@ impl core::fmt::Display for Refused {
             Self::TimedOut => "the read had no answer in time",
             Self::NotRaised => "the cluster was not upgraded to a version that supports this",
             Self::Transferring => "the leader is handing over",
+            Self::TooManyBlocked => "too many commands are blocked, or they wait for too many keys",
         })
     }
 }

@@ -293,11 +293,17 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether the log can take the entry of `request` besides those of this step. A core that does not
     /// lead appends nothing.
-    pub(super) fn has_space_for(&self, request: &Request) -> bool {
+    fn has_space_for(&self, request: &Request) -> bool {
         let bytes = self.raft.staged_bytes() + command_of(request).len() + ENTRY_OVERHEAD;
         bytes as u64 <= self.scripts.space.bytes
             || self.raft.next_entry().is_none()
             || planted!("effects-need-no-space")
+    }
+
+    /// Refuses a write that the log has no space for.
+    pub(super) fn check_space(&self, request: &Request) -> Result<(), Refused> {
+        let refused = if self.scripts.space.grows { Refused::Busy } else { Refused::DiskFull };
+        self.has_space_for(request).then_some(()).ok_or(refused)
     }
 
     pub(super) fn feed_core(&mut self, now: Now, core: &mut raft::Actions) {

@@ -331,6 +331,37 @@ pub trait StateMachine: Sized + Send + 'static {
     fn take_published(&mut self) -> Vec<crate::pubsub::Message> {
         Vec::new()
     }
+
+    /// Whether a [blocked](super::Request::Block) command or query has something to do, or would fail. `is_new`
+    /// says that it has just arrived. A machine whose commands block implements [`fork_state`](Self::fork_state)
+    /// and the next three functions too.
+    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
+        let _ = (command, is_new);
+        true
+    }
+
+    /// Visits the topics whose change can make a blocked command ready, such as its keys. Each comes with the number
+    /// of a line: if one command of a line is not ready, the topic must have nothing for the others.
+    fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
+        let _ = (command, visit);
+    }
+
+    /// With `true`, commands are blocked: keep the topics that change. Only a leader gets this call, so it must
+    /// change neither the state nor replies.
+    fn keep_changes(&mut self, keeps: bool) {
+        let _ = keeps;
+    }
+
+    /// Visits the topics that have changed since the last call. `None` stands for all.
+    fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
+        let _ = visit;
+    }
+
+    /// Visits the topics that a command will probably feed. Commands that wait for these share its commit, and
+    /// others need a second one. Optional.
+    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
+        let _ = (command, visit);
+    }
 }
 
 /// Where the reply to a query is.

@@ -60,6 +60,9 @@ impl<S: StateMachine> Replica<S> {
             self.refuse_queued(Refused::Stopping, |_| true);
             self.pending.stop(&mut self.ended);
         }
+        if self.blocked.is_in_use() {
+            self.tend_blocked();
+        }
         for (tag, outcome) in self.ended.drain(..) {
             self.replies.ended(tag, outcome);
         }
@@ -124,6 +127,7 @@ impl<S: StateMachine> Replica<S> {
             Event::Unreachable { peer } => self.notify_core(raft::Event::Unreachable { peer }),
             Event::Restarted { peer } => self.notify_core(raft::Event::Restarted { peer }),
             Event::Contact { peer } => self.notify_core(raft::Event::Contact { peer }),
+            Event::Unblock { tag } => self.unblock(tag),
             Event::TakeSnapshot => self.snapshot_asked = true,
             Event::DiskRoom(room) => {
                 self.disk_room = room;
@@ -191,6 +195,7 @@ impl<S: StateMachine> Replica<S> {
                 self.inbox.push(raft::Event::Transfer { transfer, to });
                 Ok(())
             }
+            request if request.is_block() => self.block(waiter, request),
             request if self.must_queue(&request) => {
                 self.check_room()?;
                 self.enqueue(waiter, request);
@@ -288,7 +293,14 @@ impl<S: StateMachine> Replica<S> {
     fn step_core(&mut self, now: Now, out: &mut Actions<S>) -> Option<Fault> {
         let mut outbox = self.outbox.take().unwrap_or_default();
         if !self.scripts.queue.is_empty() {
+            // Scripts may use up every step, so blocked commands come first too.
+            if self.blocked.is_in_use() {
+                self.serve_blocked(now, &mut outbox, out);
+            }
             self.work_off_queue(now, &mut outbox, out);
+        }
+        if self.blocked.is_in_use() {
+            self.serve_blocked(now, &mut outbox, out);
         }
         self.raft.step_into(now, &mut self.inbox, &mut outbox);
         self.inbox.clear();
@@ -455,6 +467,7 @@ impl<S: StateMachine> Replica<S> {
             left.then_some(self.mono),
             self.wake_for_tick(now),
             self.wake_for_scripts(),
+            self.wake_for_blocked(),
         ];
         let at = times.into_iter().flatten().min();
         if (woken || at != self.wake)

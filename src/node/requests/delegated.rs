@@ -27,9 +27,9 @@ pub(super) struct Delegated {
     pub(super) id: u64,
     connection: u64,
     epoch: u32,
-    /// The bytes of a write, including the overhead of its entry. 0 for a read.
+    /// The bytes of a write, including the overhead of its entry. 0 for a read, and for one that blocks.
     bytes: usize,
-    /// The [serial number](Sender::serial) of the sender of a write.
+    /// The [serial number](Sender::serial) of the sender of a write. 0 for a read.
     sender: Tag,
 }
 
@@ -65,12 +65,13 @@ impl Senders {
     /// Whether a write must not run: an earlier one of its connection was refused, or that is not known any more.
     pub(super) fn refuse(&self, write: &Delegated) -> bool {
         let sender = self.0.iter().find(|sender| sender.serial == write.sender);
-        write.bytes > 0 && sender.is_none_or(|sender| sender.refusals.contain(write.connection, write.epoch))
+        write.sender > 0
+            && sender.is_none_or(|it| it.refusals.contain(write.connection, write.epoch, write.id))
     }
 
     fn note_refusal(&mut self, write: &Delegated) {
         if let Some(sender) = self.0.iter_mut().find(|sender| sender.serial == write.sender) {
-            sender.refusals.note(write.connection, write.epoch);
+            sender.refusals.note(write.connection, write.epoch, write.id);
         }
     }
 }
@@ -103,6 +104,9 @@ impl<S: StateMachine> Node<S> {
                 _ if matches!(forwarded.request, Request::NextPiece | Request::DropPieces) => {
                     self.continue_for_peer(link, forwarded.id, &forwarded.request, out);
                 }
+                _ if forwarded.request == Request::Unblock => {
+                    self.unblock_peer(link, forwarded.id..=forwarded.id)
+                }
                 Some(refused) => self.answer_peer(link, forwarded.id, Outcome::Refused(refused)),
                 None => self.take_over((peer, link), process, forwarded),
             }
@@ -116,7 +120,7 @@ impl<S: StateMachine> Node<S> {
         let (tag, bytes) = (self.requests.tag(), write_len(&request));
         let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0 };
         let mut refused = self.check_request(&request);
-        if bytes > 0
+        if request.is_write()
             && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
         {
             // An older link can still deliver when a newer one has overtaken it.
@@ -124,7 +128,8 @@ impl<S: StateMachine> Node<S> {
                 return;
             }
             (sender.last, delegated.sender) = (id.max(sender.last), sender.serial);
-            refused = refused.or(sender.refusals.contain(connection, epoch).then_some(Refused::AfterRefusal));
+            refused =
+                refused.or(sender.refusals.contain(connection, epoch, id).then_some(Refused::AfterRefusal));
             if let Some(process) = process {
                 refused = refused.or((!self.version().has_origins()).then_some(Refused::NotRaised));
                 request = request.traced(Origin { process, tag: id });
@@ -140,6 +145,9 @@ impl<S: StateMachine> Node<S> {
                 let client = process.unwrap_or(link).rotate_right(16) ^ connection;
                 let deadline = self.now.mono.saturating_add(budget.min(MAX_BUDGET));
                 self.requests.delegated.insert(tag, delegated);
+                if bytes == 0 && request.is_block() {
+                    self.requests.blocked.of_peers.insert((link, id), tag);
+                }
                 self.inbox.push(replica::Event::Request { tag, client, deadline, request });
             }
         }
@@ -148,6 +156,9 @@ impl<S: StateMachine> Node<S> {
     #[inline]
     pub(super) fn end_delegated(&mut self, delegated: Delegated, outcome: Outcome) {
         self.requests.delegated_bytes -= delegated.bytes;
+        if delegated.bytes == 0 && delegated.sender > 0 {
+            self.requests.blocked.of_peers.remove(&(delegated.link, delegated.id));
+        }
         if matches!(outcome, Outcome::Refused(_)) {
             self.requests.senders.note_refusal(&delegated);
         }
@@ -159,7 +170,7 @@ impl<S: StateMachine> Node<S> {
         while let Some((tag, _)) = self.requests.delegated.first()
             && let Some(delegated) = self.requests.delegated.remove(tag)
         {
-            let is_write = delegated.bytes > 0;
+            let is_write = delegated.sender > 0;
             let outcome = if is_write { Outcome::Undetermined } else { Outcome::Refused(Refused::Stopping) };
             self.end_delegated(delegated, outcome);
         }

@@ -55,6 +55,13 @@ impl<T> Tagged<T> {
         }
     }
 
+    pub(super) fn get_mut(&mut self, tag: Tag) -> Option<&mut T> {
+        match self.place(tag) {
+            Some(place) => self.recent.get_mut(place)?.as_mut(),
+            None => self.old.get_mut(&tag),
+        }
+    }
+
     #[inline]
     pub(super) fn remove(&mut self, tag: Tag) -> Option<T> {
         if self.len() == 0 { None } else { self.take(tag) }

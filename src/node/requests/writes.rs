@@ -58,6 +58,8 @@ pub(super) struct Writes {
     /// Those under way, whose fate is open.
     open: Tagged<Asked>,
     open_bytes: usize,
+    /// How many of them are blocked at the leader. Nothing waits for these, unless the route changes.
+    blocked: usize,
     /// The route of the open ones, or of the last one.
     route: Option<Route>,
     /// Those that were sent and will never run, by their last tags.
@@ -73,9 +75,36 @@ pub(super) struct Writes {
 }
 
 impl Writes {
+    /// Their number, without the blocked ones.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        self.queue.len() + self.open.len() + self.undone.len()
+        self.queue.len() + self.running() + self.undone.len()
+    }
+
+    /// The number of open writes that are not blocked.
+    #[inline]
+    fn running(&self) -> usize {
+        self.open.len() - self.blocked
+    }
+
+    /// Where the open writes are.
+    pub(super) fn destination(&self) -> Option<Destination> {
+        self.route.map(|route| route.to)
+    }
+
+    pub(super) fn get_mut(&mut self, tag: Tag) -> Option<&mut Asked> {
+        self.open.get_mut(tag)
+    }
+
+    pub(super) fn open_blocked(&mut self, tag: Tag, write: Asked) {
+        self.blocked += 1;
+        self.open.insert(tag, write);
+    }
+
+    /// The epoch under which a write is forwarded.
+    #[inline]
+    pub(super) fn epoch_of(&self, write: &Asked) -> u32 {
+        write.epoch.wrapping_add(self.round)
     }
 
     #[inline]
@@ -108,6 +137,7 @@ impl Writes {
     pub(super) fn close(&mut self, tag: Tag) -> Option<Asked> {
         let write = self.open.remove(tag)?;
         self.open_bytes -= write_len(&write.request);
+        self.blocked -= usize::from(matches!(write.request, Request::Block { .. }));
         Some(write)
     }
 
@@ -134,7 +164,7 @@ impl Writes {
     pub(super) fn follows_refusal(&self, tag: Tag, refusals: &Refusals) -> bool {
         self.open.get(tag).is_some_and(|write| {
             let is_behind = self.undone.first_key_value().is_some_and(|(first, _)| *first < tag);
-            is_behind || refusals.contain(write.id.connection, write.epoch)
+            is_behind || refusals.covers(write)
         })
     }
 }
@@ -153,23 +183,26 @@ impl<S: StateMachine> Node<S> {
         let mut forwards = Vec::new();
         while let writes = &mut self.requests.writes
             && let Some(bytes) = writes.queue.front().map(|write| write_len(&write.request))
-            && (writes.open.len() == 0
-                || (writes.open.len() < MAX_OPEN && writes.open_bytes + bytes <= share))
+            && (writes.running() == 0 || (writes.running() < MAX_OPEN && writes.open_bytes + bytes <= share))
             && let Some(mut write) = writes.queue.pop()
         {
-            if self.requests.refusals.contain(write.id.connection, write.epoch) {
+            if self.requests.refusals.covers(&write) {
                 self.refuse(&write, Refused::AfterRefusal, out);
                 continue;
             }
             let tag = self.requests.tag();
             match to {
+                Destination::Here | Destination::Link(_) if bytes == 0 => {
+                    self.send_blocked(write, to, &mut forwards, out);
+                    continue;
+                }
                 Destination::Here => {
                     let request = replica::share::<S>(&mut write.request);
                     let (client, deadline) = (write.id.connection, write.deadline);
                     self.inbox.push(replica::Event::Request { tag, client, deadline, request });
                 }
                 Destination::Link(_) => {
-                    let epoch = write.epoch.wrapping_add(self.requests.writes.round);
+                    let epoch = self.requests.writes.epoch_of(&write);
                     forwards.push(Forwarded { epoch, ..self.forward(tag, &write) });
                     self.counters.forwarded += 1;
                 }
@@ -203,7 +236,12 @@ impl<S: StateMachine> Node<S> {
             self.send_marker(link, out);
         }
         let writes = &mut self.requests.writes;
-        if writes.open.len() > 0 || (is_resting && writes.route == Some(route)) {
+        let must_wait = if writes.route == Some(route) {
+            writes.running() > 0 || is_resting
+        } else {
+            writes.open.len() > 0
+        };
+        if must_wait {
             return false;
         }
         (writes.route, writes.marker, writes.rests_until) = (Some(route), None, 0);
@@ -244,6 +282,8 @@ impl<S: StateMachine> Node<S> {
         let mut term = replica.applied().term;
         if replica.switches() != switches && term >= route.term && !planted!("covered-write-is-sent-again") {
             self.requests.writes.covered_up_to = self.requests.next;
+            // Blocked ones would stay covered until the next failover, however late that is.
+            self.withdraw(.., out);
         }
         planted!("write-is-sent-again-before-the-new-term" => term = self.term);
         if term > route.term {
@@ -287,9 +327,10 @@ impl<S: StateMachine> Node<S> {
 
     /// Answers a write, unless it was refused for a reason that passes.
     #[inline]
-    pub(super) fn end_write(&mut self, tag: Tag, write: Asked, outcome: Outcome, out: &mut Actions<S>) {
+    pub(super) fn end_write(&mut self, tag: Tag, mut write: Asked, outcome: Outcome, out: &mut Actions<S>) {
         match outcome {
             Outcome::Refused(refused) if self.may_send_again(&write, refused) => {
+                self.renew_deadline(&mut write);
                 self.requests.wake_by(write.deadline);
                 self.requests.writes.undone.insert(tag, write);
                 self.rest();
@@ -304,7 +345,7 @@ impl<S: StateMachine> Node<S> {
         matches!(refused, NotLeader(_) | NoLeader | Transferring | Stopping | Busy | AfterRefusal)
             && self.phase == Phase::Running
             && self.now.mono < write.deadline
-            && !self.requests.refusals.contain(write.id.connection, write.epoch)
+            && !self.requests.refusals.covers(write)
     }
 
     fn rest(&mut self) {
@@ -330,9 +371,9 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn expire_writes(&mut self, out: &mut Actions<S>) {
         let (now, grace) = (self.now.mono, self.grace());
         let writes = &mut self.requests.writes;
-        if writes.open.len() == 0 && now >= writes.rests_until {
+        if writes.running() == 0 && now >= writes.rests_until && !writes.undone.is_empty() {
             // In the queue they are refused if there is no hope for a leader. The next round needs a new number.
-            writes.route = writes.route.filter(|_| writes.undone.is_empty());
+            writes.round = writes.round.wrapping_add(1);
             self.counters.resent += writes.requeue();
         }
         let end = |write: &Asked| write.deadline.saturating_add(grace);
@@ -341,7 +382,8 @@ impl<S: StateMachine> Node<S> {
         let (refused, undone) =
             mem::take(&mut writes.undone).into_iter().partition(|(_, it)| it.deadline <= now);
         writes.undone = undone;
-        let open = writes.open.iter().filter(|_| is_forwarded).map(|(_, write)| end(write));
+        let open =
+            writes.open.iter().map(|(_, write)| end(write)).filter(|end| is_forwarded && *end < Micros::MAX);
         let rest = Some(writes.rests_until).filter(|until| *until > now);
         if let Some(next) = open.chain(writes.undone.values().map(|write| write.deadline)).chain(rest).min() {
             self.requests.wake_by(next);

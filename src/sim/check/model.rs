@@ -193,6 +193,8 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::ReadIndex
             | Request::NextPiece
             | Request::DropPieces
+            | Request::Block { .. }
+            | Request::Unblock
             | Request::Signed(_)
             | Request::Wrapped(_) => {}
         }

@@ -142,6 +142,8 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::OpenSession { nonce } => ("open-session", nonce),
         Request::CloseSession { .. } => ("close-session", b""),
         Request::Amend(amendment) => ("amend", amendment),
+        Request::Block { command, .. } => ("block", command),
+        Request::Unblock => ("unblock", b""),
         Request::Barrier => ("barrier", b""),
         Request::ReadIndex => ("read-index", b""),
         Request::NextPiece => ("next-piece", b""),

@@ -76,6 +76,7 @@ impl Server {
         while let Some(action) = self.actions.pop() {
             assert!(!self.is_closed, "an action follows Close: {action:?}");
             match action {
+                Action::Request { request: Request::Unblock, .. } => {}
                 Action::Request { id, request, .. } => {
                     self.pending.push_back(Pending::Request(id.number, request));
                 }
@@ -139,7 +140,14 @@ impl Server {
                 self.catalog.amend(LogId::new(1, self.applied), self.process.version, amendment, &mut out)
             }
             Request::Barrier => return Outcome::Applied(1),
-            Request::NextPiece | Request::DropPieces | Request::Wrapped(_) => return Outcome::Undetermined,
+            Request::Block { command, .. } if self.store.is_ready(command, true) => {
+                self.store.apply(context, command, &mut out)
+            }
+            // Nobody else could make it ready.
+            Request::Block { .. } => return Outcome::Refused(replica::Refused::TooManyBlocked),
+            Request::NextPiece | Request::DropPieces | Request::Unblock | Request::Wrapped(_) => {
+                return Outcome::Undetermined;
+            }
             Request::OpenSession { .. } => return Outcome::SessionOpened(1),
             Request::CloseSession { .. } => return Outcome::SessionClosed,
             Request::Reconfigure(_) => return Outcome::Reconfigured(1),

@@ -170,6 +170,8 @@ impl<'a, M: Model> Sweep<'a, M> {
                 | Request::ReadIndex
                 | Request::NextPiece
                 | Request::DropPieces
+                | Request::Block { .. }
+                | Request::Unblock
                 | Request::Signed(_)
                 | Request::Wrapped(_),
             )
