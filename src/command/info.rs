@@ -74,6 +74,17 @@ pub(crate) enum Needs {
     Help,
     /// It is SELECT, which changes the database of its connection, transaction or script.
     Selection,
+    /// It may block.
+    Waiting(TimeoutAt),
+}
+
+/// Where a blocking command has its timeout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TimeoutAt {
+    First,
+    Last,
+    /// In the option BLOCK, which may be missing.
+    Block,
 }
 
 /// The row of a command of the store. [`docs`](CommandInfo::docs) adds its description.
@@ -213,6 +224,11 @@ impl CommandInfo {
 
     pub(crate) const fn by_protocol(self) -> Self {
         Self { is_by_protocol: true, ..self }
+    }
+
+    /// For a command that may block.
+    pub(crate) const fn blocking(self, at: TimeoutAt) -> Self {
+        self.needing(Needs::Waiting(at)).also_in(Categories::of("blocking"))
     }
 
     pub(crate) const fn needing(self, needs: Needs) -> Self {

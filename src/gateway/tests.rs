@@ -2,6 +2,7 @@
 
 mod acl;
 mod audit;
+mod blocking;
 mod clerk;
 mod control;
 mod course;

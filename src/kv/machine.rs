@@ -12,7 +12,7 @@ use super::encoding::{Operation, READ_BIT, Words, fields, whole};
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView};
 use super::strings::get::Get;
-use super::{effects, pipeline, scripted, table, transaction};
+use super::{blocking, effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::{Answer, Context, MemoryLimit, StateMachine, StateSize, Usage};
@@ -95,6 +95,9 @@ impl StateMachine for KvStore {
                 Ok(Some(long)) => table::read(self, context, long, false, out),
                 answered => answered.map(drop),
             },
+            Some((&blocking::PROBE, command)) if self.level >= 1 => {
+                return blocking::answer_probe(self, command, out);
+            }
             _ => table::read(self, context, query, false, out),
         };
         done.unwrap_or_else(|malformed| malformed.reply(out));
@@ -204,11 +207,31 @@ impl StateMachine for KvStore {
 
     fn keep_published(&mut self, events: Option<&[u8]>) {
         self.events.has_listeners = events.is_some();
-        self.events.classes = events.and_then(Classes::parse).unwrap_or_default();
+        self.events.publish_only(events.and_then(Classes::parse).unwrap_or_default());
     }
 
     fn take_published(&mut self) -> Vec<Message> {
         mem::take(&mut self.events.messages)
+    }
+
+    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
+        blocking::is_ready(self, command, is_new)
+    }
+
+    fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
+        blocking::awaits(command, visit);
+    }
+
+    fn keep_changes(&mut self, keeps: bool) {
+        self.events.keep_changes(keeps);
+    }
+
+    fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.events.take_changes(visit);
+    }
+
+    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
+        blocking::feeds(command, visit);
     }
 
     fn size(&self) -> StateSize {

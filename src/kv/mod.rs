@@ -16,6 +16,7 @@
 //!
 //! ```text
 //! machine              the StateMachine trait
+//! blocking             what blocking commands wait for; their families take the timeout from here
 //! pipeline, maxmemory  short commands that travel together; the refusal of writes above the limit
 //! selection            a command for a database, for programs without a gateway
 //! transaction          commands that run as one entry
@@ -53,6 +54,7 @@
 //! type is a variant of `Value` in `store/value.rs`. Its commands get a folder beside `strings/`, and one line
 //! in `table.rs`. The commands in `keys/` stay as they are.
 
+mod blocking;
 mod collections;
 mod effects;
 mod encoding;
@@ -81,6 +83,7 @@ mod transaction;
 mod tests;
 
 pub use crate::command::{Call, CommandError, CommandInfo, Group, KeyPositions, Pack};
+pub(crate) use blocking::{anchor, anchored, probe, timeout};
 pub(crate) use effects::{Draft, Effects};
 pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
 pub use limits::{

@@ -122,6 +122,11 @@ fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> 
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
 
+/// The commands of a transaction without its opcode.
+pub(super) fn commands(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+    unpack(packed, u64::MAX).into_iter().flat_map(|it| it.commands)
+}
+
 /// Whether an encoded command is a transaction that may add data.
 pub(super) fn grows(packed: &[u8], level: u64) -> bool {
     let transaction = packed.strip_prefix(&[WRITES]).and_then(|packed| unpack(packed, level));

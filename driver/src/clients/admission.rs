@@ -216,6 +216,23 @@ impl Clients {
         keys.len()
     }
 
+    /// Ends the blocking command of a connection. Returns whether it had one.
+    pub(crate) fn unblock<S: StateMachine>(
+        &mut self,
+        now: Now,
+        key: u64,
+        is_error: bool,
+        context: &Context<'_>,
+        events: &mut Vec<node::Event<S>>,
+    ) -> bool {
+        // The client names the id, so it need not be one that was given out.
+        let waits = self.clients.iter().any(|(other, client)| other == key && client.connection.is_waiting());
+        if waits {
+            self.notify(now, key, Event::Unblock { is_error }, context, events);
+        }
+        waits
+    }
+
     /// Wakes all connections, so that those of deleted users close.
     pub(crate) fn review<S: StateMachine>(
         &mut self,

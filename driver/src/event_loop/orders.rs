@@ -39,6 +39,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
                 victims.reply(self.clients.kill(self.now, &victims, &context, &mut self.events))
             }
+            Order::Unblock { connection, is_error } => {
+                let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+                let was_waiting =
+                    self.clients.unblock(self.now, connection, is_error, &context, &mut self.events);
+                format!(":{}\r\n", u8::from(was_waiting)).into()
+            }
             Order::RandomDigits(count) => {
                 let blocks = (0..count.div_ceil(32)).map(|_| Ok(format!("{:032x}", process::random_u128()?)));
                 let (mut digits, mut reply) =

@@ -68,6 +68,14 @@ pub enum Action {
 pub enum Order {
     /// CLIENT KILL: step `Event::Kill` on the victims. The reply is [`Victims::reply`].
     Kill(Victims),
+    /// CLIENT UNBLOCK: step `Event::Unblock` on a connection if it [waits](Connection::is_waiting). `:1` if it
+    /// does, and `:0` otherwise.
+    Unblock {
+        /// The connection.
+        connection: u64,
+        /// For the event.
+        is_error: bool,
+    },
     /// ACL LOAD: read the file of users again. `+OK`.
     LoadUsers,
     /// ACL GENPASS: a string of so many hexadecimal digits that cannot be guessed.
@@ -126,7 +134,7 @@ impl Victims {
 }
 
 impl Connection {
-    /// Mode the driver. No later command runs before its reply.
+    /// Gives an order to the driver. No later command runs before its reply.
     pub(super) fn order(&mut self, order: Order, step: &mut Step<'_>) {
         if !step.context.process.takes_orders {
             return self.answer_now(Reply::error(NO_DRIVER));

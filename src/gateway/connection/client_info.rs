@@ -127,6 +127,8 @@ impl Connection {
         let [sub, psub, ssub] = self.subscriptions();
         let flags = if self.subscriber.is_some() {
             "P"
+        } else if self.is_waiting() {
+            "b"
         } else if self.reads_local {
             "r"
         } else {

@@ -33,6 +33,11 @@ impl Connection {
     pub(super) fn resume(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) -> Option<Outcome> {
         let next = match (self.continuations.get_mut(&number), outcome) {
             (Some(Continuation::List(listing)), Outcome::Reply(reply)) => listing.next(reply),
+            (Some(Continuation::Block(blocking)), Outcome::Reply(reply)) => {
+                // The wait is no idleness.
+                self.client.note_activity(step.now);
+                blocking.next(reply, self.protocol, step.now.mono)
+            }
             (Some(Continuation::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
             (Some(Continuation::OpenBackup), Outcome::Applied(_)) => {
                 self.send_order(number, Order::OpenBackup, step);

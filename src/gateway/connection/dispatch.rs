@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 
 use bytes::{Bytes, BytesMut};
 
+use super::blocking::Blocking;
 use super::continuation::CatchUp;
 use super::listing::Listing;
 use super::step::{Held, Phase};
@@ -15,7 +16,7 @@ use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help};
 use crate::gateway::table::Row;
 use crate::gateway::topology;
-use crate::kv::{Prefix, scripted};
+use crate::kv::{self, Prefix, scripted};
 use crate::replica::Request;
 use crate::rng::Rng;
 use crate::time::Now;
@@ -182,6 +183,13 @@ impl Connection {
         Ok(match info.needs {
             Needs::Nothing | Needs::Help | Needs::Selection => NodeRequest::of(call, slot, is_local),
             Needs::RandomNumber => NodeRequest::of(call.drawing(|| self.draw(step.now)), slot, is_local),
+            Needs::Waiting(at) => match kv::timeout(at, arguments) {
+                // Nothing blocks in a transaction, or for a client that has sent its last byte.
+                Some(timeout) if self.transaction.is_none() && !self.input_ended => {
+                    Blocking::begin(&call, slot, timeout)
+                }
+                _ => NodeRequest::of(call, slot, is_local),
+            },
             Needs::Pieces => {
                 let listing = Box::new(Listing::of(arguments, self.database(), is_local));
                 NodeRequest::of(call, slot, is_local).then(Continuation::List(listing))

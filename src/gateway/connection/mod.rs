@@ -5,12 +5,13 @@
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  pieces        takes a long reply from the node as the client reads
-//!  continuation  commands of several requests: edit, listing, subscriber
+//!  continuation  commands of several requests: blocking, edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
 
 mod action;
 mod audit;
+mod blocking;
 mod client_info;
 mod continuation;
 mod dispatch;
@@ -72,6 +73,11 @@ pub enum Event {
     Wake,
     /// Run no more commands, and close after the pending replies.
     Kill,
+    /// End the command that [waits](Connection::is_waiting), as CLIENT UNBLOCK does.
+    Unblock {
+        /// Whether its reply is an error. Otherwise it is that of a timeout.
+        is_error: bool,
+    },
 }
 
 /// What a connection can read while it answers: the status of the node and of the process.
@@ -179,6 +185,8 @@ pub(super) enum Continuation {
     Subscribe(Box<subscriber::Change>),
     /// It belongs to the barrier before a command that seems too new for the cluster.
     CatchUp(Box<continuation::CatchUp>),
+    /// It belongs to a command that may block.
+    Block(Box<blocking::Blocking>),
 }
 
 impl Continuation {
@@ -190,6 +198,7 @@ impl Continuation {
             | Self::Edit(_)
             | Self::OpenBackup
             | Self::Subscribe(_)
+            | Self::Block(_)
             | Self::CatchUp(_) => true,
             Self::Exec(assembly) => assembly.selects.is_some(),
             Self::Pass | Self::List(_) => false,

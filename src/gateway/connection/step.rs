@@ -7,6 +7,7 @@ use core::mem;
 use bytes::Bytes;
 
 use super::action::Action;
+use super::blocking::End;
 use super::client_info::{ClientInfo, Filter};
 use super::login::Login;
 use super::output::Output;
@@ -25,6 +26,9 @@ use crate::time::{Micros, Now};
 
 /// Bytes that are read at a time.
 const CHUNK: usize = 16 * 1024;
+
+/// Bytes that are read behind a command that blocks.
+const BEHIND_BLOCKED: usize = 1 << 20;
 
 /// Memory for this many arguments is kept between commands.
 const ARGUMENTS_KEPT: usize = 64;
@@ -112,12 +116,16 @@ impl Connection {
             // A long reply may take any time.
             Event::Kill if self.long.is_some() => self.close(step),
             Event::Kill => self.close_after_replies(),
+            Event::Unblock { is_error } => self.end_wait(End::Unblocked { is_error }, step),
         }
         if self.login.is_outdated(&step.context.process.access) {
             self.renew_login(step);
             self.review_subscriptions();
         }
         self.pump(step);
+        if self.is_blocked {
+            self.tend_blocking(step);
+        }
         if !step.out.batch.is_empty() {
             self.send_batch(step);
         }
@@ -227,7 +235,8 @@ impl Connection {
         if !joins || !step.out.batch.admits(&data.request, self.settings.max_joined) {
             self.send_batch(step);
         }
-        if self.has_to_wait(data.kind) {
+        let blocks = matches!(data.continuation, Continuation::Block(_));
+        if self.has_to_wait(data.kind) || (blocks && !self.queue.pending().is_empty()) {
             self.held = Some(Held::Request(data));
         } else {
             self.start(data, joins, step);
@@ -247,7 +256,8 @@ impl Connection {
             }
             return Some(if is_loading { Reply::error(reply::LOADING) } else { reply::after_refusal() });
         }
-        let writes = matches!(data.request.bare(), Request::Write(_) | Request::Once { .. });
+        let writes =
+            matches!(data.request.bare(), Request::Write(_) | Request::Once { .. } | Request::Block { .. });
         (self.has_missing_database && writes).then(|| {
             Reply::error(
                 "ERR this connection has selected a database that is not there, or its SELECT has failed; nothing is \
@@ -293,8 +303,10 @@ impl Connection {
         }
         if !matches!(data.continuation, Continuation::Pass) {
             self.is_blocked |= data.continuation.blocks();
-            if let Continuation::Subscribe(change) = &mut data.continuation {
-                self.begin_change(change, step);
+            match &mut data.continuation {
+                Continuation::Subscribe(change) => self.begin_change(change, step),
+                Continuation::Block(blocking) => blocking.since = step.now.mono,
+                _ => {}
             }
             self.continuations.insert(number, data.continuation);
         }
@@ -347,6 +359,7 @@ impl Connection {
         }
         let reply = match (continuation, outcome) {
             (Continuation::Watch(keys), Outcome::Reply(versions)) => self.begin_watching(keys, versions),
+            (Continuation::Block(_), Outcome::Reply(reply)) if reply.is_empty() => Reply::Encoded(reply),
             (Continuation::Exec(assembly), Outcome::Reply(reply)) => assembly.assemble(&reply),
             (_, outcome) => reply::of_outcome(outcome, waiting.slot, self.settings.redirect, node),
         };
@@ -400,7 +413,8 @@ impl Connection {
             return false;
         }
         let waits = self.held.is_some() || self.long.is_some() || self.is_blocked || self.is_full();
-        !waits || self.input.filled().len() < CHUNK
+        // Only the end of the input shows that a blocked client is gone.
+        !waits || self.input.filled().len() < if self.is_waiting() { BEHIND_BLOCKED } else { CHUNK }
     }
 
     pub(super) fn deadline(&self) -> Option<Micros> {
@@ -413,7 +427,7 @@ impl Connection {
             Phase::Open => {}
         }
         if !self.queue.pending().is_empty() {
-            return None;
+            return self.blocking()?.due();
         }
         let silence = self.timeout().map(|timeout| self.client.last_activity.saturating_add(timeout));
         self.login.deadline.map_or(silence, |login| Some(silence.map_or(login, |at| at.min(login))))
@@ -436,7 +450,8 @@ impl Connection {
     }
 
     fn on_wake(&mut self, now: Now) {
-        let late = self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
+        let late =
+            self.queue.pending().is_empty() && self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
         if late && self.phase == Phase::Open {
             self.current = Stamp::default();
             if self.login.is_in_reserve && self.login.user().is_none() {

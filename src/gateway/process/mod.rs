@@ -39,6 +39,8 @@ pub struct Process {
     pub disk_full: bool,
     /// Connected clients.
     pub clients: u64,
+    /// Those of them that wait in a blocking command.
+    pub blocked_clients: usize,
     /// Connections accepted since the start.
     pub connections_received: u64,
     /// Bytes of memory in use, or 0 if unknown.
@@ -103,7 +105,7 @@ impl Process {
         let was_outdated = self.may_miss_users();
         self.loading = node.is_recovering() || node.awaits_catalog();
         self.lacks_users = node.lacks_catalog();
-        self.stranded = node.is_stranded();
+        (self.stranded, self.blocked_clients) = (node.is_stranded(), node.blocked_clients());
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }

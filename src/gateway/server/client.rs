@@ -25,6 +25,8 @@ pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, 
     row("client|setinfo", 4, NO_SCRIPT, "(LIB-NAME name|LIB-VER version)", "Name the client's library.")
         .runs(setinfo),
     row("client|setname", 3, NO_SCRIPT, "name", "Name the current connection.").runs(setname),
+    row("client|unblock", -3, ADMIN, "client-id:int [(TIMEOUT|ERROR)]", "End the wait of a blocked connection.")
+        .runs(unblock).not_in_multi(),
     command::help("client|help").also_in(Categories::CONNECTION).runs(help),
 ]);
 
@@ -139,6 +141,21 @@ fn kill(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
         }
     }
     Ok(Response::Order(Order::Kill(victims)))
+}
+
+fn unblock(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let is_error = match rest(arguments, 3) {
+        [] => false,
+        [reason] if reason.eq_ignore_ascii_case(b"timeout") => false,
+        [reason] if reason.eq_ignore_ascii_case(b"error") => true,
+        [_] => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
+        _ => {
+            let start = "ERR unknown subcommand or wrong number of arguments for '";
+            return Err(Reply::quoting(start, argument(arguments, 1), "'. Try CLIENT HELP."));
+        }
+    };
+    let connection = parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)?.cast_unsigned();
+    Ok(Response::Order(Order::Unblock { connection, is_error }))
 }
 
 fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {

@@ -95,7 +95,7 @@ fn clients(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
     if let Some((_, most)) = super::config::find(&process.settings, b"max-clients") {
         write!(to, "maxclients:{most}\r\n")?;
     }
-    write!(to, "blocked_clients:0\r\ntracking_clients:0\r\n")
+    write!(to, "blocked_clients:{}\r\ntracking_clients:0\r\n", process.blocked_clients)
 }
 
 fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {

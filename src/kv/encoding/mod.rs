@@ -20,7 +20,8 @@ pub(super) use lifetime::{Lifetime, LifetimeOption, TimeUnit};
 pub(super) use list::List;
 pub(super) use meter::Meter;
 pub(super) use operation::{
-    Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, metered, positional, whole,
+    Awaited, Blocks, Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, metered,
+    positional, whole,
 };
 pub(super) use packing::{Fields, Malformed, Packer, READ_BIT, Unpacker, fields};
 pub(super) use parser::{Parse, Parser};

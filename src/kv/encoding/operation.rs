@@ -105,6 +105,24 @@ pub(crate) trait Read: Operation {
     fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied;
 }
 
+/// An operation whose command may wait until it has something to do.
+pub(crate) trait Blocks: Operation {
+    /// See [`StateMachine::is_ready`](crate::replica::StateMachine::is_ready). It counts no hit or miss.
+    fn is_ready(db: Db<'_>, arguments: Self::Arguments<'_>, is_new: bool) -> bool;
+
+    /// Visits its keys, each with its [line](crate::replica::StateMachine::awaits).
+    fn awaits(arguments: Self::Arguments<'_>, visit: Awaited<'_>);
+}
+
+pub(crate) type Awaited<'a> = &'a mut dyn FnMut(&[u8], u64);
+
+/// The functions of [`Blocks`], for packed arguments.
+#[derive(Clone, Copy)]
+pub(crate) struct Blocking {
+    pub(crate) is_ready: fn(Db<'_>, &[u8], bool) -> bool,
+    pub(crate) awaits: fn(&[u8], Awaited<'_>),
+}
+
 /// The parser of a command whose words are the arguments of `T`, in their order.
 pub(crate) fn positional<T: Operation>(args: &[Bytes], space: &mut BytesMut) -> Parsed
 where
@@ -167,6 +185,7 @@ pub(crate) struct Row {
     pub(crate) run: Run,
     /// Only a listing has it.
     pub(crate) in_pieces: Option<InPieces>,
+    pub(crate) blocking: Option<Blocking>,
     /// Whether `maxmemory` refuses it.
     pub(crate) grows: bool,
     pub(crate) prolongs: fn(&[u8]) -> bool,
@@ -195,6 +214,15 @@ impl Row {
         Self::reading::<T>(Run::Read(read::<T>))
     }
 
+    /// The same row, for an operation that may block.
+    pub(crate) const fn blocking<T: Blocks>(self) -> Self {
+        let blocking = Blocking {
+            is_ready: |db, packed, is_new| whole::<T>(packed).map_or(true, |it| T::is_ready(db, it, is_new)),
+            awaits: |packed, visit| whole::<T>(packed).into_iter().for_each(|it| T::awaits(it, visit)),
+        };
+        Self { blocking: Some(blocking), ..self }
+    }
+
     pub(in crate::kv) const fn reading<T: Operation>(run: Run) -> Self {
         assert!(T::OPCODE & READ_BIT != 0, "the opcode of a read is at least 0x80");
         Self::of::<T>(run)
@@ -208,6 +236,7 @@ impl Row {
             draws: T::DRAWS,
             run,
             in_pieces: None,
+            blocking: None,
             grows: false,
             prolongs: |_| false,
             admits: |packed, is_joined| admitted::<T>(packed, is_joined).is_ok(),

@@ -10,6 +10,7 @@ mod search;
 #[cfg(test)]
 mod tests;
 
+pub(super) use moves::destination;
 pub(super) use pop::is_pop;
 
 use super::encoding::Family;

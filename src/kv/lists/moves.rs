@@ -1,18 +1,28 @@
-//! LMOVE and RPOPLPUSH.
+//! LMOVE and RPOPLPUSH, and their blocking forms.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::end::{End, bytes_of};
+use crate::command::TimeoutAt::Last;
 use crate::command::{CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, command};
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
-use crate::kv::reply;
-use crate::kv::store::DbMut;
+use crate::kv::store::{Db, DbMut, Kind};
+use crate::kv::{blocking, reply};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
+    command("blmove", 6, BLOCKING, KeyPositions::TWO, blmove)
+        .with_arguments("source:key destination:key (LEFT|RIGHT) (LEFT|RIGHT) timeout:float")
+        .with_key_specs(KEY_SPECS)
+        .docs(Group::List, "6.2.0", "LMOVE, which waits until the source has an element")
+        .complexity("O(log N)").blocking(Last).from_level(1),
+    command("brpoplpush", 4, BLOCKING, KeyPositions::TWO, brpoplpush)
+        .with_arguments("source:key destination:key timeout:float").with_key_specs(KEY_SPECS)
+        .docs(Group::List, "2.2.0", "RPOPLPUSH, which waits until the source has an element")
+        .complexity("O(log N)").blocking(Last).from_level(1),
     command("lmove", 5, GROW, KeyPositions::TWO, positional::<Move>)
         .with_arguments("source:key destination:key (LEFT|RIGHT) (LEFT|RIGHT)").with_key_specs(KEY_SPECS)
         .docs(Group::List, "6.2.0", "Move an element from an end of one list to an end of another")
@@ -25,14 +35,16 @@ const COMMANDS: &[CommandInfo] = &[
         .from_level(1),
 ];
 
+const BLOCKING: &[&str] = &["write", "denyoom", "noscript", "blocking"];
+
 const KEY_SPECS: &[KeySpec] =
     &[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::RW_INSERT)];
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Move>()],
+    operations: &[Row::growing::<Move>().blocking::<Move>()],
     #[cfg(test)]
-    examples: &["lmove a b left right", "rpoplpush a b"],
+    examples: &["lmove a b left right", "rpoplpush a b", "blmove a b right left 0", "brpoplpush a b 0.5"],
 };
 
 struct Move;
@@ -67,6 +79,29 @@ impl Write for Move {
         reply::bulk_or_null(out, element.as_deref());
         Ok(())
     }
+}
+
+impl Blocks for Move {
+    fn is_ready(db: Db<'_>, (source, ..): Self::Arguments<'_>, is_new: bool) -> bool {
+        blocking::has_any(db, [source].into_iter(), Kind::List, is_new)
+    }
+
+    fn awaits((Key(source), ..): Self::Arguments<'_>, visit: Awaited<'_>) {
+        visit(source, Kind::List as u64);
+    }
+}
+
+/// The destination, if an encoded command is a move.
+pub(in crate::kv) fn destination(packed: &[u8]) -> Option<&[u8]> {
+    whole::<Move>(packed.strip_prefix(&[Move::OPCODE])?).ok().map(|(_, Key(destination), _)| destination)
+}
+
+fn blmove(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    blocking::pack(Last, args, |args| positional::<Move>(args, space))
+}
+
+fn brpoplpush(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    blocking::pack(Last, args, |args| rpoplpush(args, space))
 }
 
 fn rpoplpush(args: &[Bytes], space: &mut BytesMut) -> Parsed {

@@ -1,21 +1,35 @@
-//! LPOP, RPOP and LMPOP.
+//! LPOP, RPOP and LMPOP, and their blocking forms.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::end::{End, at_least, bytes_of, saturated};
+use crate::command::TimeoutAt::{First, Last};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, WRITE_FAST, command,
 };
 use crate::kv::collections::{check_popped, check_work};
 use crate::kv::encoding::meter::{FIND, copying, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::reply;
-use crate::kv::store::{Db, DbMut, ListMut};
+use crate::kv::store::{Db, DbMut, Kind, ListMut};
+use crate::kv::{blocking, reply};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
+    command("blmpop", -5, &["write", "blocking", "movablekeys"], KeyPositions::NONE, blmpop)
+        .with_arguments("timeout:float numkeys:int key... (LEFT|RIGHT) [COUNT count:int]")
+        .with_key_specs(&[KeySpec::new(
+            KeyPositions { first: 3, are_counted: true, ..KeyPositions::ALL },
+            KeyAccess::RW_ACCESS_DELETE,
+        )])
+        .docs(Group::List, "7.0.0", "LMPOP, which waits until one of the lists has an element")
+        .complexity("O(K + log N + M) for K keys and M returned elements.")
+        .by_protocol().blocking(First).from_level(1),
+    blocking::pop("blpop", &["write", "noscript", "blocking"], |args, space| bpop(End::Left, args, space))
+        .docs(Group::List, "2.0.0", "Wait until one of the lists has an element, and pop it at the left end"),
+    blocking::pop("brpop", &["write", "noscript", "blocking"], |args, space| bpop(End::Right, args, space))
+        .docs(Group::List, "2.0.0", "Wait until one of the lists has an element, and pop it at the right end"),
     command("lmpop", -4, &["write", "movablekeys"], KeyPositions::NONE, lmpop)
         .with_arguments("numkeys:int key... (LEFT|RIGHT) [COUNT count:int]")
         .with_key_specs(&[KeySpec::new(
@@ -43,9 +57,23 @@ const fn row(name: &'static str, pack: Pack) -> CommandInfo {
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Pop>(), Row::write::<PopMany>(), Row::write::<PopFirst>()],
+    operations: &[
+        Row::write::<Pop>(),
+        Row::write::<PopMany>(),
+        Row::write::<PopFirst>().blocking::<PopFirst>(),
+    ],
     #[cfg(test)]
-    examples: &["lmpop 2 a b left", "lmpop 1 a right count 3", "lpop k", "lpop k 0", "rpop k", "rpop k 2"],
+    examples: &[
+        "lmpop 2 a b left",
+        "lmpop 1 a right count 3",
+        "lpop k",
+        "lpop k 0",
+        "rpop k",
+        "rpop k 2",
+        "blmpop 0 1 a left",
+        "blpop a b 1",
+        "brpop a 0",
+    ],
 };
 
 /// Whether an encoded command is the pop that joins pipelines. These must limit its replies.
@@ -139,7 +167,7 @@ impl Write for PopMany {
     }
 }
 
-/// A pop from the first of several lists that exists.
+/// A pop from the first of several lists that exists. A count of 0 is BLPOP's one element, without an array.
 struct PopFirst;
 
 impl Operation for PopFirst {
@@ -149,14 +177,13 @@ impl Operation for PopFirst {
     type Arguments<'a> = (End, u64, Keys<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (_, count, keys): Self::Arguments<'a>) -> u64 {
-        keys.len() as u64 * FIND + keys.map(|key| cost_of_many(meter, key, count)).max().unwrap_or(0)
-    }
-
-    fn is_valid((_, count, _): Self::Arguments<'_>) -> bool {
-        count > 0
+        keys.len() as u64 * FIND + keys.map(|key| cost_of_many(meter, key, count.max(1))).max().unwrap_or(0)
     }
 
     fn words((end, count, keys): Self::Arguments<'_>) -> Words {
+        if count == 0 {
+            return keys.words(Words::of(end.choose("BLPOP", "BRPOP"))).unsigned(0);
+        }
         (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
     }
 }
@@ -170,8 +197,30 @@ impl Write for PopFirst {
         };
         reply::array(out, 2);
         reply::bulk(out, key);
+        if count == 0 {
+            return Pop::run(db, (end, Key(key)), out);
+        }
         db.edit_list(key, |list| pop_many(list, end, count, out))?
     }
+}
+
+impl Blocks for PopFirst {
+    fn is_ready(db: Db<'_>, (.., keys): Self::Arguments<'_>, is_new: bool) -> bool {
+        blocking::has_any(db, keys, Kind::List, is_new)
+    }
+
+    fn awaits((.., keys): Self::Arguments<'_>, visit: Awaited<'_>) {
+        keys.for_each(|Key(key)| visit(key, Kind::List as u64));
+    }
+}
+
+/// `BLPOP | BRPOP key [key …] timeout`
+fn bpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    blocking::pack(Last, args, |args| PopFirst::encode((end, 0, Parser::new(args).take()?), space))
+}
+
+fn blmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    blocking::pack(First, args, |args| lmpop(args, space))
 }
 
 /// `LPOP | RPOP key [count]`

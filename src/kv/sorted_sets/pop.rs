@@ -1,23 +1,36 @@
-//! ZPOPMIN, ZPOPMAX and ZMPOP.
+//! ZPOPMIN, ZPOPMAX and ZMPOP, and their blocking forms.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::check_run;
+use crate::command::TimeoutAt::{First, Last};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
 };
+use crate::kv::blocking;
 use crate::kv::collections::{Form, check_popped};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
 use crate::kv::reply::{self, Protocol};
-use crate::kv::store::{DbMut, SortedSetMut};
+use crate::kv::store::{Db, DbMut, Kind, SortedSetMut};
 
 const COMPLEXITY: &str = "O(log(N)) for each member, where N is the size of the sorted set.";
 
+const BLOCKING: &[&str] = &["write", "noscript", "blocking", "fast"];
+
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
+    command("bzmpop", -5, &["write", "blocking", "movablekeys"], KeyPositions::NONE, bzmpop)
+        .with_arguments("timeout:float numkeys:int key... (MIN|MAX) [COUNT count:int]")
+        .with_key_specs(&[KeySpec::new(super::counted(3), KeyAccess::RW_ACCESS_DELETE)])
+        .docs(Group::SortedSet, "7.0.0", "ZMPOP, which waits until one of the sorted sets has a member")
+        .complexity(COMPLEXITY).by_protocol().blocking(First).from_level(1),
+    blocking::pop("bzpopmax", BLOCKING, |args, space| bzpop(End::Max, args, space))
+        .docs(Group::SortedSet, "5.0.0", "Wait until one of the sorted sets has a member, and pop the highest"),
+    blocking::pop("bzpopmin", BLOCKING, |args, space| bzpop(End::Min, args, space))
+        .docs(Group::SortedSet, "5.0.0", "Wait until one of the sorted sets has a member, and pop the lowest"),
     command("zmpop", -4, &["write", "movablekeys"], KeyPositions::NONE, zmpop)
         .with_arguments("numkeys:int key... (MIN|MAX) [COUNT count:int]")
         .with_key_specs(&[KeySpec::new(super::counted(2), KeyAccess::RW_ACCESS_DELETE)])
@@ -35,9 +48,18 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<ZPop>()],
+    operations: &[Row::write::<ZPop>().blocking::<ZPop>()],
     #[cfg(test)]
-    examples: &["zmpop 2 a b min", "zmpop 1 a max count 3", "zpopmax k", "zpopmin k 1", "zpopmin k 0"],
+    examples: &[
+        "zmpop 2 a b min",
+        "zmpop 1 a max count 3",
+        "zpopmax k",
+        "zpopmin k 1",
+        "zpopmin k 0",
+        "bzmpop 0 1 a min",
+        "bzpopmax a b 1",
+        "bzpopmin a 0",
+    ],
 };
 
 /// The end of a sorted set from which members are taken.
@@ -74,6 +96,8 @@ enum Shape {
     Pairs = 1,
     /// The key and such pairs, for ZMPOP.
     Keyed = 2,
+    /// The key, a member and its score, for BZPOPMIN.
+    Triple = 3,
 }
 
 impl Byte for Shape {
@@ -82,7 +106,7 @@ impl Byte for Shape {
     }
 
     fn from_byte(byte: u8) -> Option<Self> {
-        [Self::Single, Self::Pairs, Self::Keyed].get(usize::from(byte)).copied()
+        [Self::Single, Self::Pairs, Self::Keyed, Self::Triple].get(usize::from(byte)).copied()
     }
 
     fn show(self, words: Words) -> Words {
@@ -110,6 +134,7 @@ impl Operation for ZPop {
             Shape::Single => keys.len() == 1 && count == 1,
             Shape::Pairs => keys.len() == 1,
             Shape::Keyed => count > 0,
+            Shape::Triple => count == 1,
         }
     }
 
@@ -118,6 +143,9 @@ impl Operation for ZPop {
         match shape {
             Shape::Single => single(),
             Shape::Pairs => single().unsigned(count),
+            Shape::Triple => {
+                keys.words(Words::of(if end == End::Max { "BZPOPMAX" } else { "BZPOPMIN" })).unsigned(0)
+            }
             Shape::Keyed => {
                 (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
             }
@@ -132,22 +160,37 @@ impl Write for ZPop {
         let protocol = db.protocol();
         // Only the pairs of a count differ between the protocols.
         let layout = match shape {
-            Shape::Single => Protocol::Resp2,
+            Shape::Single | Shape::Triple => Protocol::Resp2,
             Shape::Pairs => protocol,
             Shape::Keyed => Protocol::Resp3,
         };
         for Key(key) in keys {
-            if shape == Shape::Keyed {
+            if matches!(shape, Shape::Keyed | Shape::Triple) {
                 if db.sorted_set(key)?.is_empty() {
                     continue;
                 }
-                reply::array(out, 2);
+                reply::array(out, if shape == Shape::Triple { 3 } else { 2 });
                 reply::bulk(out, key);
             }
-            return db.edit_sorted_set(key, |set| pop(set, end, count, layout, out))?;
+            return db.edit_sorted_set(key, |set| {
+                if shape != Shape::Triple {
+                    Form::Scored(layout).write_head(at_most(count, set.len()), out);
+                }
+                pop(set, end, count, layout, out)
+            })?;
         }
         reply::null_array(out, protocol);
         Ok(())
+    }
+}
+
+impl Blocks for ZPop {
+    fn is_ready(db: Db<'_>, (.., keys): Self::Arguments<'_>, is_new: bool) -> bool {
+        blocking::has_any(db, keys, Kind::SortedSet, is_new)
+    }
+
+    fn awaits((.., keys): Self::Arguments<'_>, visit: Awaited<'_>) {
+        keys.for_each(|Key(key)| visit(key, Kind::SortedSet as u64));
     }
 }
 
@@ -164,7 +207,6 @@ fn pop(set: &mut SortedSetMut<'_, '_>, end: End, count: u64, layout: Protocol, o
     };
     check_run(view, ranks.clone())?;
     let (form, start) = (Form::Scored(layout), out.len());
-    form.write_head(count, out);
     for member in view.walk(ranks.clone(), end == End::Max) {
         form.write(member, out);
         check_popped(out, start)?;
@@ -192,6 +234,15 @@ fn zpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
         _ => return Err(CommandError::Syntax),
     };
     ZPop::encode((shape, end, count, key), space)
+}
+
+/// `BZPOPMIN key [key …] timeout`, and BZPOPMAX.
+fn bzpop(end: End, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    blocking::pack(Last, args, |args| ZPop::encode((Shape::Triple, end, 1, Parser::new(args).take()?), space))
+}
+
+fn bzmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    blocking::pack(First, args, |args| zmpop(args, space))
 }
 
 /// `ZMPOP numkeys key [key …] MIN | MAX [COUNT count]`

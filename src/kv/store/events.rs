@@ -1,7 +1,9 @@
-//! Messages and keyspace events. They are not state, and are made only while there are listeners.
+//! Messages and keyspace events. They are not state, and are made only while there are listeners. Events also
+//! tell blocked commands which keys have changed.
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::Bytes;
 
@@ -11,6 +13,9 @@ use crate::pubsub::{Message, Scope, Topic};
 
 /// The letters of `notify-keyspace-events`, in the order in which Redis shows them.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
+
+/// Above this many bytes of changed keys, all keys count as changed.
+const MAX_CHANGED_BYTES: usize = 1 << 20;
 
 /// A set of those letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,8 +70,21 @@ impl Classes {
 pub(crate) struct Events {
     pub(crate) has_listeners: bool,
     /// Empty while there are no listeners.
-    pub(crate) classes: Classes,
+    classes: Classes,
+    /// The classes, or all of them while changes are kept.
+    wanted: Classes,
     pub(crate) messages: Vec<Message>,
+    changes: Option<Changes>,
+}
+
+/// The keys that have changed.
+#[derive(Debug, Default)]
+struct Changes {
+    /// The database and the key of each, one after the other.
+    topics: Vec<u8>,
+    lengths: Vec<usize>,
+    /// Whether any key may have changed.
+    are_all: bool,
 }
 
 impl Events {
@@ -74,15 +92,49 @@ impl Events {
         self.classes.0 != 0
     }
 
+    pub(crate) fn publish_only(&mut self, classes: Classes) {
+        self.classes = classes;
+        self.keep_changes(self.changes.is_some());
+    }
+
+    pub(crate) fn keep_changes(&mut self, keeps: bool) {
+        self.changes = keeps.then(|| self.changes.take().unwrap_or_default());
+        self.wanted = Classes(self.classes.0 | if keeps { Classes::ALL.0 } else { 0 });
+    }
+
+    pub(crate) fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
+        let Some(changes) = &mut self.changes else { return };
+        if mem::take(&mut changes.are_all) {
+            visit(None);
+        }
+        let mut topics = &changes.topics[..];
+        changes.lengths.drain(..).for_each(|len| visit(topics.split_off(..len)));
+        changes.topics.clear();
+    }
+
+    /// A database was emptied or exchanged, which has no event.
+    pub(super) fn change_all(&mut self) {
+        self.changes.iter_mut().for_each(|changes| changes.are_all = true);
+    }
+
     #[inline]
     pub(super) fn notify(&mut self, db: DbIndex, class: Classes, event: &str, key: &[u8]) {
-        if self.classes.contain(class) {
-            self.announce(db, event.as_bytes(), key);
+        if self.wanted.contain(class) {
+            self.announce(db, class, event.as_bytes(), key);
         }
     }
 
     #[cold]
-    fn announce(&mut self, db: DbIndex, event: &[u8], key: &[u8]) {
+    fn announce(&mut self, db: DbIndex, class: Classes, event: &[u8], key: &[u8]) {
+        if let Some(changes) = self.changes.as_mut().filter(|changes| !changes.are_all) {
+            changes.topics.push(db.get() as u8);
+            changes.topics.extend_from_slice(key);
+            changes.lengths.push(1 + key.len());
+            changes.are_all = changes.topics.len() > MAX_CHANGED_BYTES;
+        }
+        if !self.classes.contain(class) {
+            return;
+        }
         let db = Decimal::unsigned(db.get() as u64);
         if self.classes.contain(Classes::KEYSPACE) {
             self.publish(Scope::Channel, &[b"__keyspace@", db.as_bytes(), b"__:", key].concat(), event);

@@ -241,6 +241,7 @@ impl DbMut<'_> {
 
     /// Removes the keys of this database, in constant time.
     pub(crate) fn flush(&mut self) {
+        self.store.events.change_all();
         self.store.garbage.add_database(mem::take(&mut self.store.databases[self.index.get()]));
     }
 
@@ -253,6 +254,7 @@ impl DbMut<'_> {
     pub(crate) fn swap(&mut self, one: DbIndex, other: DbIndex) {
         if one != other {
             self.select(one.max(other));
+            self.store.events.change_all();
             self.store.databases.swap(one.get(), other.get());
             [one, other].iter().for_each(|it| self.store.databases[it.get()].swapped_at = self.version);
         }

@@ -14,12 +14,14 @@ mod info;
 mod lag;
 mod pending;
 mod range;
-pub(super) mod read;
+mod read;
 mod remove;
 mod shared;
 
 #[cfg(test)]
 mod tests;
+
+pub(super) use read::{block_ms, last_ids, with_ids};
 
 use super::encoding::Family;
 

@@ -1,17 +1,18 @@
 //! XREAD and XREADGROUP.
 //!
-//! Here they never wait: BLOCK is checked and ignored, as in a transaction or a script. [`shape`] and `is_ready`
-//! are for those who make them wait.
+//! The operations check BLOCK and ignore it, as in a transaction or a script. The connection makes them wait.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Rest, id};
 use super::lag::Counters;
 use super::shared::{ENOUGH_BYTES, MOST_ENTRIES, group_of, prepend, row, showing};
-use crate::command::{Categories, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec};
+use crate::codec::resp::Value;
+use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec, TimeoutAt};
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching};
 use crate::kv::encoding::*;
@@ -27,14 +28,14 @@ const COMMANDS: &[CommandInfo] = &[
         .with_arguments("[COUNT count:int] [BLOCK milliseconds:int] STREAMS key... id...")
         .with_keys(KeyPositions::NONE)
         .with_key_specs(&[KEYS.after("STREAMS", 1, 2)])
-        .also_in(Categories::of("blocking"))
+        .blocking(TimeoutAt::Block)
         .by_protocol(),
     row("xreadgroup", -7, &["write", "blocking", "movablekeys"], |args, space| ReadGroup::encode(words_of(args, true)?, space),
         "Deliver new entries of streams to a consumer, or its pending ones again, or wait for some")
         .with_arguments("GROUP (group consumer) [COUNT count:int] [BLOCK milliseconds:int] [NOACK] STREAMS key... id...")
         .with_keys(KeyPositions::NONE)
         .with_key_specs(&[KEYS.after("STREAMS", 4, 2)])
-        .also_in(Categories::of("blocking"))
+        .blocking(TimeoutAt::Block)
         .by_protocol(),
 ];
 
@@ -42,7 +43,11 @@ const KEYS: KeySpec = KeySpec::new(KeyPositions::ALL, KeyAccess::RO_ACCESS);
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<ReadStreams>(), Row::write::<ReadGroup>(), Row::read::<LastIds>()],
+    operations: &[
+        Row::read::<ReadStreams>().blocking::<ReadStreams>(),
+        Row::write::<ReadGroup>().blocking::<ReadGroup>(),
+        Row::read::<LastIds>(),
+    ],
     #[cfg(test)]
     examples: &["xread count 2 block 5 streams a b 0 $", "xreadgroup group g c noack streams a b > 0"],
 };
@@ -224,33 +229,52 @@ fn words_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
     Ok(words)
 }
 
-/// How long an XREAD or an XREADGROUP waits, and for what.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Shape {
-    /// `None` without BLOCK. 0 is for ever.
-    pub(crate) block_ms: Option<Millis>,
-    /// Positions among the client's words, whose first is the name.
-    pub(crate) keys: Range<usize>,
-    pub(crate) ids: Range<usize>,
+/// The BLOCK of a client's XREAD or XREADGROUP.
+pub(in crate::kv) fn block_ms(args: &[Bytes]) -> Option<Millis> {
+    let has_group = args.first()?.eq_ignore_ascii_case(ReadGroup::NAME.as_bytes());
+    Request::parse(Parser::new(args).take().ok()?, has_group).ok()?.block_ms
 }
 
-/// The shape of a client's XREAD or XREADGROUP. `None` if its options are refused.
-#[allow(dead_code)]
-pub(crate) fn shape(args: &[Bytes]) -> Option<Shape> {
-    let has_group = args.first()?.eq_ignore_ascii_case(ReadGroup::NAME.as_bytes());
-    let Request { block_ms, streams, .. } = Request::parse(Parser::new(args).take().ok()?, has_group).ok()?;
-    let ids = args.len() - streams.len() / 2..args.len();
-    Some(Shape { block_ms, keys: args.len() - streams.len()..ids.start, ids })
+/// The words of an encoded XREAD that has a `$`, and the number of its streams.
+fn with_dollar(packed: &[u8]) -> Option<(Vec<Bytes>, usize)> {
+    let words = whole::<ReadStreams>(packed.strip_prefix(&[ReadStreams::OPCODE])?).ok()?;
+    let request = Request::parse(words, false).ok().filter(|it| it.streams().any(|(_, id)| id == b"$"))?;
+    Some((words.map(|Blob(word)| Bytes::copy_from_slice(word)).collect(), request.streams.len() / 2))
+}
+
+/// The query for the ids that `$` stands for in an encoded XREAD, if it has one.
+pub(in crate::kv) fn last_ids(packed: &[u8]) -> Option<Call> {
+    let (words, streams) = with_dollar(packed)?;
+    let keys = &words[words.len() - 2 * streams..][..streams];
+    LastIds::encode(Parser::over(keys).take().ok()?, &mut BytesMut::new()).ok()
+}
+
+/// The same XREAD with these ids in place of each `$`.
+pub(in crate::kv) fn with_ids(packed: &[u8], ids: &[Value]) -> Option<Call> {
+    let (mut words, _) = with_dollar(packed).filter(|(_, streams)| *streams == ids.len())?;
+    for (word, id) in words.iter_mut().rev().zip(ids.iter().rev()) {
+        if let (b"$", Value::Bulk(id)) = (&word[..], id) {
+            *word = id.clone();
+        }
+    }
+    ReadStreams::encode(Parser::over(&words).take().ok()?, &mut BytesMut::new()).ok()
 }
 
 /// XREAD.
 pub(in crate::kv) struct ReadStreams;
 
-impl ReadStreams {
-    /// False where Redis would block: the reply is null, and no error.
-    #[allow(dead_code)]
-    pub(in crate::kv) fn is_ready(db: Db<'_>, words: Rest<'_>) -> bool {
-        Request::parse(words, false).and_then(|request| request.has_reply(db)).unwrap_or(true)
+impl Blocks for ReadStreams {
+    /// A reader that waits does not mind a key of another type.
+    fn is_ready(db: Db<'_>, words: Self::Arguments<'_>, is_new: bool) -> bool {
+        let Ok(request) = Request::parse(words, false) else { return true };
+        let source = |key, word| request.source(db.peek_stream(key)?, key, word);
+        request.streams().any(|(key, word)| source(key, word).map_or(is_new, |it| !it.is_empty()))
+    }
+
+    /// Those that wait behind the same id form a line.
+    fn awaits(words: Self::Arguments<'_>, visit: Awaited<'_>) {
+        let streams = Request::parse(words, false).into_iter().flat_map(Request::streams);
+        streams.for_each(|(key, id)| visit(key, xxh3_64(id)));
     }
 }
 
@@ -284,11 +308,17 @@ impl Read for ReadStreams {
 /// XREADGROUP. It changes nothing unless it is ready.
 pub(in crate::kv) struct ReadGroup;
 
-impl ReadGroup {
-    /// False where Redis would block: the reply is null, and no error.
-    #[allow(dead_code)]
-    pub(in crate::kv) fn is_ready(db: Db<'_>, words: Rest<'_>) -> bool {
+impl Blocks for ReadGroup {
+    /// A consumer whose stream or group is gone gets its error.
+    fn is_ready(db: Db<'_>, words: Self::Arguments<'_>, _: bool) -> bool {
         Request::parse(words, true).and_then(|request| request.has_reply(db)).unwrap_or(true)
+    }
+
+    /// The consumers of a group form a line.
+    fn awaits(words: Self::Arguments<'_>, visit: Awaited<'_>) {
+        if let Ok(request @ Request { reader: Some([group, _]), .. }) = Request::parse(words, true) {
+            request.streams().for_each(|(key, _)| visit(key, !xxh3_64(group)));
+        }
     }
 }
 

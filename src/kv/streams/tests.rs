@@ -8,8 +8,9 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::read::{LastIds, ReadGroup, ReadStreams, Shape, shape};
+use super::read::{LastIds, ReadGroup, ReadStreams, block_ms};
 use super::shared::MOST_ENTRIES;
+use crate::kv::encoding::Blocks;
 use crate::kv::encoding::{Operation, Parser};
 use crate::kv::store::DbIndex;
 use crate::kv::tests::{Client, packed};
@@ -211,11 +212,11 @@ fn a_read_is_ready_unless_redis_would_block() {
     ] {
         let (args, db) = (words(line), client.store.db(DbIndex::DEFAULT));
         let ask = if args[0] == "xread" { ReadStreams::is_ready } else { ReadGroup::is_ready };
-        assert_eq!(ask(db, Parser::new(&args).take().unwrap()), is_ready, "{line}");
+        assert_eq!(ask(db, Parser::new(&args).take().unwrap(), true), is_ready, "{line}");
         assert_eq!(client.say(line) != "_|", is_ready, "{line}");
     }
-    let found = shape(&words("XREADGROUP group streams block block 7 streams a b > >"));
-    assert_eq!(found, Some(Shape { block_ms: Some(7), keys: 7..9, ids: 9..11 }));
+    let found = block_ms(&words("XREADGROUP group streams block block 7 streams a b > >"));
+    assert_eq!(found, Some(7));
     let last =
         |keys| LastIds::encode(Parser::over(&words(keys)).take().unwrap(), &mut BytesMut::new()).unwrap();
     assert_eq!(apply(&mut client, last("s none")), "*2|$3|1-0|$3|0-0|");

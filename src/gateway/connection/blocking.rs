@@ -1,0 +1,165 @@
+//! A command that blocks, such as `BLPOP`. It starts when all earlier ones are answered, and later ones wait for it.
+//!
+//! ```text
+//!  pop ─────────────────► Waiting ─► its reply
+//!  query ─► Trying ◄─────►   │ timeout
+//!              └► its reply  └► Probing ─► null
+//!                                  └► Finishing ─► its reply
+//! ```
+//!
+//! The connection keeps the time. At the timeout it withdraws the command, and a reply that is under way wins. The
+//! leader's word that nothing was there may be out of date, so a linearizable read has the last one.
+
+use alloc::boxed::Box;
+
+use bytes::Bytes;
+
+use super::step::Phase;
+use super::{Connection, Continuation, Kind, NodeRequest, Step};
+use crate::command::Call;
+use crate::gateway::reply::Protocol;
+use crate::kv;
+use crate::replica::{Outcome, Request};
+use crate::time::Micros;
+
+const NULL: &[u8] = b"_\r\n";
+const NULL_OF_RESP2: &[u8] = b"*-1\r\n";
+const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
+
+/// What the pending request of a blocking command is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// A read of what `$` stands for. That must not move on when the command is sent again.
+    Anchoring,
+    /// The query itself.
+    Trying,
+    /// A [`Request::Block`].
+    Waiting,
+    /// A read whether the command is ready after all.
+    Probing,
+    /// The command itself, after its timeout.
+    Finishing,
+}
+
+/// Why a command waits no longer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum End {
+    Timeout,
+    /// CLIENT UNBLOCK.
+    Unblocked {
+        is_error: bool,
+    },
+    /// The client has left, or its connection closes.
+    Gone,
+}
+
+#[derive(Debug)]
+pub(crate) struct Blocking {
+    call: Call,
+    /// 0 is for ever.
+    timeout: Micros,
+    /// When the command was started.
+    pub(super) since: Micros,
+    stage: Stage,
+    end: Option<End>,
+}
+
+impl Blocking {
+    /// The first request of a command with this timeout.
+    pub(super) fn begin(call: &Call, slot: u16, timeout: Micros) -> NodeRequest {
+        // It may wait for long, and must not keep the memory of others alive.
+        let (call, stage, bytes) = match call {
+            Call::Write(command) => {
+                (Call::Write(Bytes::copy_from_slice(command)), Stage::Waiting, command.len())
+            }
+            Call::Read(query) => {
+                let stage = if kv::anchor(query).is_some() { Stage::Anchoring } else { Stage::Trying };
+                (Call::Read(Bytes::copy_from_slice(query)), stage, query.len())
+            }
+        };
+        let blocking = Box::new(Self { call, timeout, since: 0, stage, end: None });
+        let request = NodeRequest { slot, ..NodeRequest::new(Kind::Write, blocking.request(0), bytes) };
+        request.then(Continuation::Block(blocking))
+    }
+
+    fn request(&self, now: Micros) -> Request {
+        let (Call::Write(command) | Call::Read(command)) = self.call.clone();
+        let (is_query, waited) = (matches!(self.call, Call::Read(_)), now.saturating_sub(self.since));
+        match self.stage {
+            Stage::Waiting => Request::Block { command, is_query, waited },
+            Stage::Anchoring => Request::Read(kv::anchor(&command).unwrap_or(command)),
+            Stage::Probing => Request::Read(kv::probe(&command)),
+            Stage::Trying | Stage::Finishing if is_query => Request::Read(command),
+            Stage::Trying | Stage::Finishing => Request::Write(command),
+        }
+    }
+
+    /// When the timeout is due.
+    pub(super) fn due(&self) -> Option<Micros> {
+        (self.timeout > 0 && self.end.is_none()).then(|| self.since.saturating_add(self.timeout))
+    }
+
+    /// The next request after this reply, or the outcome of the command.
+    pub(super) fn next(&mut self, reply: Bytes, protocol: Protocol, now: Micros) -> Result<Request, Outcome> {
+        let end = |reply| Err(Outcome::Reply(Bytes::from_static(reply)));
+        if let (Stage::Anchoring, Call::Read(query)) = (self.stage, &self.call) {
+            self.call = kv::anchored(query, &reply).ok_or_else(|| Outcome::Reply(reply.clone()))?;
+        }
+        let is_ready = self.stage == Stage::Anchoring || reply == b":1\r\n"[..];
+        let is_nothing = matches!(&reply[..], b"" | NULL | NULL_OF_RESP2)
+            || self.stage == Stage::Anchoring
+            || (self.stage == Stage::Probing && reply.starts_with(b":"));
+        self.stage = match (self.stage, self.end) {
+            _ if !is_nothing => return Err(Outcome::Reply(reply)),
+            (_, Some(End::Gone)) => return end(b""),
+            (_, Some(End::Unblocked { is_error: true })) => return end(UNBLOCKED),
+            (Stage::Waiting, None) if matches!(self.call, Call::Read(_)) => Stage::Trying,
+            (_, None) => Stage::Waiting,
+            (Stage::Waiting, Some(End::Timeout)) => Stage::Probing,
+            (_, Some(End::Timeout)) if is_ready => Stage::Finishing,
+            (_, Some(_)) => return end(if protocol == Protocol::Resp2 { NULL_OF_RESP2 } else { NULL }),
+        };
+        Ok(self.request(now))
+    }
+}
+
+impl Connection {
+    /// The pending blocking command. No other is pending then.
+    pub(super) fn blocking(&self) -> Option<&Blocking> {
+        match self.continuations.last_key_value()? {
+            (_, Continuation::Block(blocking)) => Some(blocking),
+            _ => None,
+        }
+    }
+
+    /// Whether a command such as `BLPOP` waits, so that [`Event::Unblock`](super::Event::Unblock) ends it.
+    pub fn is_waiting(&self) -> bool {
+        self.blocking().is_some_and(|blocking| blocking.end.is_none())
+    }
+
+    /// Ends the wait of a blocking command at its timeout, or if its client is gone.
+    #[cold]
+    pub(super) fn tend_blocking(&mut self, step: &mut Step<'_>) {
+        let Some(blocking) = self.blocking() else { return };
+        if self.input_ended || self.phase != Phase::Open {
+            // As in Redis, the commands behind it do not run.
+            self.close_after_replies();
+            self.end_wait(End::Gone, step);
+        } else if blocking.due().is_some_and(|at| at <= step.now.mono) {
+            self.end_wait(End::Timeout, step);
+        }
+    }
+
+    pub(super) fn end_wait(&mut self, end: End, step: &mut Step<'_>) {
+        let Some((&number, Continuation::Block(blocking))) = self.continuations.iter_mut().next_back() else {
+            return;
+        };
+        let is_at_the_node = blocking.end.is_none() && blocking.stage == Stage::Waiting;
+        if blocking.end.is_none() || end == End::Gone {
+            blocking.end = Some(end);
+        }
+        if is_at_the_node {
+            self.send_request(number, Request::Unblock, step);
+        }
+    }
+}
