@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::collections::LIMITS;
 use super::ops::{CHANNEL, Op, Part, draw_read, mark_in, words};
+use super::queues;
 use crate::codec::resp::{Value, reply_length, write};
 use crate::kv::KvStore;
 use crate::raft::{LogIndex, NodeId};
@@ -35,6 +36,10 @@ enum Role {
     Tenant,
     /// Subscribes, as `default` or after a login.
     Subscriber,
+    /// Pushes jobs.
+    Producer,
+    /// Blocks until it gets one.
+    Worker,
 }
 
 /// Each with the number of such clients.
@@ -63,6 +68,16 @@ pub(super) enum Ask {
     /// A ONCE in this session, which may be another user's.
     UseSession(i64),
     Subscribe,
+    /// A push of the job with this number.
+    Push {
+        queue: usize,
+        number: usize,
+    },
+    /// A blocking pop.
+    Pop {
+        queue: usize,
+        number: usize,
+    },
     /// Nothing is promised about its reply.
     Other,
 }
@@ -147,6 +162,8 @@ pub(super) struct Clients {
     /// The last password of each user, and the last session that any of them has opened.
     grants: [u64; USERS.len()],
     last_session: i64,
+    /// The number of the last push or pop.
+    last_job: usize,
 }
 
 impl Clients {
@@ -162,7 +179,13 @@ impl Clients {
             last_once: None,
             grants: [0; USERS.len()],
             last_session: 0,
+            last_job: 0,
         }
+    }
+
+    /// Replaces all clients by producers and workers.
+    pub(super) fn use_queues(&mut self) {
+        self.clients = [vec![(Role::Producer, None); 3], vec![(Role::Worker, None); 12]].concat();
     }
 
     /// One client does its next thing.
@@ -190,6 +213,12 @@ impl Clients {
         }
         let calls = match (role, login) {
             (Role::Application, _) => (0..=self.rng.below(6)).map(|_| self.use_data()).collect(),
+            (Role::Worker, _) if awaited > 1 => return,
+            (Role::Producer | Role::Worker, _) => {
+                self.last_job += 1;
+                let (ask, line) = queues::draw(&mut self.rng, role == Role::Worker, self.last_job);
+                vec![single(ask, &line)]
+            }
             (Role::Administrator, _) if !self.has_administrator => return,
             (Role::Administrator, _) => self.administer(),
             (Role::Tenant, Some((user, grant))) => vec![self.try_rights(user, grant)],
@@ -279,7 +308,7 @@ impl Clients {
         socket
     }
 
-    fn close(&mut self, cluster: &mut Cluster<KvStore>, socket: ClerkId) {
+    pub(super) fn close(&mut self, cluster: &mut Cluster<KvStore>, socket: ClerkId) {
         cluster.close_socket(socket);
         self.history.entry(socket).and_modify(|conversation| conversation.is_open = false);
     }

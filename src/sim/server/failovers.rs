@@ -40,7 +40,7 @@ impl Run {
         self.check_service()
     }
 
-    fn is_connected(&self) -> bool {
+    pub(super) fn is_connected(&self) -> bool {
         let members = self.members();
         let knows_all = |node| {
             self.cluster.status(node).is_some_and(|it| members.iter().all(|id| it.connected.contains(id)))
@@ -49,7 +49,7 @@ impl Run {
     }
 
     /// Lets one thing happen to the leader during a burst of the clients. Returns the node that is not spared.
-    fn strike(&mut self, leader: NodeId, others: &[NodeId]) -> Checked<Option<NodeId>> {
+    pub(super) fn strike(&mut self, leader: NodeId, others: &[NodeId]) -> Checked<Option<NodeId>> {
         let timeout = self.cluster.machine(leader).config.raft.election_timeout;
         let (other, lasts) = (self.any(others), self.rng.below(4 * timeout));
         self.burst()?;

@@ -13,6 +13,7 @@
 //! | `clients` | connections, and the history of their calls | a kind of client |
 //! | `episodes` | what happens to the cluster | a situation |
 //! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
+//! | `queues` | the episode in which workers block, and its judge | a blocking command |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
 //! | `judge` | compares history and model | its promises |
 //!
@@ -25,6 +26,7 @@ mod failovers;
 mod judge;
 mod model;
 mod ops;
+mod queues;
 #[cfg(test)]
 mod tests;
 
@@ -69,6 +71,9 @@ pub fn run(seed: u64) -> Checked<Tally> {
         run.episode()?;
     }
     run.judge()?;
+    if seed % 8 == 7 {
+        run.queues()?;
+    }
     run.set_back()?;
     Ok(run.tally)
 }

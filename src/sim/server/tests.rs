@@ -7,18 +7,20 @@ use crate::sim::planted::{find, with};
 fn the_whole_server_keeps_its_promises() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
-    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 42, "{tally:?}");
+    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 45, "{tally:?}");
 }
 
 /// Each bug is found by its checker, in a run that passes without it. The search begins at the first seed
 /// that found it, which saves time until a change gives seeds another meaning.
+fn is_found<T>(run: fn(u64) -> Checked<T>, name: &str, checker: &str, first: u64) {
+    let (found, _) = with(find(name).unwrap(), || (first..first + 500).find_map(|seed| run(seed).err()));
+    let found = found.unwrap_or_else(|| panic!("{name} is not found"));
+    std::println!("{name}: {found}");
+    assert_eq!((found.checker(), run(found.seed).err()), (checker, None), "{name}: {found}");
+}
+
 fn are_found(expected: &[(&str, &str, u64)]) {
-    for &(name, checker, first) in expected {
-        let (found, _) = with(find(name).unwrap(), || (first..first + 500).find_map(|seed| run(seed).err()));
-        let found = found.unwrap_or_else(|| panic!("{name} is not found"));
-        std::println!("{name}: {found}");
-        assert_eq!((found.checker(), run(found.seed).err()), (checker, None), "{name}: {found}");
-    }
+    expected.iter().for_each(|&(name, checker, first)| is_found(run, name, checker, first));
 }
 
 #[test]
@@ -46,6 +48,20 @@ fn each_rule_of_failovers_is_needed() {
         ("later-writes-do-not-wait", "order", 0),
         ("covered-write-is-sent-again", "exactly once", 24),
     ]);
+}
+
+#[test]
+fn each_rule_of_blocking_commands_is_needed() {
+    for (name, checker, first) in [
+        ("timeout-does-not-await-the-leader", "jobs", 0),
+        ("blocked-command-outlives-its-term", "jobs", 0),
+        ("closed-link-is-served", "jobs", 0),
+        ("silent-node-is-served", "jobs", 0),
+        ("change-wakes-nobody", "liveness", 0),
+        ("blocked-command-overlooks-the-log", "commits", 0),
+    ] {
+        is_found(|seed| Run::new(seed)?.queues(), name, checker, first);
+    }
 }
 
 #[test]

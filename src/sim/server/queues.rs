@@ -1,0 +1,256 @@
+//! Producers and workers that block, at all nodes and under all faults. Each job is delivered once, or is still
+//! there.
+//!
+//! A worker's `BLMOVE` has a list of its own as the destination, so the data shows what each one has taken. The
+//! other pops leave no trace: only as many jobs may be missing as pops have an unknown outcome.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::string::{String, ToString};
+use std::vec::Vec;
+use std::{format, vec};
+
+use super::clients::{Ask, History};
+use super::{MS, Run, SECOND};
+use crate::codec::resp::Value;
+use crate::kv::KvStore;
+use crate::raft::NodeId;
+use crate::rng::Rng;
+use crate::sim::{Checked, ClerkId, Cluster, Crash};
+
+/// The ways to use a queue. `#` is the number of the job or of the pop, `%` the timeout in seconds,
+/// and `@` that in milliseconds.
+struct Queue {
+    pushes: &'static [&'static str],
+    pops: &'static [&'static str],
+    /// Lists what is still there.
+    rest: &'static str,
+}
+
+const QUEUES: [Queue; 4] = [
+    Queue {
+        pushes: &["RPUSH moves job#", "LPUSH moves job#"],
+        pops: &["BLMOVE moves taken:# LEFT LEFT %", "BRPOPLPUSH moves taken:# %"],
+        rest: "LRANGE moves 0 -1",
+    },
+    Queue {
+        pushes: &["RPUSH list job#"],
+        pops: &["BLPOP none list %", "BRPOP list %", "BLMPOP % 1 list LEFT"],
+        rest: "LRANGE list 0 -1",
+    },
+    Queue {
+        pushes: &["ZADD sorted # job#"],
+        pops: &["BZPOPMIN sorted %", "BZMPOP % 2 none sorted MAX"],
+        rest: "ZRANGE sorted 0 -1",
+    },
+    Queue {
+        pushes: &["XADD stream * name job#"],
+        pops: &["XREADGROUP GROUP all worker COUNT 1 BLOCK @ STREAMS stream >"],
+        rest: "XREADGROUP GROUP all judge STREAMS stream >",
+    },
+];
+
+/// The next call of a producer or of a worker.
+pub(super) fn draw(rng: &mut Rng, is_worker: bool, number: usize) -> (Ask, String) {
+    let queue = rng.below(QUEUES.len() as u64) as usize;
+    let lines = if is_worker { QUEUES[queue].pops } else { QUEUES[queue].pushes };
+    let ms = [0, 1, 2, 10, 100, 1_000][rng.below(6) as usize];
+    let line = lines[rng.below(lines.len() as u64) as usize]
+        .replace('#', &number.to_string())
+        .replace('%', &format!("{ms}e-3"))
+        .replace('@', &ms.to_string());
+    (if is_worker { Ask::Pop { queue, number } } else { Ask::Push { queue, number } }, line)
+}
+
+/// The numbers of the jobs anywhere in a reply.
+fn jobs_in(reply: &Value) -> Vec<usize> {
+    match reply {
+        Value::Array(values) => values.iter().flat_map(jobs_in).collect(),
+        Value::Bulk(text) => String::from_utf8_lossy(text)
+            .strip_prefix("job")
+            .and_then(|it| it.parse().ok())
+            .into_iter()
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// What happens to the leader while workers wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Upset {
+    None,
+    Failover,
+    /// It may delay a worker's way to the next leader, which cannot know for how long. So the order may change.
+    Any,
+}
+
+impl Run {
+    pub(super) fn queues(&mut self) -> Checked<()> {
+        self.is_busy = false;
+        self.insist_anywhere("CONFIG SET maxmemory 0")?;
+        self.insist_anywhere("FLUSHALL")?;
+        self.insist_anywhere("XGROUP CREATE stream all 0 MKSTREAM")?;
+        self.share_a_commit("BLPOP idle 0", "RPUSH idle job0")?;
+        self.share_a_commit("XREADGROUP GROUP all first BLOCK 0 STREAMS stream >", "XADD stream * no job")?;
+        self.clients.use_queues();
+        self.is_busy = true;
+        self.fail_over()?;
+        self.storm()?;
+        self.is_busy = false;
+        let history = self.clients.end(&mut self.cluster);
+        self.pass(3 * SECOND)?;
+        (0..QUEUES.len()).try_for_each(|queue| self.judge_queue(queue, &history))?;
+        for (round, upset) in [Upset::None, Upset::Failover, Upset::Any, Upset::Any].into_iter().enumerate() {
+            self.serve_in_order(&format!("line{round}"), upset)?;
+            self.leave(&format!("left{round}"))?;
+        }
+        self.check_service()
+    }
+
+    fn insist_anywhere(&mut self, line: &str) -> Checked<Value> {
+        let node = self.any(&self.members());
+        self.insist(node, line)
+    }
+
+    fn judge_queue(&mut self, of: usize, history: &History) -> Checked<()> {
+        let mut found = jobs_in(&self.insist_anywhere(QUEUES[of].rest)?);
+        let (mut acknowledged, mut unknown) = (BTreeSet::new(), 0);
+        for call in history.values().flat_map(|conversation| &conversation.calls) {
+            let reply = call.answer.as_ref().map(|(reply, _)| reply);
+            let known = reply.filter(|reply| reply.error_code() != Some(b"UNDETERMINED")).map(jobs_in);
+            match call.ask {
+                Ask::Push { queue, number }
+                    if queue == of && reply.is_some_and(|it| it.error_code().is_none()) =>
+                {
+                    acknowledged.insert(number);
+                }
+                Ask::Pop { queue: 0, number } if of == 0 => {
+                    let taken = jobs_in(&self.insist_anywhere(&format!("LRANGE taken:{number} 0 -1"))?);
+                    if taken.len() > 1 || known.is_some_and(|known| known != taken) {
+                        return Err(
+                            self.violation(format!("jobs: pop {number} took {taken:?}, and got {reply:?}"))
+                        );
+                    }
+                    found.extend(taken);
+                }
+                Ask::Pop { queue, .. } if queue == of => {
+                    unknown += usize::from(known.is_none());
+                    found.extend(known.unwrap_or_default());
+                }
+                _ => {}
+            }
+        }
+        let mut times = BTreeMap::new();
+        found.iter().for_each(|job| *times.entry(*job).or_insert(0) += 1);
+        let doubled: Vec<_> = times.iter().filter(|(_, times)| **times > 1).collect();
+        let lost: Vec<_> = acknowledged.iter().filter(|job| !times.contains_key(job)).collect();
+        if !doubled.is_empty() || lost.len() > unknown {
+            return Err(
+                self.violation(format!("jobs: {doubled:?} are doubled, and {lost:?} lost by {unknown} pops"))
+            );
+        }
+        self.tally.add_many("jobs", acknowledged.len() as u64);
+        Ok(())
+    }
+
+    /// Waits until the cluster is quiet, and returns its leader and the other voters.
+    fn calm_down(&mut self) -> Checked<(NodeId, Vec<NodeId>)> {
+        self.check_service()?;
+        self.until("all links", |run| Ok(run.is_connected().then_some(())))?;
+        self.pass(SECOND)?;
+        let leader = self.until("a leader", |run| Ok(run.cluster.leader()))?;
+        Ok((leader, self.voters().into_iter().filter(|voter| *voter != leader).collect()))
+    }
+
+    fn begin_wait(&mut self, node: NodeId, line: &str) -> Checked<ClerkId> {
+        let socket = self.clients.ask_once(&mut self.cluster, node, line);
+        self.pass(50 * MS).map(|()| socket)
+    }
+
+    /// Waits and timeouts write nothing, and the entry of a pop is appended together with that of its push.
+    fn share_a_commit(&mut self, pop: &str, push: &str) -> Checked<()> {
+        let (leader, _) = self.calm_down()?;
+        let length =
+            |cluster: &Cluster<KvStore>| cluster.replica(leader).map_or(0, |it| it.raft().last_id().index);
+        let (before, node) = (length(&self.cluster), self.any(&self.members()));
+        let worker = self.begin_wait(node, pop)?;
+        let timeout = self.insist_anywhere("BLPOP idle 0.01")?;
+        let producer = self.clients.ask_once(&mut self.cluster, leader, push);
+        self.cluster.run_until(SECOND, |cluster| length(cluster) > before)?;
+        let appended = length(&self.cluster) - before;
+        for socket in [worker, producer] {
+            self.until("a reply", |run| Ok(run.clients.take_result(&mut run.cluster, socket)))?;
+        }
+        match (appended, &timeout) {
+            (2, Value::Null) => Ok(()),
+            _ => Err(self.violation(format!("commits: {appended} entries at once, after {timeout:?}"))),
+        }
+    }
+
+    /// Workers wait at all nodes, the leader may fail, and then each gets its job in turn.
+    fn serve_in_order(&mut self, key: &str, upset: Upset) -> Checked<()> {
+        let (leader, others) = self.calm_down()?;
+        let mut workers = Vec::new();
+        for node in self.members().repeat(2) {
+            workers.push((node, self.begin_wait(node, &format!("BLMOVE {key} done LEFT LEFT 0"))?));
+        }
+        let victim = match upset {
+            Upset::Failover if others.len() >= 2 => {
+                self.cluster.crash(leader, Crash::Process);
+                Some(leader)
+            }
+            Upset::Any if others.len() >= 2 => self.strike(leader, &others)?,
+            _ => None,
+        };
+        for (_, socket) in workers.extract_if(.., |(node, _)| Some(*node) == victim) {
+            self.clients.close(&mut self.cluster, socket);
+        }
+        self.calm_down()?;
+        for job in 0..workers.len() {
+            let lines = match self.rng.chance(1, 2) {
+                true => vec![format!("RPUSH {key} job{job}")],
+                false => vec![format!("RPUSH new job{job}"), format!("RENAME new {key}")],
+            };
+            lines.iter().try_for_each(|line| self.insist_anywhere(line).map(drop))?;
+            let (place, reply) = self.until("a worker's turn", |run| {
+                let result =
+                    |(_, socket): &(NodeId, ClerkId)| run.clients.take_result(&mut run.cluster, *socket);
+                Ok(workers.iter().map(result).enumerate().find_map(|(place, reply)| Some((place, reply?))))
+            })?;
+            let (node, _) = workers.remove(place);
+            if reply.as_ref().map(jobs_in) != Some(vec![job]) || (place > 0 && upset != Upset::Any) {
+                let what =
+                    format!("jobs: after job {job}, the worker at place {place} and {node:?} got {reply:?}");
+                return Err(self.violation(what));
+            }
+            self.tally.add("workers served in order");
+        }
+        Ok(())
+    }
+
+    /// A worker or its node goes away. It must not take a job that comes later.
+    fn leave(&mut self, key: &str) -> Checked<()> {
+        let (leader, others) = self.calm_down()?;
+        if others.len() < 2 {
+            return Ok(());
+        }
+        let node = self.any(&others);
+        let socket = self.begin_wait(node, &format!("BLPOP {key} 0"))?;
+        match self.rng.below(3) {
+            0 => self.clients.close(&mut self.cluster, socket),
+            1 => self.cluster.crash(node, Crash::Process),
+            _ => self.cluster.network.partition(&[node], self.cluster.machines()),
+        }
+        let timeout = self.cluster.machine(leader).config.raft.election_timeout;
+        self.pass(2 * timeout)?;
+        self.insist(leader, &format!("RPUSH {key} job0"))?;
+        self.pass(50 * MS)?;
+        let rest = self.insist(leader, &format!("LRANGE {key} 0 -1"))?;
+        self.clients.close(&mut self.cluster, socket);
+        self.cluster.network.heal();
+        self.tally.add("workers that have left");
+        match jobs_in(&rest).is_empty() {
+            true => Err(self.violation(format!("jobs: a worker that has left {node:?} took a later job"))),
+            false => Ok(()),
+        }
+    }
+}
