@@ -8,6 +8,7 @@
 
 mod acl;
 mod arguments;
+mod blocking;
 mod collections;
 mod commands;
 mod cuts;
