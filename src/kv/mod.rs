@@ -99,8 +99,8 @@ pub(crate) use reply::OOM;
 pub use selection::parse_in;
 pub(crate) use store::{Classes, Sha, Shelf, sha_of};
 pub use store::{
-    Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredElement, StoredKey, StreamEntry,
-    StreamId,
+    Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,
+    StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,
 };
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::limit_reply;

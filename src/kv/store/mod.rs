@@ -38,7 +38,10 @@ pub(crate) use events::Classes;
 use events::Events;
 pub(super) use hasher::{KeyHasher, Placed};
 pub(super) use removal::Garbage;
-pub use snapshot::{Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredElement, StoredKey};
+pub use snapshot::{
+    Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredConsumer, StoredElement, StoredGroup,
+    StoredKey, StoredStream,
+};
 pub(crate) use sources::{Sha, Shelf, Sources, sha_of};
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;

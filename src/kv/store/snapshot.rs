@@ -17,10 +17,12 @@
 
 mod restorer;
 mod scanner;
+mod stream;
 mod view;
 
 pub use restorer::KvRestorer;
 pub use scanner::{Item, KeyScanner, KeyType, Scanner, StoredElement, StoredKey};
+pub use stream::{StoredConsumer, StoredGroup, StoredStream};
 pub use view::KvView;
 
 /// The versions of the format. A store writes the lowest one that holds its state.

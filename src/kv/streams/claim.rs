@@ -108,8 +108,12 @@ impl Operation for Claim {
     type Arguments<'a> = (Key<'a>, Blob<'a>, Rest<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, words): Self::Arguments<'a>) -> u64 {
-        meter.adds(key, words.len(), 0);
-        touching(4 * words.len()) + 2 * showing(meter, key, words.len())
+        let Ok(Request { ids, is_just_id, .. }) = Request::parse(words, 0) else {
+            return touching(words.len());
+        };
+        meter.adds(key, ids.len(), 0);
+        touching(words.len() + 4 * ids.len())
+            + if is_just_id { 0 } else { 2 * showing(meter, key, ids.len()) }
     }
 }
 

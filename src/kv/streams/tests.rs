@@ -31,7 +31,8 @@ fn words(line: &str) -> Vec<Bytes> {
 
 /// Runs an encoded command as an entry.
 fn apply(client: &mut Client, call: Call) -> String {
-    let (mut out, (Call::Write(packed) | Call::Read(packed))) = (Vec::new(), call);
+    let (Call::Write(packed) | Call::Read(packed)) = call;
+    let mut out = Vec::new();
     client.store.apply(Context::at(1 << 30, client.ms), &packed, &mut out);
     String::from_utf8(out).unwrap().replace("\r\n", "|")
 }

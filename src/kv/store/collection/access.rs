@@ -63,10 +63,6 @@ macro_rules! readers {
         pub(crate) fn hash(&self, key: &[u8]) -> Result<HashRef<$lifetime>, CommandError> {
             Ok(HashRef(self.collection(key, Kind::Hash)?, &self.store.hasher))
         }
-
-        pub(crate) fn stream(&self, key: &[u8]) -> Result<StreamRef<$lifetime>, CommandError> {
-            self.collection(key, Kind::Stream).map(StreamRef)
-        }
     };
 }
 
@@ -93,6 +89,10 @@ impl<'a> Db<'a> {
     /// Like [`sorted_set`](Self::sorted_set), but counts no hit or miss.
     pub(crate) fn peek_sorted_set(self, key: &[u8]) -> Result<SortedSetRef<'a>, CommandError> {
         Ok(SortedSetRef(typed(self.peek(key), Kind::SortedSet)?, &self.store.hasher))
+    }
+
+    pub(crate) fn stream(self, key: &[u8]) -> Result<StreamRef<'a>, CommandError> {
+        self.collection(key, Kind::Stream).map(StreamRef)
     }
 
     /// Like [`stream`](Self::stream), but counts no hit or miss.

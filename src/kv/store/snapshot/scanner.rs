@@ -2,9 +2,9 @@
 
 use core::fmt;
 
-use super::KvRestorer;
+use super::{KvRestorer, StoredStream};
 use crate::kv::store::KvStore;
-use crate::kv::store::collection::{Collection, Kind};
+use crate::kv::store::collection::{Collection, Kind, StreamRef};
 use crate::kv::store::database::DbIndex;
 use crate::kv::store::deadlines::Time;
 use crate::kv::store::record::Record;
@@ -98,6 +98,12 @@ impl<'a> StoredKey<'a> {
     /// Its value, if it is a string.
     pub fn string(self) -> Option<&'a [u8]> {
         self.record.value().as_string()
+    }
+
+    /// Its value, if it is a stream.
+    pub fn stream(self) -> Option<StoredStream<'a>> {
+        let all = self.record.value().as_collection().filter(|it| it.kind() == Kind::Stream)?;
+        Some(StoredStream(StreamRef(all)))
     }
 
     /// The elements of a collection, without expired fields. Those of a list or a sorted set come in their
