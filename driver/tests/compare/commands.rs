@@ -303,7 +303,7 @@ pub(crate) const UNKNOWN: &[Form] = &[
 
 /// Commands of Redis that are about types that Quorate lacks, or that other tests compare.
 pub(crate) const OTHERS: &[Form] = &[
-    form("xlen", &[Key]).fails(),
+    form("pfcount", &[Key]).fails(),
     form("geohash", &[Key, Key]).fails(),
     form("publish", &[Key, Value]).fails(),
     form("eval", &[Value, Word("0")]).fails(),

@@ -203,7 +203,7 @@ fn command_getkeys_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool 
 }
 
 fn commands_of_other_types(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let other = ["xlen", "geohash", "publish", "eval"].iter().any(|name| command.is(name));
+    let other = ["pfcount", "geohash", "publish", "eval"].iter().any(|name| command.is(name));
     other && !redis.starts_with(b"-ERR unknown command") && ours.starts_with(b"-ERR unknown command")
 }
 

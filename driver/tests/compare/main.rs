@@ -18,6 +18,7 @@ mod redis;
 mod rows;
 mod run;
 mod scripts;
+mod streams;
 #[path = "../support/mod.rs"]
 mod support;
 mod vectors;

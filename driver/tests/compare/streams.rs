@@ -1,0 +1,120 @@
+//! Random commands for streams, beside Redis 7.0. Ids are given, and a script hides what depends on a clock.
+
+use quorate::rng::Rng;
+
+use crate::arguments::pick;
+use crate::generate::Command;
+use crate::redis::Redis;
+use crate::run::Servers;
+use crate::support::Cluster;
+use crate::{compare_episodes, number};
+
+/// `[…]` is optional, `a|b` are alternatives, and `<…>` is drawn. `_` joins the words of one part.
+const FORMS: &[&str] = &[
+    "xadd <key> <new> f <n>",
+    "xadd <key> <new> f <n> [g_v]",
+    "xadd <key> [NOMKSTREAM] <new> f <n>",
+    "xadd <key> [MAXLEN_<n>|MINID_=_<id>] <new>|<id> f v",
+    "xtrim <key> MAXLEN_<n>|MAXLEN_=_9|MINID_<id>",
+    "xdel <key> <id> [<id>]",
+    "xsetid <key> <id>|<new> [ENTRIESADDED_<n>|ENTRIESADDED_99] [MAXDELETEDID_<id>]",
+    "xlen <key>",
+    "xrange <key> -|<id>|(<id> +|<id>|(<id> [COUNT_<n>]",
+    "xrevrange <key> +|<id>|(<id> -|<id>|(<id> [COUNT_<n>]",
+    "xread [COUNT_<n>] STREAMS <key>_<id>|<key>_<key>_0_$|<key>_<key>_<id>_<id>",
+    "xgroup CREATE <key> <group> 0|$|<id> [MKSTREAM] [ENTRIESREAD_<n>]",
+    "xgroup SETID <key> <group> 0|-|$|<id> [ENTRIESREAD_<n>]",
+    "xgroup CREATECONSUMER|DELCONSUMER <key> <group> <consumer>",
+    "xgroup CREATE_<key>_<group>_0|DESTROY_<key>_<group>",
+    "xreadgroup GROUP <group> <consumer> [COUNT_<n>] STREAMS <key> >",
+    "xreadgroup GROUP <group> <consumer> [COUNT_<n>] [NOACK] STREAMS <key> <key> >|0 >|<id>",
+    "xack <key> <group> <id> [<id>]",
+    "xpending <key> <group>",
+    "xpending <key> <group> [IDLE_0|IDLE_900000] -|<id>|(<id> +|<id> <n> [<consumer>]",
+    "xclaim <key> <group> <consumer> 0|900000 <id> <id> [IDLE_5000000|TIME_7] [RETRYCOUNT_<n>] [FORCE] [JUSTID] [LASTID_<id>]",
+    "xautoclaim <key> <group> <consumer> 0|900000 -|<id> [COUNT_<n>] [JUSTID]",
+    "xinfo GROUPS <key>",
+    "xinfo CONSUMERS <key> <group>",
+    "xinfo STREAM <key> [FULL|FULL_COUNT_<n>]",
+    "type_<key>|copy_<key>_<key>_REPLACE|object_encoding_<key>|exists_<key>",
+];
+
+const ODD: &[&str] = &["", "x", "-1", "-", "+", "(", "1-", "1-1-1", "COUNT", "LIMIT", "99999999999999999999"];
+
+/// Runs a command, and replaces times and the sizes of Redis's tree by 0.
+const HIDING: &str = "local function hide(all)
+      for at, it in ipairs(all) do
+        if type(it) == 'table' then hide(it)
+        elseif it == 'idle' or it == 'radix-tree-keys' or it == 'radix-tree-nodes' then all[at + 1] = 0
+        elseif type(it) == 'number' and (it > 1e12 or ARGV[1] == 'xpending' and at == 3) then all[at] = 0 end
+      end
+      return all
+    end
+    return hide({redis.pcall(unpack(ARGV))})[1]";
+
+/// `top` is about the first part of the highest id.
+fn draw(rng: &mut Rng, top: &mut u64) -> Vec<String> {
+    let mut words = Vec::new();
+    for part in pick(rng, FORMS).split(' ') {
+        if part.starts_with('[') && rng.chance(1, 2) {
+            continue;
+        }
+        let alternatives: Vec<_> = part.trim_matches(['[', ']']).split('|').collect();
+        for word in pick(rng, &alternatives).split('_') {
+            let (front, name) = word.split_once('<').unwrap_or((word, ""));
+            *top += u64::from(name == "new>");
+            let drawn = match name {
+                "key>" => pick(rng, &["a", "a", "a", "a", "a", "a", "b", "b", "b", "string"]).into(),
+                "group>" => pick(rng, &["g", "g", "h"]).into(),
+                "consumer>" => pick(rng, &["c", "d", ""]).into(),
+                "n>" => rng.below(9).to_string(),
+                "new>" => format!("{top}{}", pick(rng, &["", "-0", "-*"])),
+                "id>" => format!("{}{}", top.saturating_sub(rng.below(12)), pick(rng, &["", "", "-0", "-1"])),
+                _ => String::new(),
+            };
+            words.push(format!("{front}{drawn}"));
+        }
+    }
+    let at = 1 + rng.below(words.len() as u64 - 1) as usize;
+    match rng.below(24) {
+        _ if !words[0].starts_with('x') => {}
+        0 => words[at] = pick(rng, ODD).into(),
+        1 => words.push(pick(rng, ODD).into()),
+        2 => words.truncate(at + 1),
+        _ => {}
+    }
+    words
+}
+
+fn episode(seed: u64) -> Vec<Command> {
+    let (mut rng, mut top) = (Rng::stream(seed, 0x57), 0);
+    let mut all = vec![Command::plain(&["CONFIG", "SET", "notify-keyspace-events", "EAn"])];
+    all.push(Command::plain(&["HELLO", if seed % 2 == 0 { "2" } else { "3" }]));
+    all.push(Command::plain(&["SET", "string", "v"]));
+    for _ in 0..400 {
+        let words = draw(&mut rng, &mut top);
+        let mut words: Vec<_> = words.iter().map(String::as_str).collect();
+        let has_times =
+            matches!(words[..], ["xinfo", "STREAM" | "CONSUMERS", ..] | ["xpending", _, _, _, ..]);
+        if has_times {
+            words.splice(..0, ["EVAL", HIDING, "0"]);
+        }
+        let is_watched = rng.chance(1, 10);
+        all.extend(is_watched.then(|| Command::plain(&["WATCH", "a"])));
+        all.push(Command::plain(&words));
+        let exec = [&["MULTI"][..], &["XINFO", "GROUPS", "a"], &["EXEC"]];
+        all.extend(exec.into_iter().filter(|_| is_watched).map(Command::plain));
+    }
+    all
+}
+
+#[test]
+fn replies_and_events_of_streams_are_those_of_redis() {
+    let Some(redis) = Redis::start(&[]) else { return };
+    let cluster = Cluster::start(1, &[]);
+    let servers =
+        Servers { redis: redis.address.clone(), ours: [1, 1].map(|id| cluster.address(id).to_owned()) };
+    let length = number("QUORATE_COMPARE").unwrap_or(4000);
+    let tally = compare_episodes(&servers, |seed, _, tally| (tally.commands < length).then(|| episode(seed)));
+    println!("{} commands", tally.commands);
+}
