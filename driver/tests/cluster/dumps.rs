@@ -49,15 +49,16 @@ fn list(key: &str, len: usize) -> String {
 fn all_types_and_databases_go_in_and_out() {
     let cluster = Cluster::start(1, &[]);
     let flush = || ask(&mut cluster.connection(1), &["FLUSHALL"]);
-    assert!(said(cluster.run(&["import", DUMP]), 2).contains("streams (1, such as \"x\")"));
+    let with_arrays = DUMP.replace("valkey-9.1", "redis-8.8");
+    assert!(said(cluster.run(&["import", &with_arrays]), 2).contains("arrays (2, such as "));
     assert!(keys(&cluster).is_empty());
-    assert!(said(cluster.run(&["import", DUMP, "--partial"]), 0).contains("imported 13 keys"));
+    assert!(said(cluster.run(&["import", DUMP]), 0).contains("imported 14 keys"));
     let (all, backup, rdb) = (keys(&cluster), path(&cluster, "backup"), path(&cluster, "rdb"));
     assert!(
         all.iter()
             .any(|line| line.starts_with(r#"{"db":15,"key":"few""#) && line.contains(",4102444800001]"))
     );
-    assert!(said(quorate(&["snapshot", "status", &backup, "--json"]), 0).contains(r#""keys":13"#));
+    assert!(said(quorate(&["snapshot", "status", &backup, "--json"]), 0).contains(r#""keys":14"#));
 
     assert!(said(quorate(&["export", &backup, "--format=rdb", &rdb]), 2).contains("has 4 fields"));
     assert!(!Path::new(&rdb).exists());

@@ -45,6 +45,11 @@ RPUSH brief a; PEXPIRE brief 300; RPUSH brief b; SORT brief ALPHA STORE lasting;
 RPUSH job a; PEXPIREAT job {DATE}; SET job v KEEPTTL; RENAME hash:large renamed; COPY renamed copied DB 15
 MOVE y 1; SWAPDB 0 1; SELECT 7; SADD flushed a; FLUSHDB; SELECT 15; MULTI; DEL list:small; SADD list:small a; EXEC"""
 
+# The same for streams. A server's own AOF forgets pending entries that are gone, so these come behind its base.
+STREAM_CHANGES = """XADD stream:large MAXLEN ~ 4000 * a b; XDEL stream:large 2003-0; XACK stream:large g 2004-0
+XGROUP CREATE stream:large h 4000-0; XREADGROUP GROUP h c COUNT 5 STREAMS stream:large >
+XCLAIM stream:large g d 0 2005-0 RETRYCOUNT 7; XGROUP CREATE stream:empty g $ MKSTREAM; XTRIM stream:small MAXLEN 0"""
+
 # The type, the deadline and the contents of each key of each database, and the deadlines of fields.
 Keys = dict[tuple[int, bytes], tuple[str, int, object]]
 Fields = dict[tuple[int, bytes, bytes], int]
@@ -99,8 +104,36 @@ def fill(client: Client) -> None:
         send(client, "SADD", b"\xff\x00", "a binary key")
 
 
+def fill_streams(client: Client) -> None:
+    send(client, "SELECT 0")
+    send(client, "XADD stream:small 18446744073709551615-7 f v")
+    # The servers cannot read each other's form of 16,378 bytes.
+    for n, word in enumerate([*TEXTS, *INTEGERS, *(b"w" * n for n in (122, 123, 16377, 16379, 450_000))]):
+        send(client, f"XADD stream:texts {n + 1}-{99 - n}", "f", word, *[word, ""] * (n % 3 // 2))
+    for n in range(5000):
+        send(client, f"XADD stream:large {n + 1}-0 n {n}")
+    for key in "stream:small", "stream:large":
+        send(client, f"XGROUP CREATE {key} g 0")
+        send(client, f"XREADGROUP GROUP g c COUNT 2500 STREAMS {key} >")
+    send(client, f"PEXPIREAT stream:large {DATE}")
+
+
+def stream(client: Client, key: bytes) -> object:
+    """Without when consumers were seen, which an import loses, and `entries-read`, which an AOF may lack."""
+
+    def fields(flat: list, names: str) -> list:
+        return [dict(zip(flat[::2], flat[1::2], strict=True))[name.encode()] for name in names.split()]
+
+    full = client("XINFO STREAM", key, "FULL", "COUNT", 0)
+    *head, groups = fields(full, "last-generated-id max-deleted-entry-id entries-added entries groups")
+    groups = [fields(group, "name last-delivered-id pending consumers") for group in groups]
+    return head, [(*group, [fields(it, "name pending") for it in consumers]) for *group, consumers in groups]
+
+
 def change(client: Client) -> None:
     send(client, "SELECT 0")
+    for line in STREAM_CHANGES.replace("\n", ";").split(";") if client("EXISTS stream:large") else []:
+        send(client, line)
     for line in CHANGES.replace("\n", ";").split(";"):
         send(client, line)
     send(client, "SELECT 1")
@@ -133,6 +166,8 @@ def state(client: Client) -> tuple[Keys, Fields]:
                 case "+zset":
                     flat = client("ZRANGE", key, 0, -1, "WITHSCORES")
                     contents = list(zip(flat[::2], map(float, flat[1::2]), strict=True))
+                case "+stream":
+                    contents = stream(client, key)
                 case _:
                     # Valkey shows an expired field for a while.
                     flat = client("HGETALL", key)
@@ -154,10 +189,12 @@ def compare(what: str, client: Client, keys: Keys, fields: Fields) -> None:
     print(f"{what}: {len(keys)} keys and {len(fields)} deadlines of fields are equal", flush=True)
 
 
-def dump(path: str, form: str, directory: Path) -> tuple[Path, Keys, Fields]:
+def dump(path: str, form: str, directory: Path, has_streams: bool) -> tuple[Path, Keys, Fields]:
     flags = [] if form == "RDB" else ["--appendonly", "yes", "--appendfsync", "no"]
     with server(path, directory, *flags, "--aof-use-rdb-preamble", "no" if form == "plain AOF" else "yes") as source:
         fill(source)
+        if has_streams:
+            fill_streams(source)
         if form != "RDB":
             send(source, "BGREWRITEAOF")
             until(lambda: b"aof_rewrite_in_progress:0" in source("INFO"))
@@ -170,6 +207,8 @@ def dump(path: str, form: str, directory: Path) -> tuple[Path, Keys, Fields]:
 
 def main(paths: list[str]) -> None:
     names = {path: " ".join(subprocess.check_output([path, "--version"], text=True).split()[:3]) for path in paths}
+    # Redis 6 does not load the streams of an export.
+    has_streams = not any("v=6." in name for name in names.values())
     dialects = {}
     for path in paths:
         with tempfile.TemporaryDirectory() as empty, server(path, Path(empty)) as client:
@@ -179,7 +218,7 @@ def main(paths: list[str]) -> None:
         for source, form in itertools.product(paths, ["RDB", "AOF", "plain AOF"]):
             with tempfile.TemporaryDirectory() as name:
                 work, out, what = Path(name), Path(name, "out"), f"{names[source]}, {form}"
-                file, keys, fields = dump(source, form, work)
+                file, keys, fields = dump(source, form, work, has_streams)
                 send(nodes.connect(), "FLUSHALL")
                 nodes.run("import", file)
                 compare(f"{what} -> Quorate", nodes.connect(), keys, fields)

@@ -1,5 +1,6 @@
 //! A collection of a dump, and the commands of bounded size that build it.
 
+use std::borrow::Cow;
 use std::iter;
 
 use quorate::kv::MAX_VALUE;
@@ -7,7 +8,7 @@ use quorate::time::Millis;
 
 /// The most elements of one piece, and its most bytes unless it has only one element.
 const PIECE_ELEMENTS: usize = 4096;
-const PIECE_BYTES: usize = 512 << 10;
+pub(super) const PIECE_BYTES: usize = 512 << 10;
 
 /// A field and its value travel in one request, which has at most 16 MiB.
 const MAX_ELEMENT: usize = 15 << 20;
@@ -122,30 +123,40 @@ impl Collection {
                     bytes <= PIECE_BYTES
                 })
             });
-            Some(Piece {
-                kind: self.kind,
-                elements: iter::once(first).chain(more).take(PIECE_ELEMENTS).collect(),
-            })
+            Some(Piece::Elements(self.kind, iter::once(first).chain(more).take(PIECE_ELEMENTS).collect()))
         })
     }
 }
 
-/// Consecutive elements of a collection.
-pub(crate) struct Piece<'a> {
-    kind: Kind,
-    elements: Vec<Element<'a>>,
+/// The words of a command before its key, and those behind it.
+pub(super) type Command<'a> = (&'static str, Vec<Cow<'a, [u8]>>);
+
+pub(crate) enum Piece<'a> {
+    /// Consecutive elements of a collection.
+    Elements(Kind, Vec<Element<'a>>),
+    /// A part of a stream.
+    Commands(Vec<Command<'a>>),
 }
 
 impl Piece<'_> {
     /// Shows the commands that add the elements to `key`.
     pub(crate) fn commands(&self, key: &[u8], run: &mut dyn FnMut(&[&[u8]])) {
+        let (kind, elements) = match self {
+            Self::Elements(kind, elements) => (*kind, elements),
+            Self::Commands(all) => {
+                return all.iter().for_each(|(name, rest)| {
+                    let front = name.split(' ').map(str::as_bytes).chain([key]);
+                    run(&front.chain(rest.iter().map(|word| &**word)).collect::<Vec<_>>());
+                });
+            }
+        };
         let scores: Vec<_>;
-        let all = self.elements.iter();
+        let all = elements.iter();
         let mut words = vec![&[][..], key];
-        words[0] = match self.kind {
+        words[0] = match kind {
             Kind::List | Kind::Set => {
                 words.extend(all.map(|it| it.name));
-                if self.kind == Kind::List { b"RPUSH" } else { b"SADD" }
+                if kind == Kind::List { b"RPUSH" } else { b"SADD" }
             }
             Kind::SortedSet => {
                 scores = all.clone().map(|it| format!("{:?}", it.score)).collect();
@@ -158,7 +169,7 @@ impl Piece<'_> {
             }
         };
         run(&words);
-        for alike in self.elements.chunk_by(|a, b| a.expires_at == b.expires_at) {
+        for alike in elements.chunk_by(|a, b| a.expires_at == b.expires_at) {
             if let Some(at) = alike[0].expires_at {
                 let (at, count) = (at.to_string(), alike.len().to_string());
                 let mut words = vec![b"HPEXPIREAT", key, at.as_bytes(), b"FIELDS", count.as_bytes()];
@@ -178,9 +189,10 @@ mod tests {
         let (mut list, long) = (Collection::new(Kind::List), vec![0; PIECE_BYTES]);
         (0..=PIECE_ELEMENTS).for_each(|n| list.push(Element::named(&n.to_le_bytes())));
         [&long[..], b"a", b"b"].into_iter().for_each(|name| list.push(Element::named(name)));
-        let lens: Vec<_> = list.pieces(0).map(|piece| piece.elements.len()).collect();
+        let elements = |piece| if let Piece::Elements(_, all) = piece { all } else { Vec::new() };
+        let lens: Vec<_> = list.pieces(0).map(|piece| elements(piece).len()).collect();
         assert_eq!(lens, [PIECE_ELEMENTS, 1, 1, 2]);
-        assert!(list.pieces(0).flat_map(|piece| piece.elements).eq(list.iter()));
+        assert!(list.pieces(0).flat_map(elements).eq(list.iter()));
     }
 
     #[test]

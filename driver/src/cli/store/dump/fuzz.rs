@@ -7,7 +7,7 @@ use quorate::time::Millis;
 
 use super::aof::{self, Replay};
 use super::rdb::{self, Dialect};
-use super::{Collection, Dump, Entry, Kind, Value};
+use super::{Collection, Dump, Entry, Kind, Stream, Value};
 
 const NOW: Millis = 1_700_000_000_000;
 
@@ -30,6 +30,7 @@ struct Key {
 enum Owned {
     String(Vec<u8>),
     Collection(Collection),
+    Stream(Stream),
     Other(String),
 }
 
@@ -39,6 +40,9 @@ impl Key {
             Value::String(bytes) => Owned::String(bytes.into()),
             Value::Collection(all) => {
                 all.flaw.map_or_else(|| Owned::Collection(all.clone()), |it| Owned::Other(it.into()))
+            }
+            Value::Stream(all) => {
+                all.flaw.map_or_else(|| Owned::Stream(all.clone()), |it| Owned::Other(it.into()))
             }
             Value::Other(kind) => Owned::Other(kind.into()),
         };
@@ -50,6 +54,7 @@ impl Key {
         let value = match &self.value {
             Owned::String(bytes) => Value::String(bytes),
             Owned::Collection(all) => Value::Collection(all),
+            Owned::Stream(all) => Value::Stream(all),
             Owned::Other(_) => return None,
         };
         Some(Entry { db: self.db, key: &self.key, expires_at: self.expires_at, value })
@@ -62,6 +67,8 @@ fn size(entry: Entry<'_>) -> usize {
         + match entry.value {
             Value::String(bytes) => bytes.len(),
             Value::Collection(all) => all.iter().map(|it| (it.name.len() + it.value.len()).max(1)).sum(),
+            // Its entries may share the names of their fields.
+            Value::Stream(all) => all.len(),
             Value::Other(_) => 0,
         }
 }
@@ -172,6 +179,9 @@ fn keys_of(replay: &Replay) -> Vec<Key> {
     for key in &mut keys {
         if let Owned::Collection(all) = &mut key.value {
             *all = sorted(all);
+        } else if let Owned::Stream(all) = &mut key.value {
+            // No command restores it.
+            all.groups.iter_mut().flat_map(|it| &mut it.consumers).for_each(|it| it.seen_at = 0);
         }
     }
     keys.sort_by(|a, b| (a.db, &a.key).cmp(&(b.db, &b.key)));
@@ -195,7 +205,9 @@ fn rewrite(keys: &[Key]) -> Vec<u8> {
         add(&[b"SELECT", db.to_string().as_bytes()]);
         match value {
             Value::String(value) => add(&[b"SET", key, value]),
-            Value::Collection(all) => all.pieces(0).for_each(|piece| piece.commands(key, add)),
+            Value::Collection(_) | Value::Stream(_) => {
+                value.pieces(0).for_each(|piece| piece.commands(key, add))
+            }
             Value::Other(_) => {}
         }
         if let Some(at) = expires_at {

@@ -5,6 +5,7 @@ mod collection;
 pub(crate) mod fuzz;
 pub(super) mod json;
 pub(super) mod rdb;
+mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,7 @@ use quorate::kv::{KeyScanner, KeyType, StoredKey};
 use quorate::time::Millis;
 
 pub(super) use self::collection::{Collection, Element, Kind, Piece};
+use self::stream::Stream;
 use crate::cli::snapshot::{Contents, refused_state, verify};
 use crate::os::text;
 
@@ -35,8 +37,31 @@ pub(crate) struct Entry<'a> {
 pub(super) enum Value<'a> {
     String(&'a [u8]),
     Collection(&'a Collection),
+    Stream(&'a Stream),
     /// What Quorate cannot keep, in the plural.
     Other(&'a str),
+}
+
+impl<'a> Value<'a> {
+    /// What builds a collection or a stream, without the fields that have expired at `now`.
+    pub(super) fn pieces(self, now: Millis) -> Box<dyn Iterator<Item = Piece<'a>> + 'a> {
+        match self {
+            Self::Collection(all) => Box::new(all.pieces(now)),
+            Self::Stream(all) => Box::new(all.pieces()),
+            Self::String(_) | Self::Other(_) => Box::new(std::iter::empty()),
+        }
+    }
+
+    /// Why it cannot be imported, in the plural.
+    pub(super) const fn flaw(self) -> Option<&'a str> {
+        match self {
+            Self::String(value) if value.len() > quorate::kv::MAX_VALUE => Some("values longer than 8 MiB"),
+            Self::String(_) => None,
+            Self::Collection(all) => all.flaw,
+            Self::Stream(all) => all.flaw,
+            Self::Other(kind) => Some(kind),
+        }
+    }
 }
 
 pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry<'_>);
@@ -128,6 +153,9 @@ pub(super) fn show(key: StoredKey<'_>, visit: Visit<'_>) {
     let mut show = |value: Value<'_>| {
         visit(Entry { db: key.database().into(), key: key.name(), expires_at: key.expires_at(), value })
     };
+    if let Some(stream) = key.stream() {
+        return show(Value::Stream(&Stream::of(stream)));
+    }
     let mut all = Collection::new(match key.key_type() {
         KeyType::List => Kind::List,
         KeyType::Set => Kind::Set,

@@ -24,7 +24,7 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
         let mut line = Vec::new();
         let out = &mut |bytes: &[u8]| line.extend_from_slice(bytes);
         match entry.value {
-            Value::String(_) => json::write(entry, out),
+            Value::String(_) | Value::Stream(_) => json::write(entry, out),
             Value::Collection(all) => {
                 json::write(Entry { value: Value::Collection(&fuzz::sorted(all)), ..entry }, out)
             }
@@ -62,7 +62,9 @@ fn every_server_gives_the_same_keys_as_a_dump_and_as_the_base_of_an_aof() {
                 .fold(json, |all, it| all.replace(it, "]"));
         }
         let mut expected = lines(json.as_bytes()).unwrap();
-        expected.push("x: streams".into());
+        let stream = lines(&file(name)).unwrap().into_iter().find(|line| line.starts_with(r#"{"key":"x","#));
+        assert!(stream.as_ref().is_some_and(|line| line.contains(r#""entries":[[""#)), "{name}: {stream:?}");
+        expected.extend(stream);
         if name == "redis-8.8.rdb" {
             expected.extend(["array: arrays".into(), "inserted: arrays".into()]);
         }
@@ -131,12 +133,12 @@ fn an_aof_gives_what_its_commands_leave() {
             "{key:k,value:v,expires_at_ms:4102444800000}",
         ),
         (
-            "XADD k; PEXPIREAT k 4102444800000; XADD k; SET k v KEEPTTL",
+            "ARSET k; PEXPIREAT k 4102444800000; ARSET k; SET k v KEEPTTL",
             "{key:k,value:v,expires_at_ms:4102444800000}",
         ),
         (
-            "XADD x; XDELEX x; XACKDEL x; XNACK x; ARSET a; RPUSH l a; SET l v",
-            "a: arrays x: streams {key:l,value:v}",
+            "XADD x 1 f v; XDELEX x; XACKDEL x; XNACK x; ARSET a; RPUSH l a; SET l v",
+            "a: arrays x: collections {key:l,value:v}",
         ),
         ("SELECT 1; ARSET a; ARDEL a; SELECT 0; SET a v; MOVE a 1", "{db:1,key:a,value:v}"),
     ] {
@@ -145,11 +147,31 @@ fn an_aof_gives_what_its_commands_leave() {
 }
 
 #[test]
+fn a_stream_keeps_its_counters_and_its_pending_entries_that_are_gone() {
+    let commands = "XADD x 1 f v; XADD x 2 f w; XADD x 3 g v f v; XADD x 4 f v; XGROUP CREATE x g 4 ENTRIESREAD 4; \
+        XCLAIM x g c 0 1 2 4 TIME 1600000000000 RETRYCOUNT 3 FORCE JUSTID; XGROUP CREATECONSUMER x g d; XDEL x 4; \
+        XTRIM x MINID 2; XGROUP CREATE y g 0 MKSTREAM; XGROUP DESTROY y g";
+    let expected = "{key:x,stream:{last_id:4-0,max_deleted_id:4-0,entries_added:4,entries:[[2-0,f,w],[3-0,g,v,f,v]],\
+        groups:[{name:g,last_id:4-0,entries_read:4,consumers:[{name:c,pending:[[1-0,1600000000000,3],\
+        [2-0,1600000000000,3],[4-0,1600000000000,3]]},{name:d,pending:[]}]}]}} \
+        {key:y,stream:{last_id:0-0,max_deleted_id:0-0,entries_added:0,entries:[],groups:[]}}";
+    assert_eq!(replayed(commands), expected);
+    // This builds it again by the commands of an import.
+    fuzz::aof(&aof(commands));
+    let (json, mut exported) = (lines(&aof(commands)).unwrap(), Vec::new());
+    let out = &mut |bytes: &[u8]| exported.extend_from_slice(bytes);
+    let mut writer = rdb::Writer::begin(None, out);
+    json::read(&json.join("\n"), &mut |entry| writer.add(entry)).unwrap();
+    writer.end();
+    assert_eq!(lines(&exported), Ok(json));
+}
+
+#[test]
 fn what_depends_on_a_command_that_cannot_be_replayed_is_left_out() {
     let commands = "ZADD z 1 a; GEORADIUS z 0 0 1 km STORE g; PEXPIREAT g 5; ZADD g 1 b; ZUNIONSTORE u 2 z g";
     assert_eq!(replayed(commands), "g: collections u: collections {key:z,zset:[[a,1.0]]}");
     assert_eq!(replayed("SADD s a b; SADD t c; SPOP s; SMOVE s t a"), "s: collections t: collections");
-    assert_eq!(replayed("XADD a; RPUSH l a; SORT l ALPHA GET * STORE l"), "a: streams l: collections");
+    assert_eq!(replayed("ARSET a; RPUSH l a; SORT l ALPHA GET * STORE l"), "a: arrays l: collections");
     assert!(replayed("PFADD k a").contains("PFADD, cannot be replayed"));
     assert!(replayed("SELECT 16; SET k v; MOVE k 1").contains("16 databases"));
 }

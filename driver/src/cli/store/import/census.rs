@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::kv::{Item, MAX_KEY, MAX_VALUE};
+use quorate::kv::{Item, MAX_KEY};
 use quorate::time::Millis;
 
 use crate::cli::store::dump::{DATABASES, Entry, Value};
@@ -41,9 +41,9 @@ impl Census {
             }
             Value::Other(kind) => Some(kind),
             Value::Collection(all) if self.strings_only => Some(all.kind.plural()),
+            Value::Stream(_) if self.strings_only => Some("streams"),
             _ if key.len() > MAX_KEY => Some("keys longer than 64 KiB"),
-            Value::String(value) => (value.len() > MAX_VALUE).then_some("values longer than 8 MiB"),
-            Value::Collection(all) => all.flaw,
+            _ => value.flaw(),
         };
         let db = if self.only_db.is_some() { 0 } else { db };
         flaw.map_or(Ok(Some(Entry { db, ..entry })), |kind| Err(kind.into()))
@@ -56,6 +56,7 @@ impl Census {
                 let (string, elements) = match value {
                     Value::String(string) => (string, None),
                     Value::Collection(all) => (&[][..], Some(all.counted(self.now))),
+                    Value::Stream(all) => (&[][..], Some(all.counted())),
                     Value::Other(_) => return,
                 };
                 self.keys += 1;

@@ -22,13 +22,13 @@ use crate::os::clock::unix_ms;
 const HELP: &str = "\
 usage: quorate import FILE [FLAGS]
 
-Writes the strings, lists, sets, sorted sets and hashes of a dump to the cluster, with their databases
-and deadlines. FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file or
-directory, JSON as 'quorate export' writes it, a backup, or - for standard input. All of it is checked
-before anything is written. An import can be repeated.
+Writes the strings, lists, sets, sorted sets, hashes and streams of a dump to the cluster, with their
+databases and deadlines. FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file
+or directory, JSON as 'quorate export' writes it, a backup, or - for standard input. All of it is
+checked before anything is written. An import can be repeated.
 
   --existing replace|keep  what happens to keys that the cluster has (replace)
-  --partial                leave out what cannot come in: streams, functions, long values and the like
+  --partial                leave out what cannot come in: arrays, functions, long values and the like
   --strings-only           take only the strings of one database, and leave out all else
   --db N                   take only this database of the dump, into database 0 (all; 0 with --strings-only)
   --dry-run                only check the dump, and say what it contains

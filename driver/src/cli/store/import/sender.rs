@@ -77,8 +77,8 @@ impl<'a> Sender<'a> {
                 words.extend((existing == Existing::Keep).then_some(&b"NX"[..]));
                 batch.add(&words);
             }
-            Value::Collection(all) => {
-                let mut pieces = all.pieces(unix_ms());
+            Value::Collection(_) | Value::Stream(_) => {
+                let mut pieces = entry.value.pieces(unix_ms());
                 match [pieces.next(), pieces.next()] {
                     [Some(first), Some(second)] => {
                         return self.send_large(entry, [first, second].into_iter().chain(pieces));

@@ -19,17 +19,15 @@ const MARKER: &[u8] = b"\xff\x00\x9c\x51 not a string \xe3\x07";
 
 const UNKNOWN: &str = "collections that only an RDB can bring, as their commands cannot be replayed";
 
-/// Commands of other types that create a key: the type, and the position of the key.
-const CREATING: [(&str, usize, &str); 3] =
-    [("streams", 1, "xadd"), ("streams", 2, "xgroup"), ("arrays", 1, "arset armset arinsert arring")];
+/// Commands that create an array.
+const CREATING: &str = "arset armset arinsert arring";
 
 /// Commands that neither create a key nor change one that Quorate can keep. PFCOUNT only fills a cache.
-const HARMLESS: &str = "xack xackdel xcfgset xclaim xdel xdelex xidmprecord xnack xsetid xtrim \
-    ardel ardelrange arseek pfcount ping publish spublish script";
+const HARMLESS: &str = "xcfgset xidmprecord ardel ardelrange arseek pfcount ping publish spublish script";
 
 /// Commands for collections that Quorate lacks, or whose result would be drawn anew. Servers write SPOP as
 /// SREM, GEOADD as ZADD, and a blocking pop as a plain one.
-const UNREPEATABLE: &str = "spop geoadd georadius georadiusbymember geosearchstore";
+const UNREPEATABLE: &str = "spop geoadd georadius georadiusbymember geosearchstore xackdel xdelex xnack";
 
 /// While commands run, it is 1970: as in Redis, nothing expires before all have. Log time is 1,
 /// because at 0 a lifetime cannot end at once.
@@ -75,13 +73,13 @@ impl Replay {
         match value {
             Value::String(value) => drop(self.call(&[b"SET", key, value])?),
             Value::Other(kind) => self.mark(key, kind, false)?,
-            Value::Collection(all) => {
-                let mut is_whole = all.flaw.is_none() && self.call(&[b"DEL", key]).is_ok();
-                for piece in all.pieces(0) {
+            Value::Collection(_) | Value::Stream(_) => {
+                let mut is_whole = value.flaw().is_none() && self.call(&[b"DEL", key]).is_ok();
+                for piece in value.pieces(0) {
                     piece.commands(key, &mut |words| is_whole = is_whole && self.call(words).is_ok());
                 }
                 if !is_whole {
-                    self.mark(key, all.flaw.unwrap_or(UNKNOWN), false)?;
+                    self.mark(key, value.flaw().unwrap_or(UNKNOWN), false)?;
                 }
             }
         }
@@ -122,11 +120,8 @@ impl Replay {
                 }
                 self.apply(words)?;
             }
-            _ => {
-                let (kind, at, _) =
-                    CREATING.iter().find(|(.., names)| is_among(names)).ok_or("Quorate does not have it")?;
-                self.mark(argument(words, *at)?, kind, true)?;
-            }
+            _ if is_among(CREATING) => self.mark(argument(words, 1)?, "arrays", true)?,
+            _ => return Err("Quorate does not have it".into()),
         }
         Ok(())
     }
@@ -155,6 +150,7 @@ impl Replay {
             _ if name == "sort" || name.starts_with("georadius") => {
                 words.windows(2).skip(2).filter(|pair| is_store(&pair[0])).map(|pair| &pair[1]).collect()
             }
+            _ if name == "xgroup" => vec![argument(words, 2)?],
             Some(info) if !name.ends_with("store") => info.keys.among(words).collect(),
             _ => vec![argument(words, 1)?],
         };
@@ -206,7 +202,7 @@ impl Replay {
         let (Call::Write(packed) | Call::Read(packed)) =
             kv::parse_in((self.selected % DATABASES) as u8, words).map_err(|error| error.to_string())?;
         let mut reply = Vec::new();
-        store.apply(THEN, &packed, &mut reply);
+        store.apply(time_of(words), &packed, &mut reply);
         drop(store.take_garbage());
         match reply.strip_prefix(b"-") {
             Some(error) => Err(String::from_utf8_lossy(error.trim_ascii_end()).into()),
@@ -215,8 +211,16 @@ impl Replay {
     }
 }
 
+/// XCLAIM takes no time of delivery that lies ahead. So it runs at that time, at which its key was alive.
+fn time_of(words: &[Bytes]) -> Context {
+    let options = words.get(5..).filter(|_| words[0].eq_ignore_ascii_case(b"xclaim")).unwrap_or_default();
+    let time = options.windows(2).rfind(|pair| pair[0].eq_ignore_ascii_case(b"time"));
+    time.and_then(|pair| number(&pair[1])).map_or(THEN, |time| Context::at(1, time.min(1 << 62) + 1))
+}
+
 fn is_for_collections(info: &CommandInfo) -> bool {
-    info.name == "sort" || matches!(info.group, Group::List | Group::Set | Group::SortedSet | Group::Hash)
+    info.name == "sort"
+        || matches!(info.group, Group::List | Group::Set | Group::SortedSet | Group::Hash | Group::Stream)
 }
 
 /// The database that MOVE or COPY names.

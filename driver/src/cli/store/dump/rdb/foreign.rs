@@ -22,22 +22,10 @@ pub(super) enum Part {
 pub(super) const KEY_META: &[Part] = &[Part::Many(&[Part::Raw(4), Part::Fields])];
 
 /// The name of a type in the plural, and the parts of its values.
-#[rustfmt::skip]
 pub(super) fn layout(code: u8) -> Option<(&'static str, &'static [Part])> {
-    use Part::{Array, Fields, Many, Number as N, Raw, Text};
-    const PAIRS: Part = Many(&[Text, Text]);
-    const PENDING: Part = Many(&[Raw(24), N]);
-    const IDS: Part = Many(&[Raw(16)]);
-    const CONSUMERS: Part = Many(&[Text, Raw(8), IDS]);
-    const ACTIVE: Part = Many(&[Text, Raw(16), IDS]);
-    const PRODUCERS: Part = Many(&[Text, Many(&[Text, N, N])]);
+    use Part::{Array, Fields, Number};
     Some(match code {
-        7 => ("values of modules", &[N, Fields]),
-        15 => ("streams", &[PAIRS, N, N, N, Many(&[Text, N, N, PENDING, CONSUMERS])]),
-        19 => ("streams", &[PAIRS, N, N, N, N, N, N, N, N, Many(&[Text, N, N, N, PENDING, CONSUMERS])]),
-        21 => ("streams", &[PAIRS, N, N, N, N, N, N, N, N, Many(&[Text, N, N, N, PENDING, ACTIVE])]),
-        26 => ("streams", &[PAIRS, N, N, N, N, N, N, N, N, Many(&[Text, N, N, N, PENDING, ACTIVE]), N, N, PRODUCERS, N, N]),
-        27 => ("streams", &[PAIRS, N, N, N, N, N, N, N, N, Many(&[Text, N, N, N, PENDING, ACTIVE, IDS]), N, N, PRODUCERS, N, N]),
+        7 => ("values of modules", &[Number, Fields]),
         28 => ("arrays", &[Array]),
         super::FUNCTION => ("function libraries", &[]),
         _ => return None,

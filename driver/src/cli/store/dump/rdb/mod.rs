@@ -4,6 +4,7 @@
 //! mod       the records of a file
 //! values    strings and collections, in each of their encodings
 //! packed    ziplists, listpacks, intsets and zipmaps
+//! streams   streams with their groups, read and written
 //! foreign   types that Quorate lacks, which are passed over
 //! input     numbers, texts and the checksum
 //! write     the export
@@ -14,6 +15,7 @@
 mod foreign;
 mod input;
 mod packed;
+mod streams;
 mod values;
 mod write;
 

@@ -51,11 +51,11 @@ pub(super) fn score(text: &[u8]) -> Option<f64> {
     parsed::<f64>(text).filter(|score| !score.is_nan())
 }
 
-fn parsed<T: FromStr>(text: &[u8]) -> Option<T> {
+pub(super) fn parsed<T: FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
-struct Words<'a> {
+pub(super) struct Words<'a> {
     packing: Packing,
     /// Without the byte that ends them.
     rest: &'a [u8],
@@ -67,7 +67,7 @@ struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    fn open(packing: Packing, bytes: &'a [u8]) -> Option<Self> {
+    pub(super) fn open(packing: Packing, bytes: &'a [u8]) -> Option<Self> {
         let mut words = Self { packing, rest: bytes, count: 0, announced: None, width: 0 };
         words.announced = match packing {
             Packing::Ziplist | Packing::Listpack => {
@@ -86,7 +86,7 @@ impl<'a> Words<'a> {
         (matches!(packing, Packing::Intset) || *words.rest.split_off_last()? == END).then_some(words)
     }
 
-    fn next(&mut self) -> Option<Word<'a>> {
+    pub(super) fn next(&mut self) -> Option<Word<'a>> {
         self.count += 1;
         match self.packing {
             Packing::Ziplist => self.of_ziplist(),

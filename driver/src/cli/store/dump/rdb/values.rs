@@ -29,6 +29,8 @@ pub(super) const MINUS_INFINITY: u8 = 255;
 pub(super) enum Layout {
     String,
     Collection(Kind, Form),
+    /// With its type.
+    Stream(u8),
     Foreign(&'static str, &'static [Part]),
 }
 
@@ -82,6 +84,7 @@ impl Reader<'_> {
             20 => (Set, Packed(Packing::Listpack)),
             VALKEY_EXPIRING_HASH if dialect == Dialect::Valkey => (Hash, Form::DeadlinesBehind),
             23..super::KEY_META if dialect == Dialect::Valkey => return Err(unknown()),
+            15 | 19 | 21 | 26 | 27 => return Ok(Layout::Stream(code)),
             // 22 and 23 are from the release candidates of Redis 7.4.
             22 | REDIS_EXPIRING_HASH => (Hash, DeadlinesBefore { has_base: code == REDIS_EXPIRING_HASH }),
             23 | 25 => (Hash, PackedDeadlines { has_base: code == 25 }),
@@ -97,6 +100,7 @@ impl Reader<'_> {
     pub(super) fn value(&mut self, layout: Layout, visit: &mut dyn FnMut(Value<'_>)) -> io::Result<()> {
         match layout {
             Layout::String => visit(Value::String(&self.text()?)),
+            Layout::Stream(code) => visit(Value::Stream(&self.stream(code)?)),
             Layout::Foreign(name, parts) => self.pass(parts).map(|()| visit(Value::Other(name)))?,
             Layout::Collection(kind, form) => {
                 let mut all = Collection::new(kind);

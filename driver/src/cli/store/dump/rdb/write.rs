@@ -3,6 +3,7 @@
 use crc::{Digest, Table};
 
 use super::input::CRC;
+use super::streams::STREAM;
 use super::values::{
     HASH, INFINITY, LIST, MINUS_INFINITY, REDIS_EXPIRING_HASH, SET, SORTED_SET, STRING, VALKEY_EXPIRING_HASH,
 };
@@ -19,6 +20,7 @@ pub(crate) struct Writer<'a> {
 impl<'a> Writer<'a> {
     /// Without a dialect it writes version 6, which every Redis since 2.6 and every Valkey loads. That version
     /// has no deadlines of fields. A dialect has them, for Redis 7.4 or for Valkey 9 and their successors.
+    /// Servers know the type of a stream whatever the version, from Redis 7.0 on.
     pub(crate) fn begin(dialect: Option<Dialect>, out: &'a mut dyn FnMut(&[u8])) -> Self {
         let mut writer = Self { out, crc: CRC.digest(), dialect, db: 0 };
         writer.put(match dialect {
@@ -37,6 +39,10 @@ impl<'a> Writer<'a> {
                 self.text(value);
             }
             Value::Collection(all) => self.collection(entry, all),
+            Value::Stream(all) => {
+                self.head(entry, STREAM);
+                self.stream(all);
+            }
             // A backup has none.
             Value::Other(_) => {}
         }
@@ -96,12 +102,12 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn text(&mut self, text: &[u8]) {
+    pub(super) fn text(&mut self, text: &[u8]) {
         self.number(text.len() as u64);
         self.put(text);
     }
 
-    fn number(&mut self, number: u64) {
+    pub(super) fn number(&mut self, number: u64) {
         let bytes = number.to_be_bytes();
         let (first, rest) = match number {
             0..0x40 => (bytes[7], 8),
@@ -113,7 +119,7 @@ impl<'a> Writer<'a> {
         self.put(&bytes[rest..]);
     }
 
-    fn put(&mut self, bytes: &[u8]) {
+    pub(super) fn put(&mut self, bytes: &[u8]) {
         self.crc.update(bytes);
         (self.out)(bytes);
     }

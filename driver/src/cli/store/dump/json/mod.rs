@@ -7,6 +7,10 @@
 //! "list":["a","b"]    "set":["a","b"]    "zset":[["a",1.5],["b","inf"]]
 //! "hash":[["field","value"],["expiring","value",1797633801000]]
 //! ```
+//!
+//! `streams` has the form of `stream`.
+
+mod streams;
 
 use std::io;
 use std::str::FromStr;
@@ -20,7 +24,8 @@ use crate::os::json::quoted;
 const FORM: &str =
     r#"it is no RDB or AOF, and JSON needs one object per line, such as {"key":"a","value":"b"}"#;
 
-const FIELDS: &str = "key, value, key_base64, value_base64, expires_at_ms, db, list, set, zset and hash";
+const FIELDS: &str =
+    "key, value, key_base64, value_base64, expires_at_ms, db, list, set, zset, hash and stream";
 
 /// Dates before 1973 are probably seconds. Their keys would vanish as expired.
 const EARLIEST: u64 = 100_000_000_000;
@@ -52,17 +57,24 @@ pub(crate) fn write(Entry { db, key, expires_at, value }: Entry<'_>, out: &mut d
             }
             put("]".into());
         }
+        Value::Stream(all) => {
+            put(format!(r#"{{{db}{},"stream":"#, field("key", key)));
+            streams::write(all, &mut put);
+        }
         // A backup has none.
         Value::Other(_) => return,
     }
     put(expires_at.map_or_else(String::new, |at| format!(r#","expires_at_ms":{at}"#)) + "}\n");
 }
 
-fn shown(kind: Kind, Element { name, value, score, expires_at }: Element<'_>) -> String {
-    let text = |bytes| match str::from_utf8(bytes) {
+fn text(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
         Ok(text) => quoted(text),
         Err(_) => format!(r#"{{"base64":"{}"}}"#, BASE64_STANDARD.encode(bytes)),
-    };
+    }
+}
+
+fn shown(kind: Kind, Element { name, value, score, expires_at }: Element<'_>) -> String {
     match (kind, expires_at) {
         (Kind::List | Kind::Set, _) => text(name),
         (Kind::SortedSet, _) if score.is_finite() => format!("[{},{score:?}]", text(name)),
@@ -95,6 +107,7 @@ impl<'a> Line<'a> {
             return Err(FORM.into());
         }
         let (mut db, mut key, mut string, mut collection, mut expires_at) = (None, None, None, None, None);
+        let mut stream = None;
         while let JsonEvent::ObjectKey(name) = self.next()? {
             let (name, event) = (name.to_ascii_lowercase(), self.next()?);
             let is_repeated = match &*name {
@@ -102,6 +115,10 @@ impl<'a> Line<'a> {
                 "key" | "key_base64" => key.replace(bytes(&name, event)?).is_some(),
                 "value" | "value_base64" => string.replace(bytes(&name, event)?).is_some(),
                 "expires_at_ms" => expires_at.replace(date(event)?).is_some(),
+                "stream" => {
+                    let wrong = || format!("stream is wrong; it must look like {}", streams::EXAMPLE);
+                    stream.replace(self.stream(&event).ok_or_else(wrong)?).is_some()
+                }
                 _ => {
                     let kinds = [Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash];
                     let kind = kinds.into_iter().find(|kind| form_of(*kind).0 == name);
@@ -115,11 +132,12 @@ impl<'a> Line<'a> {
         }
         self.next()?;
         let key = key.ok_or("key is missing")?;
-        let value = match (&string, &collection) {
-            (Some(string), None) => Value::String(string),
-            (None, Some(all)) => Value::Collection(all),
-            (None, None) => return Err("value is missing".into()),
-            (Some(_), Some(_)) => return Err("a key has either a value or a collection".into()),
+        let value = match (&string, &collection, &stream) {
+            (Some(string), None, None) => Value::String(string),
+            (None, Some(all), None) => Value::Collection(all),
+            (None, None, Some(all)) => Value::Stream(all),
+            (None, None, None) => return Err("value is missing".into()),
+            _ => return Err("a key has either a value or a collection".into()),
         };
         visit(Entry { db: db.unwrap_or(0), key: &key, expires_at: expires_at.flatten(), value });
         Ok(())
@@ -223,7 +241,8 @@ mod tests {
 {"key":"z","zset":[["a","-inf"],["b",-0.0],["c",5e-324],["d",0.1],["e",2.0],["f",1e300],["g","inf"]]}
 {"db":1,"key":"h","hash":[["a",{"base64":"/w=="}],["b","c",1797633801000]]}
 "#;
-        assert_eq!(again(text).unwrap(), text);
+        let text = format!("{text}{{\"key\":\"x\",\"stream\":{}}}\n", streams::EXAMPLE);
+        assert_eq!(again(&text).unwrap(), text);
     }
 
     #[test]
@@ -250,6 +269,7 @@ mod tests {
             (r#"{"key":"a","zset":[["a",1,1797633801000]]}"#, "element 1 of zset"),
             (r#"{"key":"a","hash":[["a","b",1797633801]]}"#, "element 1 of hash"),
             (r#"{"key":"a","hash":[["a"]]}"#, "element 1 of hash"),
+            (r#"{"key":"a","stream":{"entries":[["1","f","v"]]}}"#, "stream is wrong"),
             ("[]", "one object per line"),
         ] {
             let said = again(&format!("\n{text}")).unwrap_err();

@@ -1,0 +1,240 @@
+//! Streams. Their entries are in nodes: an id, and a listpack whose ids count from that one.
+//!
+//! ```text
+//! listpack = entries · deleted entries · count · field* · 0 · entry*
+//! entry    = flags · ms · seq · (value* | count · (field · value)*) · number of its words
+//! ```
+//!
+//! Type 19 adds counters to type 15, 21 a second time of each consumer, 26 the ids of producers, and 27
+//! pending entries without a consumer.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use quorate::kv::StreamId;
+
+use super::foreign::Part;
+use super::input::Reader;
+use super::packed::{Packing, Words, parsed};
+use super::write::Writer;
+use crate::cli::store::dump::stream::{Consumer, Group, Stream};
+
+/// The type of an export. Redis loads it from 7.0 on.
+pub(super) const STREAM: u8 = 19;
+
+const DELETED: i64 = 1;
+const SAME_FIELDS: i64 = 2;
+
+/// The entries and about the bytes of a node, as Redis makes it by default.
+const NODE_ENTRIES: usize = 100;
+const NODE_BYTES: usize = 4096;
+
+/// The most bytes of the names that a node's entries share, counted for each entry.
+const MOST_REPEATED: usize = 256 << 20;
+
+fn id_of(bytes: [u8; 16]) -> StreamId {
+    let both = u128::from_be_bytes(bytes);
+    StreamId { ms: (both >> 64) as u64, seq: both as u64 }
+}
+
+fn bytes_of(id: StreamId) -> [u8; 16] {
+    (u128::from(id.ms) << 64 | u128::from(id.seq)).to_be_bytes()
+}
+
+/// Adds the entries of a node. `None` if it is damaged.
+fn read_node(base: &[u8], listpack: &[u8], all: &mut Stream) -> Option<()> {
+    let (base, words) = (id_of(base.try_into().ok()?), &mut Words::open(Packing::Listpack, listpack)?);
+    let number = |words: &mut Words<'_>| parsed::<i64>(&words.next()?);
+    let count = number(words)?.checked_add(number(words)?)?;
+    let names: Vec<_> = (0..number(words)?).map(|_| words.next()).collect::<Option<_>>()?;
+    let (shared, mut repeated) = (names.iter().map(|name| name.len()).sum::<usize>(), 0);
+    number(words)?;
+    for _ in 0..count {
+        let (flags, ms, seq) = (number(words)?, number(words)?, number(words)?);
+        let has_names = flags & SAME_FIELDS == 0;
+        let len = if has_names { number(words)?.checked_mul(2)? } else { names.len() as i64 };
+        let own: Vec<_> = (0..len).map(|_| words.next()).collect::<Option<_>>()?;
+        number(words)?;
+        let id = StreamId { ms: base.ms.wrapping_add_signed(ms), seq: base.seq.wrapping_add_signed(seq) };
+        repeated += if has_names { 0 } else { shared };
+        match flags & DELETED {
+            0 if repeated > MOST_REPEATED => all.flaw = Some("streams with very long names of fields"),
+            0 if has_names => all.push(id, own.iter().map(|it| &**it)),
+            0 => all.push(id, names.iter().zip(&own).flat_map(|(name, value)| [&**name, &**value])),
+            _ => {}
+        }
+    }
+    words.next().is_none().then_some(())
+}
+
+impl Reader<'_> {
+    pub(super) fn stream(&mut self, code: u8) -> io::Result<Stream> {
+        use Part::{Many, Number, Text};
+        let mut all = Stream::new();
+        for _ in 0..self.number()? {
+            read_node(&self.text()?, &self.text()?, &mut all)
+                .ok_or_else(|| self.damaged("a stream's node is wrong"))?;
+        }
+        (all.added, all.last) = (self.number()?, self.id()?);
+        if all.added != all.len() as u64 && all.flaw.is_none() {
+            return Err(self.damaged("a stream's length is wrong"));
+        }
+        if code >= STREAM {
+            (_, all.max_deleted, all.added) = (self.id()?, self.id()?, self.number()?);
+        }
+        for _ in 0..self.number()? {
+            let group = self.group(code, &mut all.flaw)?;
+            all.groups.push(group);
+        }
+        if code >= 26 {
+            self.pass(&[Number, Number, Many(&[Text, Many(&[Text, Number, Number])]), Number, Number])?;
+        }
+        Ok(all.checked())
+    }
+
+    fn id(&mut self) -> io::Result<StreamId> {
+        Ok(StreamId { ms: self.number()?, seq: self.number()? })
+    }
+
+    fn group(&mut self, code: u8, flaw: &mut Option<&'static str>) -> io::Result<Group> {
+        let mut group = Group { name: self.text()?, last: self.id()?, ..Group::default() };
+        if code >= STREAM {
+            group.read = Some(self.number()?).filter(|read| *read != u64::MAX);
+        }
+        let mut pending = BTreeMap::new();
+        for _ in 0..self.number()? {
+            pending.insert(id_of(self.array()?), (u64::from_le_bytes(self.array()?), self.number()?));
+        }
+        for _ in 0..self.number()? {
+            let mut consumer =
+                Consumer { name: self.text()?, seen_at: u64::from_le_bytes(self.array()?), pending: vec![] };
+            self.bytes(if code >= 21 { 8 } else { 0 })?;
+            for _ in 0..self.number()? {
+                let id = id_of(self.array()?);
+                let (at, count) =
+                    pending.remove(&id).ok_or_else(|| self.damaged("a consumer's entry is not pending"))?;
+                consumer.pending.push((id, at, count));
+            }
+            group.consumers.push(consumer);
+        }
+        if code >= 27 {
+            self.pass(&[Part::Many(&[Part::Raw(16)])])?;
+        }
+        if !pending.is_empty() {
+            *flaw = Some("streams with pending entries that have no consumer");
+        }
+        Ok(group)
+    }
+}
+
+/// The words of a listpack.
+#[derive(Default)]
+struct Listpack {
+    bytes: Vec<u8>,
+    count: usize,
+}
+
+impl Listpack {
+    fn number(&mut self, number: u64) {
+        match number {
+            0..0x80 => self.word(&[number as u8], &[]),
+            _ => self.word(&[0xf4], &number.to_le_bytes()),
+        }
+    }
+
+    fn text(&mut self, text: &[u8]) {
+        match (text.len() as u32).to_le_bytes() {
+            [len @ 0..0x40, 0, 0, 0] => self.word(&[0x80 | len], text),
+            [a, b, c, d] => self.word(&[0xf0, a, b, c, d], text),
+        }
+    }
+
+    fn word(&mut self, head: &[u8], body: &[u8]) {
+        let len = head.len() + body.len();
+        self.bytes.extend_from_slice(head);
+        self.bytes.extend_from_slice(body);
+        // The length again, in groups of seven bits. Redis 7.0 expects one more group for 2^14 - 1 and 2^21 - 1,
+        // and Redis 8.8 and Valkey 9 do not. No form suits both.
+        let groups = len.ilog2() as usize / 7 + 1;
+        let group = |at: usize| (len >> (7 * at)) as u8 & 0x7f | u8::from(at + 1 < groups) << 7;
+        self.bytes.extend((0..groups).rev().map(group));
+        self.count += 1;
+    }
+
+    fn of_node(entries: &[(StreamId, Vec<&[u8]>)]) -> Vec<u8> {
+        let (mut all, (base, first)) = (Self::default(), &entries[0]);
+        let names = || first.iter().step_by(2);
+        [entries.len(), 0, first.len() / 2].into_iter().for_each(|it| all.number(it as u64));
+        names().for_each(|name| all.text(name));
+        all.number(0);
+        for (id, words) in entries {
+            let (before, is_same) = (all.count, words.iter().step_by(2).eq(names()));
+            all.number(if is_same { SAME_FIELDS as u64 } else { 0 });
+            all.number(id.ms.wrapping_sub(base.ms));
+            all.number(id.seq.wrapping_sub(base.seq));
+            if !is_same {
+                all.number(words.len() as u64 / 2);
+            }
+            words.iter().skip(is_same.into()).step_by(1 + usize::from(is_same)).for_each(|it| all.text(it));
+            all.number((all.count - before) as u64);
+        }
+        let (len, count) = (all.bytes.len() as u32 + 7, all.count.min(0xffff) as u16);
+        [&len.to_le_bytes()[..], &count.to_le_bytes(), &all.bytes, &[0xff]].concat()
+    }
+}
+
+/// The entries of each node.
+fn nodes(all: &Stream) -> impl Iterator<Item = Vec<(StreamId, Vec<&[u8]>)>> {
+    let mut entries = all.entries();
+    std::iter::from_fn(move || {
+        let (mut node, mut bytes) = (Vec::new(), 0);
+        while node.len() < NODE_ENTRIES
+            && bytes < NODE_BYTES
+            && let Some(entry) = entries.next()
+        {
+            bytes += entry.1.iter().map(|word| word.len()).sum::<usize>();
+            node.push(entry);
+        }
+        (!node.is_empty()).then_some(node)
+    })
+}
+
+impl Writer<'_> {
+    pub(super) fn stream(&mut self, all: &Stream) {
+        self.number(nodes(all).count() as u64);
+        for node in nodes(all) {
+            self.text(&bytes_of(node[0].0));
+            self.text(&Listpack::of_node(&node));
+        }
+        self.number(all.len() as u64);
+        let first = all.entries().next().map(|it| it.0).unwrap_or_default();
+        [all.last, first, all.max_deleted]
+            .iter()
+            .flat_map(|id| [id.ms, id.seq])
+            .for_each(|it| self.number(it));
+        self.number(all.added);
+        self.number(all.groups.len() as u64);
+        all.groups.iter().for_each(|group| self.group(group));
+    }
+
+    fn group(&mut self, Group { name, last, read, consumers }: &Group) {
+        let mut pending: Vec<_> = consumers.iter().flat_map(|it| &it.pending).collect();
+        pending.sort_unstable();
+        self.text(name);
+        [last.ms, last.seq, read.unwrap_or(u64::MAX), pending.len() as u64]
+            .into_iter()
+            .for_each(|it| self.number(it));
+        for &(id, at, count) in pending {
+            self.put(&bytes_of(id));
+            self.put(&at.to_le_bytes());
+            self.number(count);
+        }
+        self.number(consumers.len() as u64);
+        for Consumer { name, seen_at, pending } in consumers {
+            self.text(name);
+            self.put(&seen_at.to_le_bytes());
+            self.number(pending.len() as u64);
+            pending.iter().for_each(|it| self.put(&bytes_of(it.0)));
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! A stream of a dump, and the commands that build it.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::iter;
+
+use quorate::kv::{MAX_KEY, MAX_VALUE, StoredConsumer, StoredGroup, StoredStream, StreamId};
+use quorate::time::Millis;
+
+use super::collection::{Command, PIECE_BYTES};
+use super::{Collection, Element, Kind, Piece};
+
+/// The most commands of one piece.
+const PIECE_COMMANDS: usize = 1024;
+
+/// What XADD counts for each field and each value, besides its bytes.
+const PER_WORD: usize = 16;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Stream {
+    /// Each entry with the number of its words: fields and values, in turns.
+    ids: Vec<(StreamId, usize)>,
+    words: Collection,
+    pub(crate) last: StreamId,
+    pub(crate) max_deleted: StreamId,
+    pub(crate) added: u64,
+    pub(crate) groups: Vec<Group>,
+    /// Why it cannot be imported, in the plural.
+    pub(crate) flaw: Option<&'static str>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Group {
+    pub(crate) name: Vec<u8>,
+    pub(crate) last: StreamId,
+    pub(crate) read: Option<u64>,
+    pub(crate) consumers: Vec<Consumer>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Consumer {
+    pub(crate) name: Vec<u8>,
+    /// No command sets it, so an import loses it.
+    pub(crate) seen_at: Millis,
+    /// Each id with the time of its last delivery, and the number of deliveries.
+    pub(crate) pending: Vec<(StreamId, Millis, u64)>,
+}
+
+impl Stream {
+    pub(crate) fn new() -> Self {
+        let (words, last) = (Collection::new(Kind::List), StreamId::default());
+        Self { ids: Vec::new(), words, last, max_deleted: last, added: 0, groups: Vec::new(), flaw: None }
+    }
+
+    pub(super) fn of(stored: StoredStream<'_>) -> Self {
+        let consumer = |it: StoredConsumer<'_>| Consumer {
+            name: it.name().into(),
+            seen_at: it.seen_at(),
+            pending: it.pending().collect(),
+        };
+        let group = |it: StoredGroup<'_>| Group {
+            name: it.name().into(),
+            last: it.last_id(),
+            read: it.entries_read(),
+            consumers: it.consumers().map(consumer).collect(),
+        };
+        let (last, max_deleted, added) = (stored.last_id(), stored.max_deleted_id(), stored.entries_added());
+        let mut all =
+            Self { last, max_deleted, added, groups: stored.groups().map(group).collect(), ..Self::new() };
+        stored.entries().for_each(|it| all.push(it.id(), it.fields().flat_map(<[_; 2]>::from)));
+        all
+    }
+
+    pub(crate) fn push<'w>(&mut self, id: StreamId, words: impl Iterator<Item = &'w [u8]>) {
+        let (before, mut size) = (self.words.len(), 0);
+        for word in words {
+            size += word.len() + PER_WORD;
+            if size > MAX_VALUE {
+                self.flaw = Some("streams with an entry longer than 8 MiB");
+                break;
+            }
+            self.words.push(Element::named(word));
+        }
+        self.ids.push((id, self.words.len() - before));
+    }
+
+    /// Finds what a command would refuse, so that an import does not fail halfway.
+    pub(crate) fn checked(mut self) -> Self {
+        let ids = iter::once(StreamId::default()).chain(self.ids.iter().map(|it| it.0));
+        let fits = |number: u64| i64::try_from(number).is_ok();
+        let is_sound = ids.is_sorted_by(|one, other| one < other)
+            && self.ids.iter().all(|&(id, words)| id <= self.last && words > 0 && words % 2 == 0)
+            && (self.len() as u64..1 << 63).contains(&self.added)
+            && self.groups.iter().map(|it| &it.name).collect::<BTreeSet<_>>().len() == self.groups.len()
+            && self.groups.iter().all(|it| it.read.is_none_or(fits))
+            && self.pending().all(|&(id, at, count)| id != StreamId::default() && fits(at) && fits(count));
+        let consumers = self.groups.iter().flat_map(|it| &it.consumers).map(|it| &it.name);
+        if consumers.chain(self.groups.iter().map(|it| &it.name)).any(|name| name.len() > MAX_KEY) {
+            self.flaw = Some("streams with a name longer than 64 KiB");
+        } else if !is_sound {
+            self.flaw = self.flaw.or(Some("streams whose ids, counters or groups contradict each other"));
+        }
+        self
+    }
+
+    pub(crate) const fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (StreamId, Vec<&[u8]>)> {
+        let mut words = self.words.iter().map(|it| it.name);
+        self.ids.iter().map(move |&(id, len)| (id, words.by_ref().take(len).collect()))
+    }
+
+    /// What it counts for `maxmemory`, at least.
+    pub(crate) fn counted(&self) -> u64 {
+        self.words.iter().map(|it| it.name.len() as u64).sum()
+    }
+
+    fn pending(&self) -> impl Iterator<Item = &(StreamId, Millis, u64)> {
+        self.groups.iter().flat_map(|it| &it.consumers).flat_map(|it| &it.pending)
+    }
+
+    /// The commands that build it, in pieces that each fit one transaction.
+    pub(crate) fn pieces(&self) -> impl Iterator<Item = Piece<'_>> {
+        let mut rest = self.commands().peekable();
+        iter::from_fn(move || {
+            let size = |(_, words): &Command<'_>| words.iter().map(|it| it.len() + PER_WORD).sum::<usize>();
+            let first = rest.next()?;
+            let mut bytes = size(&first);
+            let more = iter::from_fn(|| {
+                rest.next_if(|next| {
+                    bytes += size(next);
+                    bytes <= PIECE_BYTES
+                })
+            });
+            Some(Piece::Commands(iter::once(first).chain(more).take(PIECE_COMMANDS).collect()))
+        })
+    }
+
+    /// Only an entry that exists can become pending. So one that is gone has a stand-in until it is claimed.
+    fn commands(&self) -> impl Iterator<Item = Command<'_>> {
+        let is_gone = |id: &StreamId| self.ids.binary_search_by_key(id, |it| it.0).is_err();
+        let gone: BTreeSet<_> = self.pending().map(|it| it.0).filter(is_gone).collect();
+        let (mut entries, mut stand_ins) = (self.entries().peekable(), gone.clone().into_iter().peekable());
+        let merged = iter::from_fn(move || {
+            let stand_in = stand_ins.next_if(|id| entries.peek().is_none_or(|next| *id < next.0));
+            stand_in.map(|id| (id, vec![&b""[..]; 2])).or_else(|| entries.next())
+        });
+        let adds =
+            merged.map(|(id, words)| ("XADD", text(id).chain(words.into_iter().map(Cow::from)).collect()));
+
+        let first = self.ids.first().map(|it| it.0);
+        let create = [("XGROUP CREATE", "new 0 MKSTREAM"), ("XGROUP DESTROY", "new")];
+        let create =
+            create.into_iter().filter(move |_| first.is_none()).map(|(name, it)| (name, text(it).collect()));
+        // XTRIM, unlike XDEL, leaves the highest deleted id as it is.
+        let trim = first.map_or_else(|| "MAXLEN 0".into(), |first| format!("MINID {first}"));
+        let deleted = gone.into_iter().filter(move |id| first.is_some_and(|first| *id > first));
+        let Self { last, max_deleted, added, .. } = *self;
+        let head = format!("{} ENTRIESADDED {added} MAXDELETEDID {max_deleted}", last.max(max_deleted));
+        let end = [("XTRIM", trim), ("XSETID", head), ("XSETID", last.to_string())];
+        create
+            .chain(adds)
+            .chain(self.groups.iter().flat_map(Group::commands))
+            .chain(deleted.map(|id| ("XDEL", text(id).collect())))
+            .chain(end.map(|(name, words)| (name, text(words).collect())))
+    }
+}
+
+impl Group {
+    fn commands(&self) -> impl Iterator<Item = Command<'_>> {
+        let read = self.read.map_or(-1, u64::cast_signed);
+        let create =
+            iter::once(Cow::from(&self.name)).chain(text(format!("{} ENTRIESREAD {read}", self.last)));
+        let consumers = self.consumers.iter().flat_map(|consumer| {
+            let names = [Cow::from(&self.name), Cow::from(&consumer.name)];
+            let create = ("XGROUP CREATECONSUMER", names.to_vec());
+            iter::once(create).chain(consumer.pending.iter().map(move |(id, at, count)| {
+                let options = text(format!("0 {id} TIME {at} RETRYCOUNT {count} FORCE JUSTID"));
+                ("XCLAIM", names.clone().into_iter().chain(options).collect())
+            }))
+        });
+        iter::once(("XGROUP CREATE", create.collect())).chain(consumers)
+    }
+}
+
+/// The words of a text.
+fn text<'a>(line: impl ToString) -> std::vec::IntoIter<Cow<'a, [u8]>> {
+    line.to_string().split(' ').map(|word| word.as_bytes().to_vec().into()).collect::<Vec<_>>().into_iter()
+}
