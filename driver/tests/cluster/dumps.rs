@@ -164,5 +164,5 @@ fn a_cluster_below_level_1_takes_only_strings_and_names_the_cure() {
     done(&cluster, &["import", DUMP, "--strings-only"]);
     done(&cluster, &["upgrade", "--yes"]);
     done(&cluster, &["import", DUMP, "--partial"]);
-    assert_eq!(keys(&cluster).len(), 13);
+    assert_eq!(keys(&cluster).len(), 14);
 }
