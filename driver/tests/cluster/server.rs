@@ -46,7 +46,13 @@ fn a_cluster_in_one_process_goes_on_without_its_leader() {
     let leader = nodes.iter().position(leads).expect("somebody leads");
     let leader = nodes.remove(leader);
     let handle = leader.handle();
+    // These are at every stage when the leader goes.
+    let calls = |_| nodes[0].handle().call(&["INCR", "during"]);
+    let during: Vec<_> = (0..500).map(calls).collect();
     leader.stop(STOP).unwrap();
+    let replies: Result<Vec<_>, _> = during.into_iter().map(|call| call.wait()).collect();
+    assert_eq!(replies.map(|replies| replies.len()), Ok(500));
+    assert_eq!(call(&nodes[1].handle(), "GET during"), Ok(Value::from("500")));
     assert_eq!(call(&handle, "INCR visits"), Err(CallError::NotDone("the node has ended".into())));
     assert_eq!(call(&nodes[0].handle(), "INCR visits"), Ok(Value::Integer(4)));
     assert_eq!(call(&nodes[1].handle(), "GET visits"), Ok(Value::from("4")));
