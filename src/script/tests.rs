@@ -214,7 +214,7 @@ fn only_a_long_script_lists_more_keys_than_a_step_does() {
 fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_time() {
     use core::sync::atomic::{AtomicU64, Ordering};
     static TIME: AtomicU64 = AtomicU64::new(0);
-    let (quick, paused): (fn() -> u64, fn() -> u64) = (|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed));
+    let [quick, paused]: [fn() -> u64; 2] = [|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed)];
     let reply = |sets, clock| {
         let long = engine().for_long_script(StopFlag::default(), 10_000, clock);
         tried(&store_at(1), long, &alloc::format!("{}GET k", "SET k v / ".repeat(sets))).0

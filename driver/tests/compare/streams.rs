@@ -89,7 +89,7 @@ fn draw(rng: &mut Rng, top: &mut u64) -> Vec<String> {
 fn episode(seed: u64) -> Vec<Command> {
     let (mut rng, mut top) = (Rng::stream(seed, 0x57), 0);
     let mut all = vec![Command::plain(&["CONFIG", "SET", "notify-keyspace-events", "EAn"])];
-    all.push(Command::plain(&["HELLO", if seed % 2 == 0 { "2" } else { "3" }]));
+    all.push(Command::plain(&["HELLO", if seed.is_multiple_of(2) { "2" } else { "3" }]));
     all.push(Command::plain(&["SET", "string", "v"]));
     for _ in 0..400 {
         let words = draw(&mut rng, &mut top);
