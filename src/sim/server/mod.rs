@@ -58,6 +58,10 @@ const PATIENCE: Micros = 20 * SECOND;
 ///
 /// A promise was broken.
 pub fn run(seed: u64) -> Checked<Tally> {
+    play(seed, seed % 8 == 7)
+}
+
+fn play(seed: u64, has_queues: bool) -> Checked<Tally> {
     let mut run = Run::new(seed)?;
     run.storm()?;
     if run.begins_at_level_0 {
@@ -71,7 +75,7 @@ pub fn run(seed: u64) -> Checked<Tally> {
         run.episode()?;
     }
     run.judge()?;
-    if seed % 8 == 7 {
+    if has_queues {
         run.queues()?;
     }
     run.set_back()?;

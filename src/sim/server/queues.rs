@@ -13,7 +13,7 @@ use super::clients::{Ask, History};
 use super::{MS, Run, SECOND};
 use crate::codec::resp::Value;
 use crate::kv::KvStore;
-use crate::raft::NodeId;
+use crate::raft::{EntryKind, NodeId};
 use crate::rng::Rng;
 use crate::sim::{Checked, ClerkId, Cluster, Crash};
 
@@ -172,11 +172,19 @@ impl Run {
         let length =
             |cluster: &Cluster<KvStore>| cluster.replica(leader).map_or(0, |it| it.raft().last_id().index);
         let (before, node) = (length(&self.cluster), self.any(&self.members()));
+        // The leader may correct its clock meanwhile.
+        let commands = |cluster: &Cluster<KvStore>| {
+            let entries = cluster
+                .replica(leader)
+                .into_iter()
+                .flat_map(|it| it.raft().entries(before + 1, length(cluster)));
+            entries.filter(|entry| entry.kind == EntryKind::Command).count()
+        };
         let worker = self.begin_wait(node, pop)?;
         let timeout = self.insist_anywhere("BLPOP idle 0.01")?;
         let producer = self.clients.ask_once(&mut self.cluster, leader, push);
-        self.cluster.run_until(SECOND, |cluster| length(cluster) > before)?;
-        let appended = length(&self.cluster) - before;
+        self.cluster.run_until(SECOND, |cluster| commands(cluster) > 0)?;
+        let appended = commands(&self.cluster);
         for socket in [worker, producer] {
             self.until("a reply", |run| Ok(run.clients.take_result(&mut run.cluster, socket)))?;
         }

@@ -20,7 +20,9 @@ fn is_found<T>(run: fn(u64) -> Checked<T>, name: &str, checker: &str, first: u64
 }
 
 fn are_found(expected: &[(&str, &str, u64)]) {
-    expected.iter().for_each(|&(name, checker, first)| is_found(run, name, checker, first));
+    expected
+        .iter()
+        .for_each(|&(name, checker, first)| is_found(|seed| play(seed, false), name, checker, first));
 }
 
 #[test]
