@@ -25,6 +25,9 @@ pub(super) const USERS: [&str; 2] = ["app172", "app310"];
 /// A client with more calls under way sends no further ones.
 const UNDER_WAY: usize = 24;
 
+/// Even a slow reader gets its next bytes within this time.
+const QUIET: Micros = 100_000;
+
 /// What a client does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Role {
@@ -128,6 +131,10 @@ impl Conversation {
         }
     }
 
+    fn is_subscribed(&self) -> bool {
+        self.calls.iter().any(|call| matches!(call.ask, Ask::Subscribe))
+    }
+
     fn take_reply(&mut self, reply: Value, now: Moment) -> Result<(), String> {
         if let Value::Array(words) = &reply
             && let [Value::Bulk(kind), _, Value::Bulk(payload)] = &words[..]
@@ -164,6 +171,8 @@ pub(super) struct Clients {
     last_session: i64,
     /// The number of the last push or pop.
     last_job: usize,
+    /// When the last bytes came for a subscriber.
+    last_message_at: Micros,
 }
 
 impl Clients {
@@ -180,6 +189,7 @@ impl Clients {
             grants: [0; USERS.len()],
             last_session: 0,
             last_job: 0,
+            last_message_at: 0,
         }
     }
 
@@ -202,7 +212,7 @@ impl Clients {
         let conversation = &self.history[&socket];
         let is_new = conversation.calls.is_empty();
         let logs_in = conversation.calls.first().is_some_and(|call| matches!(call.ask, Ask::LogIn { .. }));
-        let is_subscribed = conversation.calls.iter().any(|call| matches!(call.ask, Ask::Subscribe));
+        let is_subscribed = conversation.is_subscribed();
         let (awaited, login) = (conversation.awaited.len(), conversation.login());
         let is_rejected = logs_in && awaited == 0 && login.is_none();
         if is_rejected || (!is_new && self.rng.chance(1, 30)) {
@@ -331,6 +341,9 @@ impl Clients {
         for (socket, bytes) in cluster.read_sockets() {
             let Some(conversation) = self.history.get_mut(&socket).filter(|it| it.is_open) else { continue };
             conversation.is_open = bytes.is_some();
+            if conversation.is_subscribed() {
+                self.last_message_at = cluster.now();
+            }
             conversation.input.extend_from_slice(&bytes.unwrap_or_default());
             let (now, broken) = (moment(cluster, conversation.node), |error| format!("replies: {error:?}"));
             while let Some(len) = reply_length(&conversation.input).map_err(broken)? {
@@ -348,6 +361,11 @@ impl Clients {
 
     pub(super) fn are_answered(&self) -> bool {
         self.history.values().all(|conversation| !conversation.is_open || conversation.awaited.is_empty())
+    }
+
+    /// Whether slow subscribers have read all that their nodes had for them.
+    pub(super) fn have_messages(&self, now: Micros) -> bool {
+        self.last_message_at + QUIET <= now
     }
 
     /// Closes all connections, and returns them as they were.

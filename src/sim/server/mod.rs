@@ -212,6 +212,7 @@ impl Run {
         self.is_busy = false;
         self.until("the last reply", |run| Ok(run.clients.are_answered().then_some(())))?;
         self.pass(SECOND)?;
+        self.until("the last message", |run| Ok(run.clients.have_messages(run.cluster.now()).then_some(())))?;
         let history = self.clients.end(&mut self.cluster);
         let (steady, spared) = (core::mem::take(&mut self.steady), core::mem::take(&mut self.spared));
         let timeout = self.cluster.machine(NodeId(1)).config.request_timeout;
