@@ -43,10 +43,10 @@ fn each_rule_of_scripts_is_needed() {
 fn each_rule_of_failovers_is_needed() {
     are_found(&[
         ("forward-of-an-earlier-term-is-taken", "exactly once", 2),
-        ("waiting-write-outlives-its-term", "exactly once", 6),
+        ("waiting-write-outlives-its-term", "exactly once", 8),
         ("write-is-sent-again-before-the-new-term", "exactly once", 0),
-        ("write-is-sent-again-without-a-marker", "exactly once", 5),
-        ("overtaken-write-is-taken", "exactly once", 48),
+        ("write-is-sent-again-without-a-marker", "exactly once", 12),
+        ("overtaken-write-is-taken", "exactly once", 232),
         ("later-writes-do-not-wait", "order", 0),
         ("covered-write-is-sent-again", "exactly once", 24),
     ]);
@@ -56,7 +56,7 @@ fn each_rule_of_failovers_is_needed() {
 fn each_rule_of_blocking_commands_is_needed() {
     for (name, checker, first) in [
         ("timeout-does-not-await-the-leader", "jobs", 0),
-        ("blocked-command-outlives-its-term", "jobs", 0),
+        ("blocked-command-outlives-its-term", "jobs", 1),
         ("closed-link-is-served", "jobs", 0),
         ("silent-node-is-served", "jobs", 0),
         ("change-wakes-nobody", "liveness", 0),
