@@ -65,7 +65,7 @@ pub(super) fn pack(at: TimeoutAt, args: &[Bytes], pack: impl FnOnce(&[Bytes]) ->
     pack(others).and_then(|call| seconds(timeout).map(|_| call))
 }
 
-/// The query that must precede an encoded read that blocks, because that waits for what comes after *now*.
+/// The query for the ids that `$` stands for in an encoded XREAD. `None` if it has no `$`.
 pub(crate) fn anchor(query: &[u8]) -> Option<Bytes> {
     let (prefix, query) = Prefix::strip(query);
     let (Call::Read(packed) | Call::Write(packed)) =
@@ -73,7 +73,7 @@ pub(crate) fn anchor(query: &[u8]) -> Option<Bytes> {
     Some(packed)
 }
 
-/// The same read for ever, given the reply to its [`anchor`]. `None` if that is an error.
+/// The same XREAD with the ids from the reply to its [`anchor`]. `None` if that reply is an error.
 pub(crate) fn anchored(query: &[u8], reply: &Bytes) -> Option<Call> {
     let (prefix, query) = Prefix::strip(query);
     let Ok(resp::Value::Array(ids)) = resp::Value::parse(reply) else { return None };

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The connection keeps the time. At the timeout it withdraws the command, and a reply that is under way wins. The
-//! leader's word that nothing was there may be out of date, so a linearizable read has the last one.
+//! leader may be deposed without knowing it, so a linearizable read confirms that nothing was there.
 
 use alloc::boxed::Box;
 
