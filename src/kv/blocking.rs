@@ -89,6 +89,13 @@ pub(super) fn answer_probe(store: &KvStore, command: &[u8], out: &mut Vec<u8>) {
     reply::integer(out, is_ready(store, command, false).into());
 }
 
+/// A probe looks for each key of its command.
+pub(super) fn work_of_probe(command: &[u8]) -> u64 {
+    let mut keys = 0;
+    awaits(command, &mut |_, _| keys += 1);
+    keys * meter::FIND
+}
+
 pub(super) fn is_ready(store: &KvStore, command: &[u8], is_new: bool) -> bool {
     table::find_at(command, store.level).is_none_or(|(prefix, row, arguments)| {
         row.blocking.is_none_or(|it| (it.is_ready)(prefix.db(store), arguments, is_new))
@@ -135,5 +142,40 @@ pub(super) fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
         Some((&(pipeline::WRITES | effects::OPCODE), all)) => fields(all).for_each(one),
         Some((&transaction::WRITES, all)) => transaction::commands(all).for_each(one),
         _ => one(command),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::StateMachine;
+
+    fn packed(line: &'static str) -> Bytes {
+        let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+        let (Call::Write(packed) | Call::Read(packed)) = table::parse(&words).expect(line);
+        packed
+    }
+
+    /// Only then is the pop in the commit of its push.
+    #[test]
+    fn a_push_feeds_the_topic_that_its_pop_awaits() {
+        for (push, pop) in [
+            ("RPUSH q a", "BLPOP q 0"),
+            ("LMOVE other q LEFT RIGHT", "BRPOP q 0"),
+            ("RPOPLPUSH other q", "BLMPOP 0 1 q LEFT"),
+            ("BLMOVE other q LEFT RIGHT 0", "BLMOVE q working LEFT RIGHT 0"),
+            ("ZADD q 1 a", "BZPOPMIN q 0"),
+            ("XADD q * f v", "XREADGROUP GROUP g c BLOCK 0 STREAMS q >"),
+        ] {
+            let (mut fed, mut awaited) = (Vec::new(), Vec::new());
+            feeds(&packed(push), &mut |topic| fed.push(topic.to_vec()));
+            awaits(&packed(pop), &mut |topic, _| awaited.push(topic.to_vec()));
+            assert_eq!([fed, awaited], [[b"\0q"]; 2], "{push}");
+        }
+    }
+
+    #[test]
+    fn a_probe_counts_as_work_for_each_key() {
+        assert_eq!(KvStore::new(1).work(&probe(&packed("BLPOP a b c 0"))), 3 * meter::FIND);
     }
 }

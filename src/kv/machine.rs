@@ -258,8 +258,8 @@ fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>
     }))
 }
 
-/// The work of a transaction, a pipeline, a script's effects or a command with a prefix. Inlined, its loops
-/// would make every single command save their registers.
+/// The work of a transaction, a pipeline, a script's effects, a probe or a command with a prefix. Inlined, its
+/// loops would make every single command save their registers.
 #[inline(never)]
 fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
     match command.split_first() {
@@ -267,6 +267,7 @@ fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
         Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
         Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
         Some((&effects::OPCODE, all)) => effects::work(store, all),
+        Some((&blocking::PROBE, command)) => blocking::work_of_probe(command),
         _ => table::work(store, command),
     }
 }

@@ -13,7 +13,7 @@ use crate::time::Millis;
 /// A tape. A command is appended, and its reply is its position. The query `all` returns all items,
 /// each followed by a comma, `long` the same in pieces, and any other query their number. The command `alarm N` appends `rang
 /// N` when log time reaches `N`, unless there was a command `jam`. `toil N`, as a command or a query, counts as this much work.
-/// Those that begin with `script ` are for the runner, if there is one.
+/// Those that begin with `script ` are for the runner, if there is one. `never` stays blocked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tape {
     seed: u128,
@@ -96,6 +96,10 @@ impl StateMachine for Tape {
 
     fn is_script(command: &[u8]) -> bool {
         command.starts_with(b"script ")
+    }
+
+    fn is_ready(&self, command: &[u8], _is_new: bool) -> bool {
+        !command.starts_with(b"never")
     }
 
     fn fork_state(&self) -> Option<Self> {

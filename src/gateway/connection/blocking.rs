@@ -102,15 +102,16 @@ impl Blocking {
     /// The next request after this reply, or the outcome of the command.
     pub(super) fn next(&mut self, reply: Bytes, protocol: Protocol, now: Micros) -> Result<Request, Outcome> {
         let end = |reply| Err(Outcome::Reply(Bytes::from_static(reply)));
-        if let (Stage::Anchoring, Call::Read(query)) = (self.stage, &self.call) {
-            self.call = kv::anchored(query, &reply).ok_or_else(|| Outcome::Reply(reply.clone()))?;
-        }
-        let is_ready = self.stage == Stage::Anchoring || reply == b":1\r\n"[..];
-        let is_nothing = matches!(&reply[..], b"" | NULL | NULL_OF_RESP2)
-            || self.stage == Stage::Anchoring
-            || (self.stage == Stage::Probing && reply.starts_with(b":"));
+        let is_ready = match (self.stage, &self.call, &reply[..]) {
+            (Stage::Anchoring, Call::Read(query), _) => {
+                self.call = kv::anchored(query, &reply).ok_or(Outcome::Reply(reply))?;
+                true
+            }
+            (Stage::Probing, _, [b':', number @ ..]) => number == b"1\r\n",
+            (_, _, b"" | NULL | NULL_OF_RESP2) => false,
+            _ => return Err(Outcome::Reply(reply)),
+        };
         self.stage = match (self.stage, self.end) {
-            _ if !is_nothing => return Err(Outcome::Reply(reply)),
             (_, Some(End::Gone)) => return end(b""),
             (_, Some(End::Unblocked { is_error: true })) => return end(UNBLOCKED),
             (Stage::Waiting, None) if matches!(self.call, Call::Read(_)) => Stage::Trying,

@@ -200,9 +200,9 @@ fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long()
         assert_eq!(world.answer(1, later), Outcome::Refused(Refused::AfterRefusal));
     }
     scenario();
-    assert!(
-        crate::sim::planted::not_felt_by("waiting-write-passes-a-refusal", &[("it", scenario)]).is_empty()
-    );
+    for bug in ["waiting-write-passes-a-refusal", "pipeline-goes-on-after-a-refusal"] {
+        assert!(crate::sim::planted::not_felt_by(bug, &[("it", scenario)]).is_empty(), "{bug}");
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Whole nodes in memory: formation, requests, restarts, refusals.
 
+mod blocked;
 mod chaos;
 mod disks;
 mod failovers;

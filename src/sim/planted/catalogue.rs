@@ -97,7 +97,6 @@ pub(super) const ALL: &[Bug] = &[
     bug("write-is-sent-again-before-the-new-term", Node, "a write that may have reached a lost leader is sent to the next", "exactly once"),
     bug("write-is-sent-again-without-a-marker", Node, "a write that may have passed a broken link is sent on the next", "exactly once"),
     bug("forward-of-an-earlier-term-is-taken", Node, "a forward that its sender has given up is carried out in a later term, after what the client wrote since", "linearizability"),
-    bug("pipeline-goes-on-after-a-refusal", Node, "writes behind a refused one of their pipeline are done: it is half applied", "pipelines"),
     bug("uncommitted-ack-is-remembered", Node, "acknowledged entries that never committed count as proved: a node whose log was rightly cut is fenced", "fencing"),
     bug("failed-handshake-is-not-redialled", Node, "a connection that breaks during its handshake is never dialled again: the two nodes stay apart", "liveness"),
     // Between clients and nodes.
@@ -140,6 +139,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("fork-outlives-its-log", Replica, "a fork is used again after another leader has replaced its entries", "scripts"),
     bug("fork-repeats-a-script", Replica, "a repeated ONCE runs on the fork, and not in the log", "scripts"),
     bug("subscriber-outlives-a-gap", Node, "a snapshot skips messages, and their subscriber is not told", "scripts"),
+    bug("pipeline-goes-on-after-a-refusal", Node, "writes behind a refused one of their pipeline are done: it is half applied", "pipelines"),
     bug("waiting-write-passes-a-refusal", Node, "a write that has waited for a segment runs, although an earlier one was refused", "pipelines"),
     bug("only-requests-count-as-uncommitted", Raft, "the core refuses a long write and takes the next short one of the same batch", "pipelines"),
     bug("dates-live-twice", Kv, "what died at a date is there again when the clocks are set back", "log time"),
