@@ -9,6 +9,7 @@ use core::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::encoding::{Operation, READ_BIT, Words, fields, whole};
+use super::pipeline::Asker;
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView};
 use super::strings::get::Get;
@@ -74,18 +75,18 @@ impl StateMachine for KvStore {
 
     /// Runs an encoded command, or answers an encoded read as of its entry.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        self.time.log_ms = context.unix_ms;
-        if !self.has_room_for(command, out) {
-            return;
-        }
-        let done = match command.split_first() {
-            Some((opcode, _)) if opcode & READ_BIT != 0 => return self.query(context, command, out),
-            Some((&transaction::WRITES, all)) => transaction::run(self, context, all, out),
-            Some((&pipeline::WRITES, all)) => pipeline::run(self, context, all, out),
-            Some((&effects::OPCODE, all)) if self.has_scripts => effects::run(self, context, all, out),
-            _ => table::write(self, context, command, false, out),
-        };
-        done.unwrap_or_else(|malformed| malformed.reply(out));
+        run(self, context, command, Asker::Whole, out);
+    }
+
+    #[inline]
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        run(self, context, command, if is_awaited { Asker::InPieces } else { Asker::Nobody }, out)
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
@@ -237,6 +238,37 @@ impl StateMachine for KvStore {
     fn size(&self) -> StateSize {
         StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
     }
+}
+
+/// Applies the command of an entry.
+#[inline(always)]
+fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
+    store.time.log_ms = at.unix_ms;
+    if !store.has_room_for(command, out) {
+        return Answer::Appended;
+    }
+    let done = match command.split_first() {
+        Some((opcode, _)) if opcode & READ_BIT != 0 => return answer_entry(store, at, command, asker, out),
+        Some((&transaction::WRITES, all)) => transaction::run(store, at, all, out),
+        Some((&pipeline::WRITES, all)) => return pipeline::run(store, at, all, asker, out),
+        Some((&effects::OPCODE, all)) if store.has_scripts => effects::run(store, at, all, out),
+        _ => table::write(store, at, command, false, out),
+    };
+    done.unwrap_or_else(|malformed| malformed.reply(out));
+    Answer::Appended
+}
+
+/// Answers a read that is an entry by itself.
+#[inline(never)]
+fn answer_entry(store: &KvStore, at: Context, query: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
+    match asker {
+        Asker::Nobody => {}
+        Asker::InPieces if store.level >= 1 && pipeline::may_join(query) => {
+            return store.query_in_pieces(at, query, out);
+        }
+        Asker::InPieces | Asker::Whole => store.query(at, query, out),
+    }
+    Answer::Appended
 }
 
 /// Answers a query that may have a long reply: a listing or a pipeline. `None` for any other.

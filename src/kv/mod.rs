@@ -91,8 +91,8 @@ pub use limits::{
     MAX_SCAN_KEYS, MAX_VALUE,
 };
 pub use machine::words;
-#[cfg(feature = "sim")]
-pub(crate) use pipeline::pipelined;
+
+pub(crate) use pipeline::{join, pipelined};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;

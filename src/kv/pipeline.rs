@@ -4,18 +4,25 @@
 //! running it. A pipeline has this cost only once. It gives no additional guarantee: its commands
 //! are as independent as if they were sent one by one. The reply consists of their replies, one
 //! after the other.
+//!
+//! From level 1 on, a pipeline of writes may contain [reads](reads).
+
+mod reads;
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+pub(super) use self::reads::Asker;
+use self::reads::Reads;
 use super::encoding::meter::{STORE, copying};
-use super::encoding::{Done, Fields, Malformed, Packer, READ_BIT, Unpacker};
+use super::encoding::{Fields, Malformed, Packer, READ_BIT, Unpacker};
 use super::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use super::prefix::Prefix;
+use super::scripted::is_read;
 use super::store::{KvStore, Placed};
 use super::{lists, reply, table};
-use crate::replica::{Context, EXPIRED_BY_ENTRY};
+use crate::replica::{Answer, Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes, and of one of reads.
 pub(super) const WRITES: u8 = 0x41;
@@ -27,7 +34,7 @@ const AHEAD: usize = 32;
 /// Once the replies of a pipeline of reads have this many bytes, the remaining reads are left unanswered.
 const ENOUGH: usize = 1 << 20;
 
-/// Once the replies of a pipeline of writes have more bytes, its remaining pops are refused. A follower could
+/// Once the replies to the writes of a pipeline have more bytes, its remaining pops are refused. A follower could
 /// not relay a much longer reply, and the popped elements would be lost.
 const MOST_POPPED: usize = MAX_REPLY - MAX_VALUE;
 
@@ -47,10 +54,13 @@ pub fn may_join(packed: &[u8]) -> bool {
 /// ones, at least one, if all together would be too long. [`unanswered`] returns the others.
 /// A reply in [pieces](crate::replica::Answer::Pieces) is that of the first read alone.
 pub fn pipeline(commands: &[Bytes], space: &mut BytesMut) -> Bytes {
-    let is_read = commands.first().and_then(|packed| packed.first()).is_some_and(|op| op & READ_BIT != 0);
-    let op = if is_read { READS } else { WRITES };
+    join(commands, !commands.first().is_some_and(|first| is_read(first)), space)
+}
+
+/// Joins commands into a write, which may contain reads, or into a read.
+pub(crate) fn join(commands: &[Bytes], is_write: bool, space: &mut BytesMut) -> Bytes {
     let room = commands.iter().map(|packed| Packer::room(packed)).sum();
-    Packer::new(space, op, room).all(commands).finish()
+    Packer::new(space, if is_write { WRITES } else { READS }, room).all(commands).finish()
 }
 
 /// A pipeline of reads without the first `answered` ones, or `None` if none are left.
@@ -65,7 +75,6 @@ pub fn unanswered(pipeline: &[u8], answered: usize) -> Option<Bytes> {
 }
 
 /// The commands of a pipeline of writes; `None` for any other command.
-#[cfg(feature = "sim")]
 pub(crate) fn pipelined(packed: &[u8]) -> Option<Vec<Bytes>> {
     let commands = unpack(packed.strip_prefix(&[WRITES])?)?;
     Some(commands.map(Bytes::copy_from_slice).collect())
@@ -77,28 +86,42 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Fields<'_>> {
     (1..=MAX_PIPELINE).contains(&commands.len()).then_some(commands)
 }
 
-/// Runs a pipeline of writes.
-pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
-    let commands = unpack(packed).ok_or(Malformed::Arguments(WRITES))?;
-    let (mut ahead, mut places, start) = (commands, [Placed::default(); AHEAD], out.len());
+/// Runs a pipeline of writes, and answers its reads as far as `asker` needs that.
+#[inline(never)]
+pub(super) fn run(
+    store: &mut KvStore,
+    at: Context,
+    packed: &[u8],
+    asker: Asker,
+    out: &mut Vec<u8>,
+) -> Answer {
+    let Some(commands) = unpack(packed) else {
+        Malformed::Arguments(WRITES).reply(out);
+        return Answer::Appended;
+    };
+    let (mut ahead, mut places) = (commands, [Placed::default(); AHEAD]);
+    let mut reads = Reads::new(asker, out.len());
     for (n, packed) in commands.enumerate() {
         if n % AHEAD == 0 {
-            Prefix::strip(packed)
-                .0
-                .db(store)
-                .prefetch_into(&mut places, ahead.by_ref().map(table::first_key));
+            let key =
+                |packed| table::first_key(packed).filter(|_| asker != Asker::Nobody || !is_read(packed));
+            Prefix::strip(packed).0.db(store).prefetch_into(&mut places, ahead.by_ref().map(key));
+        }
+        if is_read(packed) && store.level >= 1 {
+            reads.answer(store, at, packed, n, out);
+            continue;
         }
         store.placed = places[n % AHEAD];
         // As before each entry, so that expired keys do not pile up when commands are joined.
         store.remove_expired(EXPIRED_BY_ENTRY);
-        if out.len() - start > MOST_POPPED && lists::is_pop(Prefix::strip(packed).1) {
+        if reads.bytes_of_writes(out) > MOST_POPPED && lists::is_pop(Prefix::strip(packed).1) {
             reply::error(out, POPPED_TOO_MUCH);
         } else if store.has_room_for(packed, out) {
             table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
         }
     }
     store.placed = Placed::default();
-    Ok(())
+    reads.finish(at, out)
 }
 
 /// Answers a pipeline of reads, or its first ones. A long listing ends the answer. If that is the first read,

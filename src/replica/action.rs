@@ -36,8 +36,9 @@ pub enum Action<S: StateMachine> {
         /// Its outcome.
         outcome: Outcome,
     },
-    /// The end of a read whose reply is long. Only after
-    /// [`Replica::reply_in_pieces`](super::Replica::reply_in_pieces).
+    /// The end of a read whose reply is long, only after
+    /// [`Replica::reply_in_pieces`](super::Replica::reply_in_pieces). Or that of a write
+    /// [with long reads](StateMachine::apply_in_pieces), which only connections send.
     LongReply {
         /// The request.
         tag: Tag,

@@ -1,5 +1,6 @@
 //! The replicated state: the user's state machine and the sessions, as a function of the log.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use super::envelope::{Envelope, origin_of, owner_of};
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
-use super::{Answer, Catalog, Context, Outcome, SessionId, StateMachine};
+use super::{Answer, Catalog, Context, Outcome, SessionId, StateMachine, View};
 use crate::raft::{
     CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta,
     Stamp, Version, offset_of,
@@ -17,14 +18,23 @@ use crate::raft::{
 use crate::time::Millis;
 
 /// The result of an entry for the client that waits for it.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Effect {
     /// The reply was appended to the given buffer.
     Written,
     /// A stored reply, or a result without bytes.
     Outcome(Outcome),
+    /// The reply is long.
+    Pieces(Box<dyn View>),
     /// No client can wait for this entry.
     Nothing,
+}
+
+#[cfg(test)]
+impl PartialEq for Effect {
+    fn eq(&self, other: &Self) -> bool {
+        alloc::format!("{self:?}") == alloc::format!("{other:?}")
+    }
 }
 
 /// A command's place in a session.
@@ -140,8 +150,18 @@ impl<S: StateMachine> Machine<S> {
         }));
     }
 
-    /// Applies the next entry and appends the reply to `out`.
+    /// Applies the next entry, for which no client waits. `out` is scratch space.
     pub(super) fn apply(&mut self, entry: &Entry, out: &mut Vec<u8>) -> Result<Effect, Fault> {
+        self.apply_for(entry, false, out)
+    }
+
+    /// Applies the next entry and appends the reply to `out`. That may be incomplete unless it `is_awaited`.
+    pub(super) fn apply_for(
+        &mut self,
+        entry: &Entry,
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<Effect, Fault> {
         if self.applied.index.checked_add(1) != Some(entry.id.index) {
             return Err(Fault::Invariant("the entries to apply have a gap"));
         }
@@ -170,7 +190,7 @@ impl<S: StateMachine> Machine<S> {
                     Err(Fault::Outdated { version: None })
                 }
                 Some(envelope) if self.admits(envelope, &entry.data) => {
-                    Ok(self.run(envelope, &entry.data, out))
+                    Ok(self.run(envelope, &entry.data, is_awaited, out))
                 }
                 // Release 0.1.0 skips entries that it does not know, so its logs may contain them.
                 // From version 2 on, an unknown entry can only come from a newer build, and this
@@ -367,12 +387,16 @@ impl<S: StateMachine> Machine<S> {
         if S::LOG_TIME { log_ms } else { self.unix.at(log_ms) }
     }
 
-    fn run(&mut self, envelope: Envelope<'_>, data: &[u8], out: &mut Vec<u8>) -> Effect {
+    #[inline]
+    fn run(&mut self, envelope: Envelope<'_>, data: &[u8], is_awaited: bool, out: &mut Vec<u8>) -> Effect {
         let now = self.stamp.cluster_ms;
         match envelope {
             Envelope::Write(command) => {
-                self.state.apply(self.context(), command, out);
-                Effect::Written
+                match self.state.apply_in_pieces(self.context(), command, is_awaited, out) {
+                    Answer::Appended => Effect::Written,
+                    Answer::Shared(reply) => Effect::Outcome(Outcome::Reply(reply)),
+                    Answer::Pieces(view) => Effect::Pieces(view),
+                }
             }
             Envelope::Once { session, seq, ack, command } => {
                 let numbered = Numbered { session, owner: owner_of(data), seq, ack };

@@ -133,6 +133,12 @@ impl Pending {
         self.proposed.pop_front().map(|(_, waiter)| waiter.tag)
     }
 
+    /// Whether a write may wait for the entry at `index`, which is applied next.
+    #[inline]
+    pub(super) fn awaits(&self, index: LogIndex) -> bool {
+        self.writes.front().is_some_and(|write| write.index <= index)
+    }
+
     /// Removes the next write that the applied entry (`index`, `term`) decides. Call it until it
     /// returns `None`.
     pub(super) fn applied(&mut self, index: LogIndex, term: Term) -> Option<Applied> {

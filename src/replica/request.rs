@@ -175,7 +175,8 @@ pub enum Outcome {
     Reply(Bytes),
     /// Done, with a part of a long reply. The outcome of the read itself has no bytes. Each
     /// [`Request::NextPiece`] brings more, and the last part is a [`Reply`](Self::Reply). After any other
-    /// outcome the rest is lost. Only after [`Node::reply_in_pieces`](crate::node::Node::reply_in_pieces).
+    /// outcome the rest is lost. Only after [`Node::reply_in_pieces`](crate::node::Node::reply_in_pieces), or for
+    /// a write into which a [connection](crate::gateway::Connection) has put reads.
     Piece(Bytes),
     /// Done: the session is open.
     SessionOpened(SessionId),

@@ -215,6 +215,24 @@ pub trait StateMachine: Sized + Send + 'static {
     /// log too: it must get an error as its reply, on every node the same, and must not panic.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>);
 
+    /// Like [`apply`](Self::apply), which a replica calls by way of this method. Implement it if commands contain
+    /// queries. The change of the state must be the same in all cases.
+    ///
+    /// Unless the command `is_awaited`, this node discards the reply, so the queries can be skipped. A reply that
+    /// would take too long to write at once may be a [view](Answer::Pieces). Only a
+    /// [connection](crate::gateway::Connection) is sure to take that.
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        let _ = is_awaited;
+        self.apply(context, command, out);
+        Answer::Appended
+    }
+
     /// When the state has to do something without a command, in log time. `None` for never. If no
     /// client's entry comes first, the leader appends one at that time.
     fn next_deadline(&self) -> Option<Millis> {

@@ -13,7 +13,8 @@ use crate::time::Millis;
 /// A tape. A command is appended, and its reply is its position. The query `all` returns all items,
 /// each followed by a comma, `long` the same in pieces, and any other query their number. The command `alarm N` appends `rang
 /// N` when log time reaches `N`, unless there was a command `jam`. `toil N`, as a command or a query, counts as this much work.
-/// Those that begin with `script ` are for the runner, if there is one. `never` stays blocked.
+/// Those that begin with `script ` are for the runner, if there is one. `never` stays blocked, and the command
+/// `long` has its reply in pieces.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tape {
     seed: u128,
@@ -56,6 +57,22 @@ impl StateMachine for Tape {
     fn apply(&mut self, _context: Context, command: &[u8], out: &mut Vec<u8>) {
         self.append(command);
         out.extend_from_slice(format!("{}", self.items.len()).as_bytes());
+    }
+
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        let start = out.len();
+        self.apply(context, command, out);
+        if command == b"long" && is_awaited {
+            Answer::Pieces(Box::new(out.split_off(start)))
+        } else {
+            Answer::Appended
+        }
     }
 
     fn next_deadline(&self) -> Option<Millis> {

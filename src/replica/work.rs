@@ -1,12 +1,14 @@
 //! The state machine's share of a step: applies committed entries and answers reads, as far as
 //! [`Config::step_work`](super::Config::step_work) allows. The rest waits for the next step.
 
+use alloc::boxed::Box;
+
 use bytes::Bytes;
 
 use super::apply::Effect;
 use super::envelope::origin_of;
 use super::pending::{Applied, Waiter};
-use super::{Action, Actions, Answer, Outcome, Replica, StateMachine};
+use super::{Action, Actions, Answer, Outcome, Replica, StateMachine, Tag, View};
 use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
 
 /// The number of commands or queries that the state machine may prefetch at once.
@@ -62,7 +64,9 @@ impl<S: StateMachine> Replica<S> {
     fn apply(&mut self, entry: &Entry, out: &mut Actions<S>) -> Result<(), Fault> {
         self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
         let start = self.replies.mark();
-        let effect = self.machine.apply(entry, self.replies.space())?;
+        let forwarded = self.forwarded_for(entry);
+        let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
+        let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
         self.done.applying = self.done.applying.saturating_add(self.work_of_reply(start));
         if self.machine.has_subscribers {
             self.scripts
@@ -70,7 +74,7 @@ impl<S: StateMachine> Replica<S> {
                 .extend(self.machine.state.take_published().into_iter().map(|it| (entry.id.index, it)));
         }
         self.policy.applied(entry.packed_len());
-        self.resolve(entry, start, effect, out);
+        self.resolve(entry, forwarded, start, effect, out);
         match entry.kind {
             EntryKind::Version | EntryKind::Clock => self.settle_offset(),
             EntryKind::NoOp => self.end_earlier_terms(),
@@ -119,15 +123,25 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Answers the requests that waited at the position of an applied entry, or the write that this node has
+    /// The write that this node has forwarded for `entry`, if that may still be open.
+    #[inline]
+    fn forwarded_for(&self, entry: &Entry) -> Option<Tag> {
+        let (oldest, _) =
+            self.awaited.filter(|(_, term)| entry.id.term == *term && entry.kind == EntryKind::Command)?;
+        let origin = origin_of(&entry.data)?;
+        (origin.process == oldest.process && origin.tag >= oldest.tag).then_some(origin.tag)
+    }
+
+    /// Answers the requests that waited at the position of an applied entry, or the write `own` that this node has
     /// forwarded for it. The entry's reply, if it wrote one, begins at `start`.
-    fn resolve(&mut self, entry: &Entry, start: usize, effect: Effect, out: &mut Actions<S>) {
-        let awaited =
-            self.awaited.filter(|(_, term)| entry.id.term == *term && entry.kind == EntryKind::Command);
-        let mut own = awaited.and_then(|(oldest, _)| {
-            let origin = origin_of(&entry.data)?;
-            (origin.process == oldest.process && origin.tag >= oldest.tag).then_some(origin.tag)
-        });
+    fn resolve(
+        &mut self,
+        entry: &Entry,
+        mut own: Option<Tag>,
+        start: usize,
+        effect: Effect,
+        out: &mut Actions<S>,
+    ) {
         while let Some(applied) = self.pending.applied(entry.id.index, entry.id.term) {
             match applied {
                 Applied::Own(tag) => own = Some(tag),
@@ -141,9 +155,17 @@ impl<S: StateMachine> Replica<S> {
         match (own, effect) {
             (Some(tag), Effect::Written) => self.replies.written(tag, start, out),
             (Some(tag), Effect::Outcome(outcome)) => self.replies.ended(tag, outcome),
+            (Some(tag), Effect::Pieces(view)) => self.reply_with_view(tag, start, view, out),
             (Some(tag), Effect::Nothing) => self.replies.ended(tag, Outcome::Undetermined),
             (None, _) => self.replies.forget(start),
         }
+    }
+
+    #[cold]
+    fn reply_with_view(&mut self, tag: Tag, start: usize, view: Box<dyn View>, out: &mut Actions<S>) {
+        self.replies.forget(start);
+        self.replies.flush(out);
+        out.push(Action::LongReply { tag, view });
     }
 
     /// Whether this step has work and bytes left for another query.
@@ -204,11 +226,7 @@ impl<S: StateMachine> Replica<S> {
                     self.replies.forget(start);
                     return self.replies.ended(tag, Outcome::Reply(shared));
                 }
-                Answer::Pieces(view) => {
-                    self.replies.forget(start);
-                    self.replies.flush(out);
-                    return out.push(Action::LongReply { tag, view });
-                }
+                Answer::Pieces(view) => return self.reply_with_view(tag, start, view, out),
             }
         }
         self.done.reading = self.done.reading.saturating_add(self.work_of_reply(start));

@@ -9,7 +9,7 @@ use super::super::encoding::Packer;
 use super::super::pipeline::{READS, WRITES};
 use super::super::{Call, KvStore, MAX_PIPELINE, may_join, parse, pipeline, transaction, unanswered};
 use super::{Client, SEED, words};
-use crate::replica::{Context, StateMachine};
+use crate::replica::{Answer, Context, StateMachine};
 use crate::rng::Rng;
 
 fn packed(line: &str) -> Bytes {
@@ -193,4 +193,67 @@ fn a_pipeline_is_as_much_work_as_its_commands() {
     assert!(client.store.work(&join(&writes)).abs_diff(sum(&writes)) < 50);
     let reads = ["get a", "strlen b", "exists a b c", "mget a b"];
     assert_eq!(client.store.work(&join(&reads)), sum(&reads));
+}
+
+/// Two stores at level 1, with a long string, a long list and a list of long elements.
+fn long_values() -> [KvStore; 2] {
+    let mut store = KvStore::empty(SEED);
+    store.raised(1);
+    let many = "element ".repeat(20_000);
+    let long = "x".repeat(3 << 20);
+    for line in [alloc::format!("set long {}", &long[..700_000]), alloc::format!("rpush many {many}last")]
+        .into_iter()
+        .chain((0..4).map(|_| alloc::format!("rpush heavy {long}")))
+    {
+        apply(&mut store, Context::at(1, 1), &packed(&line));
+    }
+    [store.fork(), store]
+}
+
+fn mixed(lines: &[&str]) -> Bytes {
+    let commands: Vec<_> = lines.iter().map(|line| packed(line)).collect();
+    super::super::join(&commands, true, &mut BytesMut::new())
+}
+
+/// The reply, and whether it came in pieces.
+fn awaited(store: &mut KvStore, command: &[u8]) -> (String, bool) {
+    let mut out = b"earlier".to_vec();
+    let answer = store.apply_in_pieces(Context::at(2, 2), command, true, &mut out);
+    assert!(out.starts_with(b"earlier") && out.len() < 17 << 20);
+    let is_long = matches!(answer, Answer::Pieces(_));
+    if let Answer::Pieces(mut view) = answer {
+        assert_eq!(out, b"earlier");
+        apply(store, Context::at(3, 3), &packed("set later 1"));
+        while view.read(64 << 10, &mut out) {}
+        apply(store, Context::at(3, 3), &packed("del later"));
+    }
+    (String::from_utf8_lossy(&out[7..]).replace("\r\n", "|"), is_long)
+}
+
+#[test]
+fn a_read_among_writes_sees_those_before_it_however_long_the_replies_are() {
+    for (lines, is_long) in [
+        (&["get n", "incr n", "get n", "get long", "incr n", "lrange many 0 1"][..], false),
+        (&["get long", "get long", "get long", "get later", "set long short", "get long", "incr n"], true),
+        (&["lrange many 0 -1", "lpop many", "llen many", "lrange many 0 -1", "rpush many more"], true),
+    ] {
+        let [mut apart, mut joined] = long_values();
+        let each: String =
+            lines.iter().map(|line| apply(&mut apart, Context::at(2, 2), &packed(line))).collect();
+        assert!(apply(&mut joined.fork(), Context::at(2, 2), &mixed(lines)) == each, "{lines:?}");
+        assert!(awaited(&mut joined, &mixed(lines)) == (each, is_long), "{lines:?}");
+        assert_eq!(joined.digest(), apart.digest());
+    }
+}
+
+/// Pops are refused once the replies are too long, and only some nodes have those of the reads.
+#[test]
+fn a_node_that_skips_the_reads_does_the_same_writes() {
+    let command = mixed(&["lindex heavy 0", "lpop heavy", "lpop heavy", "lpop heavy", "lpop heavy"]);
+    let [mut asked, mut other] = long_values();
+    let (mut out, hits) = (Vec::new(), other.usage().hits);
+    other.apply_in_pieces(Context::at(2, 2), &command, false, &mut out);
+    assert!(awaited(&mut asked, &command).0.starts_with("$3145728|"));
+    assert_eq!((other.digest(), other.usage().hits), (asked.digest(), hits));
+    assert_eq!(query(&asked, &packed("llen heavy")), ":1|");
 }

@@ -33,6 +33,12 @@ pub(super) struct Delegated {
     sender: Tag,
 }
 
+impl Delegated {
+    pub(super) fn is_write(&self) -> bool {
+        self.sender > 0
+    }
+}
+
 /// The peers that have forwarded writes in the last term of this leader.
 #[derive(Debug, Default)]
 pub(super) struct Senders(Vec<Sender>);
@@ -65,7 +71,7 @@ impl Senders {
     /// Whether a write must not run: an earlier one of its connection was refused, or that is not known any more.
     pub(super) fn refuse(&self, write: &Delegated) -> bool {
         let sender = self.0.iter().find(|sender| sender.serial == write.sender);
-        write.sender > 0
+        write.is_write()
             && sender.is_none_or(|it| it.refusals.contain(write.connection, write.epoch, write.id))
     }
 
@@ -156,7 +162,7 @@ impl<S: StateMachine> Node<S> {
     #[inline]
     pub(super) fn end_delegated(&mut self, delegated: Delegated, outcome: Outcome) {
         self.requests.delegated_bytes -= delegated.bytes;
-        if delegated.bytes == 0 && delegated.sender > 0 {
+        if delegated.bytes == 0 && delegated.is_write() {
             self.requests.blocked.of_peers.remove(&(delegated.link, delegated.id));
         }
         if matches!(outcome, Outcome::Refused(_)) {
@@ -170,8 +176,11 @@ impl<S: StateMachine> Node<S> {
         while let Some((tag, _)) = self.requests.delegated.first()
             && let Some(delegated) = self.requests.delegated.remove(tag)
         {
-            let is_write = delegated.sender > 0;
-            let outcome = if is_write { Outcome::Undetermined } else { Outcome::Refused(Refused::Stopping) };
+            let outcome = if delegated.is_write() {
+                Outcome::Undetermined
+            } else {
+                Outcome::Refused(Refused::Stopping)
+            };
             self.end_delegated(delegated, outcome);
         }
     }

@@ -10,6 +10,8 @@ use core::ops::RangeInclusive;
 
 use bytes::Bytes;
 
+use super::Requests;
+use super::delegated::Delegated;
 use super::queue::Asked;
 use super::reads::Sent;
 use crate::codec::forward::Forwarded;
@@ -66,14 +68,19 @@ fn discard<S: StateMachine>(view: Box<dyn View>, out: &mut Actions<S>) {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// The replica has answered a read with a view.
+    /// The replica has answered a request with a view.
     #[cold]
     pub(in crate::node) fn begin_pieces(&mut self, tag: Tag, view: Box<dyn View>, out: &mut Actions<S>) {
-        let peer = self.requests.delegated.get(tag).filter(|it| self.links.peer_of(it.link).is_some());
-        let client = self.requests.reads.local.get(tag).map(|asked| Reader::Client(asked.id));
-        let reader = client.or(peer.map(|it| Reader::Peer(it.link, it.id)));
-        let unused = match reader {
-            Some(reader) => self.requests.long.views.insert(reader, view),
+        let Requests { delegated, reads, writes, long, .. } = &mut self.requests;
+        let peer = delegated.get(tag).filter(|it| self.links.peer_of(it.link).is_some());
+        if peer.is_some_and(Delegated::is_write) {
+            // The sender then takes the reply from its own log, where no failover can cut it short.
+            discard(view, out);
+            return self.finish(tag, Outcome::Undetermined, out);
+        }
+        let client = reads.local.get(tag).map(|read| read.id).or(writes.get_mut(tag).map(|write| write.id));
+        let unused = match client.map(Reader::Client).or(peer.map(|it| Reader::Peer(it.link, it.id))) {
+            Some(reader) => long.views.insert(reader, view),
             None => Some(view),
         };
         if let Some(view) = unused {

@@ -161,3 +161,14 @@ fn a_node_that_stops_answers_every_request_for_a_piece() {
     assert!(ids.iter().all(|id| world.machines[&1].replies[id].len() == 1));
     assert_eq!(follow(&mut world, 1, ids[0], Request::NextPiece), Outcome::Refused(Refused::Stopping));
 }
+
+#[test]
+fn the_long_reply_to_a_write_comes_from_the_node_of_its_client_and_outlives_the_leader() {
+    let (mut world, leader, follower) = failovers::cluster();
+    let own = begin(&mut world, leader, Request::Write(LONG));
+    assert_eq!(finish(&mut world, leader, own), b"1");
+    let forwarded = begin(&mut world, follower, Request::Write(LONG));
+    assert_eq!(world.machines[&leader].discarded_views, 2);
+    world.crash(leader);
+    assert_eq!(follow(&mut world, follower, forwarded, Request::NextPiece), reply("2"));
+}
