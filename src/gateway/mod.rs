@@ -9,14 +9,17 @@
 //! # Pipelines
 //!
 //! A client may send many commands before it reads a reply. Replies leave in the order of the
-//! commands. Consecutive writes go to the node without waiting for each other, and so do
-//! consecutive reads. But a read waits until every earlier write of the connection is answered, and
-//! a write until every earlier read is. So a client reads its own writes, and a read never sees a
-//! later write, although the node knows nothing about connections.
+//! commands. A client reads its own writes, and a read never sees a later write, although the node
+//! knows nothing about connections.
 //!
-//! Short commands that are read together, and are all reads or all writes, become one request
-//! (`pipeline`). A read after such a group of reads waits too: the group may be answered in pieces,
-//! and the reads of a connection must see states in order.
+//! Consecutive writes go to the node without waiting for each other, and so do consecutive reads.
+//! From cluster version 6 on, a cheap read beside a write passes the log as if it were one (`mixed`).
+//! Any other read waits until every earlier write of the connection is answered, and a write until
+//! every such read is.
+//!
+//! Short commands that are read together become one request (`pipeline`). A read after a group of
+//! reads alone waits too: the group may be answered in pieces, and the reads of a connection must see
+//! states in order.
 //!
 //! If a write is refused, because there is no leader or too much is pending, the rest of its
 //! pipeline must not run either: after `SET balance 0` failed, `SET paid yes` must not succeed. So

@@ -1,5 +1,6 @@
 //! The commands of a server: those of its state machine, and those that every server has.
 
+use alloc::vec::Vec;
 use core::ops::Deref;
 
 use bytes::{Bytes, BytesMut};
@@ -58,8 +59,10 @@ enum Rows {
 pub(super) struct Joining {
     /// Whether an encoded command may be joined with others.
     pub(super) may_join: fn(&[u8]) -> bool,
-    /// Joins commands that are all writes, or all reads.
-    pub(super) join: fn(&[Bytes], &mut BytesMut) -> Bytes,
+    /// Joins reads into a read, or with `true` any commands into a write.
+    pub(super) join: fn(&[Bytes], bool, &mut BytesMut) -> Bytes,
+    /// The commands of a joined write.
+    pub(super) split: fn(&[u8]) -> Option<Vec<Bytes>>,
     /// Joined reads without the first ones, which are answered already.
     pub(super) unanswered: fn(&[u8], usize) -> Option<Bytes>,
 }
@@ -81,7 +84,12 @@ impl Commands {
         rows: Rows::Sorted(kv::COMMANDS),
         scripts: RUNNER_COMMANDS,
         databases: Prefix::DATABASES,
-        joining: Some(&Joining { may_join: kv::may_join, join: kv::pipeline, unanswered: kv::unanswered }),
+        joining: Some(&Joining {
+            may_join: kv::may_join,
+            join: kv::join,
+            split: kv::pipelined,
+            unanswered: kv::unanswered,
+        }),
         transactions: Some(&Transactions { join: kv::transaction, versions: kv::versions }),
     };
 

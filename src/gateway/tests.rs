@@ -10,6 +10,7 @@ mod databases;
 mod fuzz;
 mod generic;
 mod membership;
+mod mixed;
 mod pieces;
 mod pipelines;
 mod subscribers;

@@ -79,3 +79,26 @@ fn a_call_within_the_process_gets_a_long_reply_whole() {
     assert!(node.handle().call(&["LRANGE", "list", "0", "-1"]).wait() == Ok(Value::Array(expected)));
     node.stop(PATIENCE).unwrap();
 }
+
+#[test]
+fn long_reads_between_writes_see_their_own_moments_at_every_node() {
+    let cluster = Cluster::start(3, &["--election-timeout-ms=2000"]);
+    let mut client = cluster.client();
+    for node in 1..=3 {
+        let key = format!("list{node}");
+        client.write(&with_elements("RPUSH", &key, 0..1000)).unwrap();
+        let mut socket = TcpStream::connect(cluster.address(node)).unwrap();
+        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        // The node knows the cluster's version once it has answered this.
+        write!(socket, "LLEN {key}\r\n").unwrap();
+        expect(&mut socket, b":1000\r\n");
+        let (mut commands, mut expected) = (String::new(), Vec::new());
+        for first in 0..20 {
+            commands += &format!("LRANGE {key} 0 -1\r\nLPOP {key}\r\nGET missing\r\n");
+            write::request(&mut expected, &(first..1000).map(element).collect::<Vec<_>>());
+            write!(expected, "$1000\r\n{}\r\n$-1\r\n", element(first)).unwrap();
+        }
+        socket.write_all(commands.as_bytes()).unwrap();
+        expect(&mut socket, &expected);
+    }
+}

@@ -4,6 +4,7 @@
 //!  step          parses input, submits requests, writes replies in order, closes
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
+//!  mixed         lets reads travel with the writes beside them
 //!  pieces        takes a long reply from the node as the client reads
 //!  continuation  commands of several requests: blocking, edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
@@ -18,6 +19,7 @@ mod dispatch;
 mod edit;
 mod listing;
 mod login;
+mod mixed;
 mod output;
 mod pieces;
 mod pipeline;
@@ -101,13 +103,23 @@ pub(super) struct Step<'a> {
     pub(super) out: &'a mut Actions,
 }
 
-/// The kinds of requests. Only requests of the same kind may be pending together.
+/// The kinds of commands. Those that pass the log are not pending together with those that do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
     Write,
+    /// A read that travels as a write, because it stands beside one.
+    LoggedRead,
     Read,
     /// CLIENT LIST, which the driver answers.
     List,
+}
+
+impl Kind {
+    /// The kind of the request that carries such a command.
+    #[inline]
+    fn of_request(self) -> Self {
+        if self == Self::LoggedRead { Self::Write } else { self }
+    }
 }
 
 /// What a command comes to.
@@ -261,6 +273,10 @@ pub struct Connection {
     answered: u64,
     /// Pending requests that consist of several commands.
     pipelines: pipeline::Pipelines,
+    /// How many reads have passed the log since a write was last pending.
+    lone_reads: u16,
+    /// A full disk has refused only reads, so the next write has to name the cause.
+    hides_full_disk: bool,
     /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
     long: Option<Box<pieces::LongReplies>>,
 }

@@ -55,13 +55,13 @@ impl Connection {
         }
     }
 
-    /// A read was answered with a view. Of joined reads, that is the reply to the first one.
+    /// A request was answered with a view.
     fn begin_pieces(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
         if self.queue.waiting(number).is_none() {
             return;
         }
         self.on_reply(number, outcome, step.context.node);
-        let rest = self.pipelines.remove(number).and_then(|sent| self.unanswered(sent, 1, step));
+        let rest = self.pipelines.remove(number).and_then(|sent| self.after_long_reply(sent, step));
         let long = self.long.get_or_insert_default();
         long.count += 1;
         long.rest = long.rest.take().or(rest);

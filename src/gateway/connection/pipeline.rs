@@ -1,11 +1,12 @@
 //! Pipelines: sends consecutive short commands to the node as one request.
 //!
 //! A client that does not wait for replies mostly sends many short commands. Commands that are read
-//! together, follow each other, and are all reads or all writes become [one command](kv::pipeline)
-//! for the node, whose reply contains theirs one after the other. No command waits for others to
-//! arrive: what was collected is sent at the end of the step.
+//! together and follow each other become [one command](kv::pipeline) for the node, whose reply
+//! contains theirs one after the other. They are all reads, or all pass the log. No command waits for
+//! others to arrive: what was collected is sent at the end of the step.
 
 use alloc::collections::VecDeque;
+use alloc::vec;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
@@ -15,9 +16,9 @@ use crate::codec::resp::reply_length;
 use crate::gateway::reply::Reply;
 use crate::gateway::table::Joining;
 use crate::kv;
-use crate::replica::{Outcome, Request};
+use crate::replica::{Outcome, Refused, Request};
 
-/// The most writes in one request, because an entry is applied as one piece of work.
+/// The most commands in one write, because an entry is applied as one piece of work.
 const MAX_WRITES: usize = 64;
 
 /// A longer command is sent alone. Joining it would save little.
@@ -68,24 +69,43 @@ pub(crate) struct Batch {
     first: u64,
     commands: Vec<Bytes>,
     bytes: usize,
+    /// Whether it is a write with reads. Its commands are adjacent then, so that one long reply can answer all.
+    has_reads: bool,
+    /// How many reads stand at its start and follow no pending write.
+    leading: usize,
 }
 
 impl Default for Batch {
     fn default() -> Self {
-        Self { mode: Mode::Read, first: 0, commands: Vec::new(), bytes: 0 }
+        Self { mode: Mode::Read, first: 0, commands: Vec::new(), bytes: 0, has_reads: false, leading: 0 }
     }
 }
 
 impl Batch {
-    /// Whether the command of a request can be added without exceeding `most` bytes.
-    pub(super) fn admits(&self, request: &Request, most: usize) -> bool {
-        let Some((mode, command)) = Mode::of(request) else { return false };
+    /// Whether the command `number` can be added without exceeding `most` bytes.
+    #[inline(always)]
+    pub(super) fn admits(&self, number: u64, data: &NodeRequest, most: usize) -> bool {
+        let Some((mode, command)) = Mode::of(&data.request) else { return false };
         let len = match mode {
             Mode::Write => MAX_WRITES,
             Mode::Read | Mode::ReadLocal => kv::MAX_PIPELINE,
         };
+        let is_mixed = self.has_reads || data.kind == Kind::LoggedRead;
         self.is_empty()
-            || (self.mode == mode && self.commands.len() < len && self.bytes + LENGTH + command.len() <= most)
+            || (self.mode == mode
+                && self.commands.len() < len
+                && self.bytes + LENGTH + command.len() <= most
+                && (!is_mixed || number.wrapping_sub(self.first) == self.commands.len() as u64))
+    }
+
+    /// The number of the first one and their count, if the commands are linearizable reads.
+    pub(super) fn reads(&self) -> Option<(u64, usize)> {
+        (self.mode == Mode::Read && !self.is_empty()).then_some((self.first, self.commands.len()))
+    }
+
+    /// Makes the reads the start of a write.
+    pub(super) fn log_reads(&mut self) {
+        (self.mode, self.has_reads, self.leading) = (Mode::Write, true, self.commands.len());
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -93,11 +113,13 @@ impl Batch {
     }
 
     /// Adds the command of a request.
-    pub(super) fn add(&mut self, number: u64, request: &Request) {
-        let Some((mode, command)) = Mode::of(request) else { return };
+    #[inline(always)]
+    pub(super) fn add(&mut self, number: u64, data: &NodeRequest) {
+        let Some((mode, command)) = Mode::of(&data.request) else { return };
         if self.is_empty() {
-            (self.mode, self.first, self.bytes) = (mode, number, 1);
+            (self.mode, self.first, self.bytes, self.has_reads, self.leading) = (mode, number, 1, false, 0);
         }
+        self.has_reads |= data.kind == Kind::LoggedRead;
         self.bytes += LENGTH + command.len();
         self.commands.push(command.clone());
     }
@@ -108,9 +130,9 @@ impl Batch {
         let command = match &self.commands[..] {
             [] => return None,
             [_] => self.commands.pop()?,
-            several => (joining.join)(several, space),
+            several => (joining.join)(several, self.mode == Mode::Write, space),
         };
-        let sent = Sent { first: self.first, len, mode: self.mode, command };
+        let sent = Sent { first: self.first, len, mode: self.mode, leading: self.leading, command };
         self.commands.clear();
         Some(sent)
     }
@@ -124,6 +146,8 @@ pub(super) struct Sent {
     /// The number of commands: the next ones from `first` on that wait for a reply of this kind.
     len: usize,
     mode: Mode,
+    /// As in [`Batch`].
+    leading: usize,
     command: Bytes,
 }
 
@@ -168,7 +192,7 @@ impl Connection {
     }
 
     pub(super) fn send(&mut self, sent: Sent, step: &mut Step<'_>) {
-        if sent.len > 1 {
+        if sent.len > 1 || sent.leading > 0 {
             self.pipelines.0.push_back(Sent { command: sent.command.clone(), ..sent });
         }
         self.send_request(sent.first, sent.mode.request(sent.command), step);
@@ -189,8 +213,43 @@ impl Connection {
                 }
             }
             (Some(sent), Outcome::Reply(replies)) => self.on_replies(sent, replies, step),
+            (Some(sent), outcome @ Outcome::Refused(Refused::DiskFull)) if sent.leading > 0 => {
+                let rest = self.ask_leading_reads_again(sent, step);
+                self.on_end(&rest, &outcome, step);
+            }
             (Some(sent), outcome) => self.on_end(&sent, &outcome, step),
         }
+    }
+
+    /// A full disk does not stop reads. The node refuses all later writes of their pipeline, so none overtakes them.
+    /// Returns the other commands.
+    #[cold]
+    fn ask_leading_reads_again(&mut self, sent: Sent, step: &mut Step<'_>) -> Sent {
+        let Some(joining) = self.commands.joining else { return sent };
+        let mut reads = (joining.split)(&sent.command).unwrap_or_else(|| vec![sent.command.clone()]);
+        reads.truncate(sent.leading);
+        self.queue.change_kind(sent.first, reads.len(), Kind::LoggedRead, Kind::Read);
+        self.begin_refusal();
+        self.hides_full_disk = true;
+        let command = match &reads[..] {
+            [read] => read.clone(),
+            several => (joining.join)(several, false, &mut step.out.space),
+        };
+        self.send(Sent { first: sent.first, len: reads.len(), mode: Mode::Read, leading: 0, command }, step);
+        Sent { len: sent.len - reads.len(), ..sent }
+    }
+
+    /// The first of joined commands is answered in pieces. Returns the reads that have to be sent again.
+    #[cold]
+    pub(super) fn after_long_reply(&mut self, sent: Sent, step: &mut Step<'_>) -> Option<Sent> {
+        if sent.mode != Mode::Write {
+            return self.unanswered(sent, 1, step);
+        }
+        // The pieces contain the replies to all commands of a write.
+        for later in 1..sent.len as u64 {
+            self.queue.answer(sent.first.wrapping_add(later), Reply::Encoded(Bytes::new()));
+        }
+        None
     }
 
     /// Splits the reply among the commands. If it did not have space for all reads, the others are
@@ -214,12 +273,7 @@ impl Connection {
 
     /// The reads that have to be sent again after the first `answered` commands got their replies.
     #[cold]
-    pub(super) fn unanswered(
-        &mut self,
-        mut sent: Sent,
-        answered: usize,
-        step: &mut Step<'_>,
-    ) -> Option<Sent> {
+    fn unanswered(&mut self, mut sent: Sent, answered: usize, step: &mut Step<'_>) -> Option<Sent> {
         sent.len -= answered;
         let first = self.next_of(&sent).filter(|_| sent.len > 0)?;
         let may_continue = answered > 0 && sent.mode != Mode::Write;
@@ -243,6 +297,7 @@ impl Connection {
     }
 
     /// The number of the next command that waits.
+    #[inline]
     fn next_of(&self, sent: &Sent) -> Option<u64> {
         self.queue.next_waiting(sent.first, sent.mode.kind())
     }

@@ -60,6 +60,7 @@ pub(super) struct Queue {
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Pending {
     pub(super) writes: usize,
+    pub(super) logged_reads: usize,
     pub(super) reads: usize,
     pub(super) lists: usize,
     /// Bytes of their commands.
@@ -68,12 +69,18 @@ pub(super) struct Pending {
 
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
-        self.writes == 0 && self.reads == 0 && self.lists == 0
+        self.logged() == 0 && self.reads == 0 && self.lists == 0
+    }
+
+    /// Those that pass the log.
+    pub(super) fn logged(&self) -> usize {
+        self.writes + self.logged_reads
     }
 
     fn count(&mut self, kind: Kind) -> &mut usize {
         match kind {
             Kind::Write => &mut self.writes,
+            Kind::LoggedRead => &mut self.logged_reads,
             Kind::Read => &mut self.reads,
             Kind::List => &mut self.lists,
         }
@@ -89,7 +96,7 @@ pub(super) struct Waiting {
 
 impl Queue {
     /// The number of the next command.
-    fn next(&self) -> u64 {
+    pub(super) fn next(&self) -> u64 {
         self.first.wrapping_add(self.places.len() as u64)
     }
 
@@ -122,12 +129,30 @@ impl Queue {
         place.reply.is_none().then_some(Waiting { kind: place.kind, slot: place.slot })
     }
 
-    /// The number of the first command from `number` on that waits for a reply of this kind.
+    /// The number of the first command from `number` on that waits for a request of this kind.
+    #[inline]
     pub(super) fn next_waiting(&self, number: u64, kind: Kind) -> Option<u64> {
         let from = self.index(number).unwrap_or(0);
-        let waits = |place: &Place| place.kind == kind && place.reply.is_none();
+        let waits = |place: &Place| place.kind.of_request() == kind && place.reply.is_none();
+        if self.places.get(from).is_some_and(waits) {
+            return Some(self.first.wrapping_add(from as u64));
+        }
         let at = self.places.range(from.min(self.places.len())..).position(waits)?;
         Some(self.first.wrapping_add((from + at) as u64))
+    }
+
+    /// Changes the kind of `len` adjacent commands, if all of them wait and are of the kind `from`.
+    pub(super) fn change_kind(&mut self, first: u64, len: usize, from: Kind, to: Kind) -> bool {
+        let Some(first) = self.index(first).filter(|first| first + len <= self.places.len()) else {
+            return false;
+        };
+        if !self.places.range(first..first + len).all(|place| place.kind == from && place.reply.is_none()) {
+            return false;
+        }
+        self.places.range_mut(first..first + len).for_each(|place| place.kind = to);
+        *self.pending.count(from) -= len;
+        *self.pending.count(to) += len;
+        true
     }
 
     /// The number of the first pending CLIENT LIST.
@@ -213,7 +238,7 @@ mod tests {
         let a = queue.wait(Kind::Write, Protocol::Resp2, Stamp::default(), 10, 7);
         queue.answered(Protocol::Resp2, Stamp::default(), reply("+PONG\r\n"));
         let b = queue.wait(Kind::Write, Protocol::Resp3, Stamp::default(), 5, 0);
-        assert_eq!(queue.pending(), Pending { writes: 2, reads: 0, lists: 0, bytes: 15 });
+        assert_eq!(queue.pending(), Pending { writes: 2, bytes: 15, ..Pending::default() });
         assert_eq!(queue.waiting(a), Some(Waiting { kind: Kind::Write, slot: 7 }));
         queue.answer(b, reply(":2\r\n"));
         assert!(queue.pop().is_none(), "the second reply waits for the first");

@@ -98,6 +98,8 @@ impl Connection {
             lists: VecDeque::new(),
             answered: 0,
             pipelines: Pipelines::default(),
+            lone_reads: 0,
+            hides_full_disk: false,
             long: None,
         }
     }
@@ -225,14 +227,20 @@ impl Connection {
     }
 
     /// Sends a request to the node, or holds it back until earlier ones allow it.
-    pub(super) fn submit(&mut self, data: NodeRequest, step: &mut Step<'_>) {
+    pub(super) fn submit(&mut self, mut data: NodeRequest, step: &mut Step<'_>) {
         if (self.refused_up_to.is_some() || self.has_missing_database || step.context.process.loading)
             && let Some(reply) = self.refusal(&data, step)
         {
             return self.reject(reply);
         }
         let joins = pipeline::may_join(&data, self.commands.joining);
-        if !joins || !step.out.batch.admits(&data.request, self.settings.max_joined) {
+        if self.has_to_wait(data.kind) {
+            self.mix(&mut data, joins, step);
+        } else if joins && step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
+            // The usual command needs none of the checks below.
+            return self.collect(&data, step);
+        }
+        if !joins || !step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
             self.send_batch(step);
         }
         let blocks = matches!(data.continuation, Continuation::Block(_));
@@ -270,9 +278,9 @@ impl Connection {
     fn has_to_wait(&self, kind: Kind) -> bool {
         let pending = self.queue.pending();
         match kind {
-            Kind::Write => pending.reads > 0 && !planted!("write-overtakes-read"),
+            Kind::Write | Kind::LoggedRead => pending.reads > 0 && !planted!("write-overtakes-read"),
             Kind::Read | Kind::List => {
-                (pending.writes > 0 && !planted!("read-overtakes-write")) || self.pipelines.has_reads()
+                (pending.logged() > 0 && !planted!("read-overtakes-write")) || self.pipelines.has_reads()
             }
         }
     }
@@ -297,10 +305,10 @@ impl Connection {
     /// Sends a request to the node. If it `joins`, it leaves together with the collected ones at
     /// the end of the step.
     fn start(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
-        let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if joins {
-            return step.out.batch.add(number, &data.request);
+            return self.collect(&data, step);
         }
+        let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if !matches!(data.continuation, Continuation::Pass) {
             self.is_blocked |= data.continuation.blocks();
             match &mut data.continuation {
@@ -314,6 +322,12 @@ impl Connection {
             self.restrict(&mut data.request);
         }
         self.send_request(number, data.request, step);
+    }
+
+    #[inline(always)]
+    fn collect(&mut self, data: &NodeRequest, step: &mut Step<'_>) {
+        let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
+        step.out.batch.add(number, data);
     }
 
     pub(super) fn send_request(&self, number: u64, request: Request, step: &mut Step<'_>) {
@@ -339,7 +353,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn on_reply(&mut self, number: u64, outcome: Outcome, node: &Look<'_>) {
+    pub(super) fn on_reply(&mut self, number: u64, mut outcome: Outcome, node: &Look<'_>) {
         let Some(waiting) = self.queue.waiting(number) else { return };
         let continuation =
             if self.continuations.is_empty() { None } else { self.continuations.remove(&number) }
@@ -350,12 +364,15 @@ impl Connection {
         }
         // An EXEC that was sent behind a WATCH relies on it as on a write.
         let is_refusal = match outcome {
-            Outcome::Refused(_) => waiting.kind == Kind::Write || is_watch,
+            Outcome::Refused(_) => waiting.kind.of_request() == Kind::Write || is_watch,
             Outcome::Undetermined => is_watch,
             _ => false,
         };
         if is_refusal && !(is_watch && planted!("refused-watch-is-no-refusal")) {
-            self.refused_up_to = self.refused_up_to.or(Some(self.received()));
+            self.begin_refusal();
+        }
+        if matches!(outcome, Outcome::Refused(_) | Outcome::Undetermined) {
+            self.explain_failure(waiting.kind, &mut outcome);
         }
         let reply = match (continuation, outcome) {
             (Continuation::Watch(keys), Outcome::Reply(versions)) => self.begin_watching(keys, versions),
@@ -378,12 +395,17 @@ impl Connection {
         self.consumed.wrapping_add(self.input.filled().len() as u64)
     }
 
+    /// Refuses the commands that have arrived, because they may rely on a refused write.
+    pub(super) fn begin_refusal(&mut self) {
+        self.refused_up_to = self.refused_up_to.or(Some(self.received()));
+    }
+
     /// Ends a refusal once all commands that it covers are answered, and starts a new epoch.
     fn end_refusal(&mut self) {
         let Some(mark) = self.refused_up_to else { return };
         let next = if self.parser.is_in_array() { self.command_start } else { self.consumed };
         if next >= mark && self.held.is_none() && self.queue.pending().is_empty() {
-            self.refused_up_to = None;
+            (self.refused_up_to, self.hides_full_disk) = (None, false);
             self.epoch = self.epoch.wrapping_add(u32::from(!planted!("refusal-never-ends")));
         }
     }

@@ -170,5 +170,5 @@ fn the_long_reply_to_a_write_comes_from_the_node_of_its_client_and_outlives_the_
     let forwarded = begin(&mut world, follower, Request::Write(LONG));
     assert_eq!(world.machines[&leader].discarded_views, 2);
     world.crash(leader);
-    assert_eq!(follow(&mut world, follower, forwarded, Request::NextPiece), reply("2"));
+    assert_eq!(follow(&mut world, follower, forwarded, Request::NextPiece), Outcome::Piece("3".into()));
 }

@@ -115,6 +115,12 @@ pub trait Model {
         std::vec![command.clone()]
     }
 
+    /// Whether one of these commands is a read, which a client's node has put beside a write.
+    fn is_logged_read(command: &[u8]) -> bool {
+        let _ = command;
+        false
+    }
+
     /// Bytes that `reply` takes in a session's memory. Only a run that fills that memory needs it.
     fn kept_bytes(reply: &Self::Reply) -> u64 {
         let _ = reply;

@@ -133,6 +133,8 @@ pub(super) fn failovers(
         let (met, is_right) = match reply.error_code() {
             Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
             Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
+            // A read beside a write shares its entry, and so its fate.
+            Some(b"TRYAGAIN") if is_skipped && matches!(call.ask, Ask::Read(_)) => ("", true),
             _ if !spared.iter().any(is_spared) => ("", true),
             // A refusal holds for the rest of its pipeline.
             _ => ("failovers: calls spared", !is_refusal(reply) || is_late || has_failed),
@@ -154,7 +156,7 @@ pub(super) fn failovers(
 
 /// The calls of a connection take effect in their order, each between its sending and its reply.
 fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
-    let mut reached = 0;
+    let mut reached = (0, 0);
     for call in &conversation.calls {
         let Some((reply, answered)) = call.answer.as_ref().filter(|(reply, _)| !is_refusal(reply)) else {
             continue;
@@ -164,22 +166,26 @@ fn order(conversation: &Conversation, log: &Log, tally: &mut Tally) -> Verdict {
             if is_too_new(reply) && lacks(log, call.sent.committed, core::slice::from_ref(read)) {
                 continue;
             }
-            let from = reached.max(call.sent.committed);
-            let fits = |state: &State| state.read(read).as_ref() == Some(reply);
-            let Some(found) = states(log, from, answered.committed).iter().position(fits) else {
-                let to = answered.committed;
-                return Err(format!("order: {read:?} got {reply:?}, which no state from {from} to {to} has"));
-            };
-            reached = from + found as LogIndex;
-            tally.add("reads answered");
-        } else if let Some(index) = index_of(call, log).filter(|_| reply.error_code().is_none()) {
-            if index < reached {
+            let (from, to) = (reached.max((call.sent.committed, usize::MAX)), answered.committed);
+            let Some((found, _)) =
+                log.readable(from, to).find(|(_, state)| state.read(read).as_ref() == Some(reply))
+            else {
                 return Err(format!(
-                    "order: {:?} ran at {index}, and an earlier call at {reached}",
+                    "order: {read:?} got {reply:?}, which no state from {from:?} to {to} has"
+                ));
+            };
+            reached = found;
+            tally.add("reads answered");
+        } else if let Ask::Write { number, is_once: false } = call.ask
+            && let Some(&place) = log.places.get(&number).filter(|_| reply.error_code().is_none())
+        {
+            if place < reached {
+                return Err(format!(
+                    "order: {:?} ran at {place:?}, and an earlier call at {reached:?}",
                     call.ask
                 ));
             }
-            reached = index;
+            reached = place;
         }
     }
     Ok(())

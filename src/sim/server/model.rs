@@ -10,6 +10,7 @@ use super::clients::USERS;
 use super::collections::{self, Collections};
 use super::ops::{KEYS, Op, Part, mark_in, words};
 use crate::codec::resp::{Value, write};
+use crate::kv::scripted::is_read;
 use crate::kv::{CommandError, CommandInfo, Group, OOM, pipelined};
 use crate::raft::{LogIndex, Version};
 use crate::replica::{Catalog, Context, Request, request_of};
@@ -43,11 +44,18 @@ pub(super) struct State {
     pub(super) users: [Option<User>; USERS.len()],
 }
 
+/// A moment of the log: an entry, and how many of its commands have run. [`usize::MAX`] stands for all.
+pub(super) type Place = (LogIndex, usize);
+
 /// What the log has done.
 #[derive(Debug, Default)]
 pub(super) struct Log {
     /// By index, from 0.
     pub(super) states: Vec<State>,
+    /// The states that the reads within entries see.
+    within: BTreeMap<Place, State>,
+    /// The place behind each operation that ran.
+    pub(super) places: BTreeMap<usize, Place>,
     /// The operations that ran, by their numbers: where, and with which reply. That of PUBLISH is unknown.
     pub(super) ran: BTreeMap<usize, (LogIndex, Option<Value>)>,
     /// Index and number of each message.
@@ -70,7 +78,16 @@ impl Log {
             match entry.command.as_deref().and_then(request_of) {
                 Some(Request::Write(all)) => {
                     let commands = pipelined(&all).unwrap_or_else(|| vec![all]);
-                    commands.iter().try_for_each(|command| log.apply(&mut state, command, false, ops))?;
+                    for (before, command) in commands.iter().enumerate() {
+                        if is_read(command) {
+                            log.within.insert((state.index, before), state.clone());
+                            log.met.add("reads in the log");
+                        } else {
+                            log.apply(&mut state, command, false, ops)?;
+                            log.places
+                                .extend(mark_in(command).map(|number| (number, (state.index, before + 1))));
+                        }
+                    }
                 }
                 Some(Request::Once { command, .. }) => log.apply(&mut state, &command, true, ops)?,
                 Some(Request::Amend(amendment)) => {
@@ -83,6 +100,15 @@ impl Log {
             log.states.push(state.clone());
         }
         Ok(log)
+    }
+
+    /// The states that a read may see from `from` to the end of the entry `to`, in their order.
+    pub(super) fn readable(&self, from: Place, to: LogIndex) -> impl Iterator<Item = (Place, &State)> {
+        (from.0..=to).flat_map(move |index| {
+            let within = self.within.range(from.max((index, 0))..=(index, usize::MAX));
+            let last = self.states.get(index as usize).map(|state| ((index, usize::MAX), state));
+            within.map(|(place, state)| (*place, state)).chain(last)
+        })
     }
 
     fn apply(&mut self, state: &mut State, command: &[u8], is_once: bool, ops: &[Op]) -> Result<(), String> {

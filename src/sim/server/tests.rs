@@ -34,8 +34,8 @@ fn each_rule_of_scripts_is_needed() {
         ("fork-outlives-its-log", "model", 2),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 21),
-        ("only-requests-count-as-uncommitted", "writes", 234),
+        ("effects-need-no-space", "space", 29),
+        ("only-requests-count-as-uncommitted", "order", 240),
     ]);
 }
 

@@ -46,6 +46,7 @@ use super::model::{Model, Part};
 use crate::codec::input::Input;
 use crate::codec::resp::{ReplyParser, Value};
 use crate::kv::pipelined;
+use crate::kv::scripted::is_read;
 use crate::replica::{Context, Request};
 use crate::time::Millis;
 use command::Command;
@@ -103,6 +104,10 @@ impl Model for KvModel {
 
     fn commands(command: &Bytes) -> Vec<Bytes> {
         pipelined(command).unwrap_or_else(|| std::vec![command.clone()])
+    }
+
+    fn is_logged_read(command: &[u8]) -> bool {
+        is_read(command)
     }
 
     fn is_read(op: &KvOp) -> bool {

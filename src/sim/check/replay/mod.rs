@@ -20,6 +20,8 @@
 //! **The result of the sweep is correct.** Operations are placed in the order of the log and, by
 //! the rule, in real time.
 //!
+//! The commands of a pipeline are independent, so a read may also be placed within an entry, wherever that has one.
+//!
 //! If an operation certainly followed another one of its connection
 //! ([`History::behind`](super::history::History::behind)), it may only be placed after that one.
 //!

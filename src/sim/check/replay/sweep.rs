@@ -148,7 +148,11 @@ impl<'a, M: Model> Sweep<'a, M> {
         match &entry.request {
             Some(Request::Write(command)) => {
                 for command in M::commands(command) {
-                    self.execute(entry, None, &command)?;
+                    if M::is_logged_read(&command) {
+                        self.place_reads();
+                    } else {
+                        self.execute(entry, None, &command)?;
+                    }
                 }
             }
             Some(Request::Once { session, seq, ack, command }) => {

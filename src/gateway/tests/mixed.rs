@@ -1,0 +1,156 @@
+//! Reads beside writes pass the log with them.
+
+use alloc::format;
+use alloc::string::String;
+
+use bytes::Bytes;
+
+use super::super::Event;
+use super::Harness;
+use crate::raft::Version;
+use crate::replica::{Outcome, Refused, StateMachine};
+use crate::rng::Rng;
+
+fn at(version: Version) -> Harness {
+    let mut h = Harness::new();
+    h.process.version = version;
+    h.store.raised(version.machine);
+    h
+}
+
+fn newest() -> Harness {
+    at(Version::new(6, 1))
+}
+
+/// The first word of each reply.
+fn codes(h: &mut Harness) -> String {
+    h.text().lines().filter_map(|line| line.split(' ').next()).collect::<alloc::vec::Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_mixed_pipeline_is_one_write_and_reads_alone_stay_reads() {
+    let mut h = newest();
+    h.feed(b"GET a\r\nSET a 1\r\nGET a\r\nINCR a\r\nGET a\r\n");
+    assert_eq!(h.waiting(), "W");
+    assert_eq!(h.say(""), "$-1\r\n+OK\r\n$1\r\n1\r\n:2\r\n$1\r\n2\r\n");
+    h.feed(b"GET a\r\nGET b\r\n");
+    assert_eq!(h.waiting(), "R");
+}
+
+#[test]
+fn before_the_raise_no_read_enters_the_log() {
+    for version in [Version::new(5, 0), Version::new(6, 0)] {
+        let mut h = at(version);
+        h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
+        assert_eq!(h.waiting(), "R");
+    }
+}
+
+#[test]
+fn nothing_waits_for_transactions_sessions_or_earlier_packets() {
+    let mut h = newest();
+    h.feed(b"GET a\r\nMULTI\r\nINCR a\r\nEXEC\r\nGET a\r\nONCE 100 1 1 INCR a\r\nMULTI\r\nGET a\r\nEXEC\r\n");
+    h.feed(b"GET a\r\n");
+    assert_eq!(h.waiting(), "WWWOWW");
+    h.settle();
+    assert_eq!(codes(&mut h), "$-1 +OK +QUEUED *1 :1 $1 1 :2 +OK +QUEUED *1 $1 2 $1 2");
+}
+
+#[test]
+fn a_costly_read_waits_and_so_does_a_write_behind_reads_that_have_left() {
+    let mut h = newest();
+    h.feed(b"SET a 1\r\nBITCOUNT a\r\nSET a 2\r\n");
+    assert_eq!(h.waiting(), "W");
+    assert_eq!(h.say(""), "+OK\r\n:3\r\n+OK\r\n");
+    h.feed(b"GET a\r\n");
+    h.feed(b"GET a\r\nSET a 3\r\n");
+    assert_eq!(h.waiting(), "RR");
+}
+
+#[test]
+fn a_connection_that_only_reads_leaves_the_log_even_if_it_is_never_idle() {
+    let mut h = newest();
+    h.feed(b"SET a 1\r\n");
+    let logged = (0..1_000).take_while(|_| {
+        h.feed(b"GET a\r\n");
+        let (number, _, request) = h.requests.pop_front().expect("one is pending");
+        let outcome = h.outcome(&request);
+        h.step(Event::Reply { number, outcome });
+        h.waiting() == "W"
+    });
+    assert_eq!(logged.count(), 257);
+    assert_eq!(h.waiting(), "R");
+}
+
+#[test]
+fn a_full_disk_refuses_no_read_that_comes_before_the_first_write() {
+    for (write, requests) in [("SET a 1", 1), ("DEL a", 2)] {
+        let mut h = newest();
+        h.feed(format!("GET a\r\nEXISTS a\r\n{write}\r\n").as_bytes());
+        h.answer(Outcome::Refused(Refused::DiskFull));
+        (1..requests).for_each(|_| h.answer(Outcome::Refused(Refused::AfterRefusal)));
+        assert_eq!(h.waiting(), "R");
+        h.settle();
+        assert_eq!(codes(&mut h), "$-1 :0 -MISCONF");
+        h.feed(b"SET a 1\r\n");
+        assert_eq!(h.requests[0].1, 1, "the node has noted a refusal, so a new epoch begins");
+    }
+}
+
+#[test]
+fn a_logged_read_fails_as_a_read_and_ends_its_epoch() {
+    let mut h = newest();
+    h.feed(b"GET a\r\nSET a 1\r\nGET a\r\n");
+    h.answer(Outcome::Undetermined);
+    assert_eq!(codes(&mut h), "-TRYAGAIN -UNDETERMINED -TRYAGAIN");
+    h.feed(b"SET a 1\r\n");
+    h.feed(b"GET a\r\n");
+    h.answer(Outcome::Reply(Bytes::from_static(b"+OK\r\n")));
+    h.answer(Outcome::Refused(Refused::DiskFull));
+    assert_eq!(codes(&mut h), "+OK -TRYAGAIN");
+    h.feed(b"SET a 1\r\n");
+    assert_eq!(h.requests[0].1, 1);
+}
+
+#[test]
+fn the_pieces_of_a_write_answer_all_its_commands_and_no_other() {
+    let mut h = newest();
+    h.feed(b"SET a 1\r\nGET a\r\nGET b\r\nPING\r\nGET a\r\n");
+    assert_eq!(h.waiting(), "WW");
+    h.answer(Outcome::Piece(Bytes::new()));
+    h.answer(Outcome::Reply(Bytes::from_static(b"$4\r\nlast\r\n")));
+    h.answer(Outcome::Piece(Bytes::from_static(b"+OK\r\n$1\r\n1\r\n")));
+    h.answer(Outcome::Reply(Bytes::from_static(b"_\r\n")));
+    assert_eq!((codes(&mut h).as_str(), h.waiting().as_str()), ("+OK $1 1 $-1 +PONG $4 last", ""));
+}
+
+#[test]
+fn nobody_can_tell_whether_reads_were_logged() {
+    let mut rng = Rng::new(58);
+    for _ in 0..200 {
+        let script: String = (0..1 + rng.below(150))
+            .map(|_| match (rng.below(16), rng.below(4)) {
+                (0, key) => format!("DEL k{key}\r\n"),
+                (1, key) => format!("BITCOUNT k{key}\r\n"),
+                (2, key) => format!("HELLO {}\r\n", 2 + key % 2),
+                (3, key) => format!("MULTI\r\nINCR k{key}\r\nGET k{key}\r\nEXEC\r\n"),
+                (4, key) => format!("MULTI\r\nGET k{key}\r\nEXEC\r\n"),
+                (5, key) => format!("WATCH k{key}\r\n"),
+                (6..12, key) => format!("GET k{key}\r\n"),
+                (_, key) => format!("INCR k{key}\r\n"),
+            })
+            .collect();
+        let [waited, logged] = [at(Version::new(5, 0)), newest()].map(|mut h| {
+            let mut text = String::new();
+            for piece in script.as_bytes().chunks(1 + rng.below(900) as usize) {
+                h.feed(piece);
+                if rng.chance(1, 2) {
+                    h.settle();
+                }
+                text += &h.text();
+            }
+            text + &h.say("")
+        });
+        assert_eq!(waited, logged, "{script}");
+    }
+}
