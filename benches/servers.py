@@ -9,7 +9,7 @@ reads (linearizable; and by leases, which trust clocks), 16-byte keys, 100-byte 
                     and sync. It speaks RESP at {port} (the next two ports are free, too) and keeps its files in {dir}
 
 With --value-bytes 1KiB,100KiB the same servers take values of these lengths, over 1, 16 and 64 connections, and what is reported includes the 99th percentile.
-They then run through all rounds, and a cluster is first written to until it has saved two snapshots.
+They then run through all rounds, and a cluster is first written to until it has saved two snapshots. With --new each round has new servers instead.
 
 With --other BINARY two builds of Quorate are measured instead, this one and that one, and nothing else. Ten rounds of it take 11 minutes:
 
@@ -139,7 +139,7 @@ def rounds(a, numbers, rows, cells, size, found):
                 if place not in running:
                     server = running[place] = stack.enter_context(start())
                     patiently(lambda: load(port_of(server), keys, size, **flags | {"wait": None}))
-                    if long:
+                    if long and not a.new:
                         age(server, size)
                         await_snapshots([server])
                     settle(server)
@@ -160,6 +160,7 @@ def main():
     parser.add_argument("--relay-lease", metavar="COMMAND", help="... one that answers reads without asking its followers")
     parser.add_argument("--lease-ms", type=int, default=100, help="Quorate's --lease-ms for reads by leases (100)")
     parser.add_argument("--value-bytes", metavar="LIST", type=lengths, default={}, help="values of these lengths instead of 100 bytes, such as 1KiB,1MiB")
+    parser.add_argument("--new", action="store_true", help="with --value-bytes: clusters in their first seconds, whose log files still grow")
     parser.add_argument("--connections", metavar="LIST", help="one command in flight on each of so many connections, instead of the usual cells")
     parser.add_argument("--against", metavar="NAMES", help="only these of the other servers, such as 'relay,redis 1'")
     parser.add_argument("--rows", metavar="NAMES", help="only these kinds of commands, such as 'SET,GET'")
@@ -179,7 +180,8 @@ def main():
     if a.connections:
         cells = [(int(count), 1) for count in a.connections.split(",")]
     for size in a.value_bytes.values():
-        rounds(a, range(a.rounds), rows, cells, size, found)
+        for numbers in ([[number] for number in range(a.rounds)] if a.new else [range(a.rounds)]):
+            rounds(a, numbers, rows, cells, size, found)
     for number in range(0 if a.value_bytes else a.rounds):
         rounds(a, [number], rows, cells, SMALL, found)
     names = [name for name, *_ in next(iter(rows.values()))]
