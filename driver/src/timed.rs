@@ -79,6 +79,7 @@ impl<S: StateMachine> Timed<S> {
     }
 }
 
+#[deny(clippy::missing_trait_methods, reason = "a default would hide the method of the wrapped machine")]
 impl<S: StateMachine> StateMachine for Timed<S> {
     type View = S::View;
     type Restorer = TimedRestorer<S>;
@@ -114,6 +115,19 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         let start = self.start();
         self.state.apply(context, command, out);
         self.note(command, start);
+    }
+
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        let start = self.start();
+        let answer = self.state.apply_in_pieces(context, command, is_awaited, out);
+        self.note(command, start);
+        answer
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
