@@ -277,6 +277,8 @@ pub struct Connection {
     lone_reads: u16,
     /// A full disk has refused only reads, so the next write has to name the cause.
     hides_full_disk: bool,
+    /// Reads that a full disk has refused with a write, and that have yet to be sent again.
+    spared: Option<Box<pipeline::Sent>>,
     /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
     long: Option<Box<pieces::LongReplies>>,
 }

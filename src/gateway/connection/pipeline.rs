@@ -5,6 +5,7 @@
 //! contains theirs one after the other. They are all reads, or all pass the log. No command waits for
 //! others to arrive: what was collected is sent at the end of the step.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -214,17 +215,17 @@ impl Connection {
             }
             (Some(sent), Outcome::Reply(replies)) => self.on_replies(sent, replies, step),
             (Some(sent), outcome @ Outcome::Refused(Refused::DiskFull)) if sent.leading > 0 => {
-                let rest = self.ask_leading_reads_again(sent, step);
+                let rest = self.spare_leading_reads(sent, step);
                 self.on_end(&rest, &outcome, step);
             }
             (Some(sent), outcome) => self.on_end(&sent, &outcome, step),
         }
     }
 
-    /// A full disk does not stop reads. The node refuses all later writes of their pipeline, so none overtakes them.
-    /// Returns the other commands.
+    /// A full disk does not stop reads. So those before the first write are sent again, once the node has refused
+    /// the later writes too. Returns the other commands.
     #[cold]
-    fn ask_leading_reads_again(&mut self, sent: Sent, step: &mut Step<'_>) -> Sent {
+    fn spare_leading_reads(&mut self, sent: Sent, step: &mut Step<'_>) -> Sent {
         let Some(joining) = self.commands.joining else { return sent };
         let mut reads = (joining.split)(&sent.command).unwrap_or_else(|| vec![sent.command.clone()]);
         reads.truncate(sent.leading);
@@ -235,7 +236,8 @@ impl Connection {
             [read] => read.clone(),
             several => (joining.join)(several, false, &mut step.out.space),
         };
-        self.send(Sent { first: sent.first, len: reads.len(), mode: Mode::Read, leading: 0, command }, step);
+        let spared = Sent { first: sent.first, len: reads.len(), mode: Mode::Read, leading: 0, command };
+        self.spared = Some(Box::new(spared));
         Sent { len: sent.len - reads.len(), ..sent }
     }
 

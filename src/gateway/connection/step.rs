@@ -100,6 +100,7 @@ impl Connection {
             pipelines: Pipelines::default(),
             lone_reads: 0,
             hides_full_disk: false,
+            spared: None,
             long: None,
         }
     }
@@ -148,7 +149,7 @@ impl Connection {
         self.held = None;
         self.queue = Queue::default();
         self.pipelines = Pipelines::default();
-        self.long = None;
+        (self.long, self.spared) = (None, None);
         step.out.push(Action::Close);
     }
 
@@ -164,7 +165,7 @@ impl Connection {
         self.stopped_by_output = false;
         loop {
             self.flush(step);
-            self.end_refusal();
+            self.end_refusal(step);
             if self.phase == Phase::Closed {
                 return;
             }
@@ -401,8 +402,11 @@ impl Connection {
     }
 
     /// Ends a refusal once all commands that it covers are answered, and starts a new epoch.
-    fn end_refusal(&mut self) {
+    fn end_refusal(&mut self, step: &mut Step<'_>) {
         let Some(mark) = self.refused_up_to else { return };
+        if let Some(reads) = self.spared.take_if(|_| self.queue.pending().logged() == 0) {
+            self.send(*reads, step);
+        }
         let next = if self.parser.is_in_array() { self.command_start } else { self.consumed };
         if next >= mark && self.held.is_none() && self.queue.pending().is_empty() {
             (self.refused_up_to, self.hides_full_disk) = (None, false);

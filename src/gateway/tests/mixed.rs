@@ -88,6 +88,7 @@ fn a_full_disk_refuses_no_read_that_comes_before_the_first_write() {
         let mut h = newest();
         h.feed(format!("GET a\r\nEXISTS a\r\n{write}\r\n").as_bytes());
         h.answer(Outcome::Refused(Refused::DiskFull));
+        assert_eq!(h.requests.len(), 1, "the reads wait for a write that is pending");
         (1..requests).for_each(|_| h.answer(Outcome::Refused(Refused::AfterRefusal)));
         assert_eq!(h.waiting(), "R");
         h.settle();
