@@ -179,7 +179,7 @@ pub(crate) fn judge(
 
 /// Whether Redis keeps the key in a hash table, or an exception covers the other order.
 fn has_no_order(pair: &mut Pair, command: &Command, tally: &mut Tally) -> io::Result<bool> {
-    let redis = pair.redis.ask(&[b"OBJECT", &b"ENCODING"[..], &command.words[1]])?;
+    let redis = pair.redis.ask(&[&b"OBJECT"[..], b"ENCODING", &command.words[1]])?;
     let is_hashed = text(&redis) == b"hashtable" || text(&redis) == b"skiplist" && command.is("zscan");
     let order = Command {
         words: vec![b"(order)".to_vec(), command.words[0].to_ascii_lowercase()],

@@ -88,7 +88,7 @@ impl Filler<'_> {
                     continue;
                 }
                 if count != Value::Integer(0) {
-                    self.queue(&[b"DEL", &key[..]]);
+                    self.queue(&[&b"DEL"[..], &key[..]]);
                 }
                 self.write(of, key)?;
             }

@@ -184,7 +184,7 @@ fn restore_brings_the_value_of_a_payload() {
         \x01q\x033.5`\x1f\xc0\xb4\xa2\x01\0\0P\0;V\x1a\xcf\xbb\xee\xf3\x83";
     let restored = |payload: &[u8]| {
         let mut file = aof("SADD k old; PEXPIREAT k 5");
-        write::request(&mut file, &[b"RESTORE", &b"k"[..], b"9", payload, b"REPLACE"]);
+        write::request(&mut file, &[&b"RESTORE"[..], b"k", b"9", payload, b"REPLACE"]);
         lines(&file)
     };
     let hash = r#"[["a","1",1798329719575],["b","2"],["q","3.5",1798328819552]]"#;
