@@ -12,12 +12,9 @@
 
 mod action;
 mod audit;
-mod blocking;
 mod client_info;
 mod continuation;
 mod dispatch;
-mod edit;
-mod listing;
 mod login;
 mod mixed;
 mod output;
@@ -25,7 +22,6 @@ mod pieces;
 mod pipeline;
 mod queue;
 mod step;
-mod subscriber;
 mod transaction;
 
 use alloc::boxed::Box;
@@ -51,6 +47,7 @@ use crate::command::Call;
 use crate::kv::Prefix;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
+use continuation::{blocking, edit, listing, subscriber};
 use output::Output;
 use queue::{Queue, Stamp};
 

@@ -27,13 +27,13 @@ pub(crate) struct Listing {
 
 impl Listing {
     /// The state for a KEYS with these arguments.
-    pub(super) fn of(arguments: &[Bytes], database: Prefix, is_local: bool) -> Self {
+    pub(in crate::gateway) fn of(arguments: &[Bytes], database: Prefix, is_local: bool) -> Self {
         let pattern = arguments.get(1).map_or_else(Bytes::new, |pattern| Bytes::copy_from_slice(pattern));
         Self { pattern, database, is_local, found: None }
     }
 
     /// Handles a reply. `Ok` is the request for the next piece, `Err` the result.
-    pub(super) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
+    pub(in crate::gateway) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
         let (cursor, count) = (self.take(reply)?, MAX_SCAN_KEYS.to_string().into());
         let words = ["SCAN".into(), cursor, "MATCH".into(), self.pattern.clone(), "COUNT".into(), count];
         let scan = kv::parse(&words).map_err(|_| Outcome::Undetermined)?;

@@ -14,9 +14,9 @@ use alloc::boxed::Box;
 
 use bytes::Bytes;
 
-use super::step::Phase;
-use super::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::command::Call;
+use crate::gateway::connection::step::Phase;
+use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Protocol;
 use crate::kv;
 use crate::replica::{Outcome, Request};
@@ -43,7 +43,7 @@ enum Stage {
 
 /// Why a command waits no longer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(in crate::gateway) enum End {
     Timeout,
     /// CLIENT UNBLOCK.
     Unblocked {
@@ -59,14 +59,14 @@ pub(crate) struct Blocking {
     /// 0 is for ever.
     timeout: Micros,
     /// When the command was started.
-    pub(super) since: Micros,
+    pub(in crate::gateway) since: Micros,
     stage: Stage,
     end: Option<End>,
 }
 
 impl Blocking {
     /// The first request of a command with this timeout.
-    pub(super) fn begin(call: &Call, slot: u16, timeout: Micros) -> NodeRequest {
+    pub(in crate::gateway) fn begin(call: &Call, slot: u16, timeout: Micros) -> NodeRequest {
         // It may wait for long, and must not keep the memory of others alive.
         let (call, stage, bytes) = match call {
             Call::Write(command) => {
@@ -95,12 +95,17 @@ impl Blocking {
     }
 
     /// When the timeout is due.
-    pub(super) fn due(&self) -> Option<Micros> {
+    pub(in crate::gateway) fn due(&self) -> Option<Micros> {
         (self.timeout > 0 && self.end.is_none()).then(|| self.since.saturating_add(self.timeout))
     }
 
     /// The next request after this reply, or the outcome of the command.
-    pub(super) fn next(&mut self, reply: Bytes, protocol: Protocol, now: Micros) -> Result<Request, Outcome> {
+    pub(in crate::gateway) fn next(
+        &mut self,
+        reply: Bytes,
+        protocol: Protocol,
+        now: Micros,
+    ) -> Result<Request, Outcome> {
         let end = |reply| Err(Outcome::Reply(Bytes::from_static(reply)));
         let is_ready = match (self.stage, &self.call, &reply[..]) {
             (Stage::Anchoring, Call::Read(query), _) => {
@@ -126,7 +131,7 @@ impl Blocking {
 
 impl Connection {
     /// The pending blocking command. No other is pending then.
-    pub(super) fn blocking(&self) -> Option<&Blocking> {
+    pub(in crate::gateway) fn blocking(&self) -> Option<&Blocking> {
         match self.continuations.last_key_value()? {
             (_, Continuation::Block(blocking)) => Some(blocking),
             _ => None,
@@ -140,7 +145,7 @@ impl Connection {
 
     /// Ends the wait of a blocking command at its timeout, or if its client is gone.
     #[cold]
-    pub(super) fn tend_blocking(&mut self, step: &mut Step<'_>) {
+    pub(in crate::gateway) fn tend_blocking(&mut self, step: &mut Step<'_>) {
         let Some(blocking) = self.blocking() else { return };
         if self.input_ended || self.phase != Phase::Open {
             // As in Redis, the commands behind it do not run.
@@ -151,7 +156,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn end_wait(&mut self, end: End, step: &mut Step<'_>) {
+    pub(in crate::gateway) fn end_wait(&mut self, end: End, step: &mut Step<'_>) {
         let Some((&number, Continuation::Block(blocking))) = self.continuations.iter_mut().next_back() else {
             return;
         };

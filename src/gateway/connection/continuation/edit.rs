@@ -9,8 +9,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::{Continuation, Kind, NodeRequest};
 use crate::gateway::acl::{Rule, User, record_of};
+use crate::gateway::connection::{Continuation, Kind, NodeRequest};
 use crate::gateway::process::Process;
 use crate::gateway::reply::Reply;
 use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
@@ -84,7 +84,11 @@ impl Editing {
     }
 
     /// Handles an outcome. `Ok` is the next request, `Err` the result.
-    pub(super) fn next(&mut self, outcome: Outcome, process: &Process) -> Result<Request, Outcome> {
+    pub(in crate::gateway) fn next(
+        &mut self,
+        outcome: Outcome,
+        process: &Process,
+    ) -> Result<Request, Outcome> {
         let missing = self.missing(process.version);
         let (verdict, catalog) = match outcome {
             Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,

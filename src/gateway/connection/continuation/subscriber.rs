@@ -16,11 +16,11 @@ use core::cell::OnceCell;
 
 use bytes::Bytes;
 
-use super::action::Action;
-use super::queue::Stamp;
-use super::step::Phase;
-use super::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::codec::resp::write;
+use crate::gateway::connection::action::Action;
+use crate::gateway::connection::queue::Stamp;
+use crate::gateway::connection::step::Phase;
+use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::{Protocol, Reply, number};
 use crate::pubsub::{Delivery, Scope, Topic};
 use crate::raft::LogIndex;
@@ -70,7 +70,7 @@ fn begin(out: &mut Vec<u8>, protocol: Protocol, len: usize, scope: Scope, kind: 
 
 /// The state of a connection that has subscriptions, or changes them.
 #[derive(Debug, Default)]
-pub(super) struct Subscriber {
+pub(in crate::gateway) struct Subscriber {
     /// By scope, each with the index behind which its messages begin.
     topics: [BTreeMap<Bytes, LogIndex>; 3],
     /// While a change is pending: the messages that have arrived, and their bytes.
@@ -165,7 +165,7 @@ impl Connection {
     }
 
     /// The numbers of its channels, patterns and shard channels.
-    pub(super) fn subscriptions(&self) -> [usize; 3] {
+    pub(in crate::gateway) fn subscriptions(&self) -> [usize; 3] {
         self.subscriber.as_ref().map_or([0; 3], |it| it.topics.each_ref().map(BTreeMap::len))
     }
 
@@ -186,7 +186,7 @@ impl Connection {
     }
 
     /// Called when the first request of a change is sent.
-    pub(super) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
+    pub(in crate::gateway) fn begin_change(&mut self, change: &mut Change, step: &mut Step<'_>) {
         self.subscriber.get_or_insert_default().held = Some(Vec::new());
         if change.listens {
             self.notify_node(change, step);
@@ -203,7 +203,12 @@ impl Connection {
 
     /// A request of the change `number` has ended. Without a read index, old messages cannot be distinguished from
     /// new ones, so the connection is closed: clients repeat a SUBSCRIBE after that, and not after an error.
-    pub(super) fn continue_change(&mut self, number: u64, outcome: &Outcome, step: &mut Step<'_>) {
+    pub(in crate::gateway) fn continue_change(
+        &mut self,
+        number: u64,
+        outcome: &Outcome,
+        step: &mut Step<'_>,
+    ) {
         let Some(Continuation::Subscribe(mut change)) = self.continuations.remove(&number) else { return };
         if !change.is_node_notified {
             self.notify_node(&mut change, step);
@@ -236,7 +241,7 @@ impl Connection {
     }
 
     /// Closes a connection whose user has lost the right to one of its topics, if users have changed.
-    pub(super) fn review_subscriptions(&mut self) {
+    pub(in crate::gateway) fn review_subscriptions(&mut self) {
         if !self.login.has_changed {
             return;
         }

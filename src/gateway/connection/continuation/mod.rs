@@ -1,5 +1,10 @@
 //! Continues commands that take several requests.
 
+pub(super) mod blocking;
+pub(super) mod edit;
+pub(super) mod listing;
+pub(super) mod subscriber;
+
 use alloc::vec::Vec;
 use core::mem;
 
