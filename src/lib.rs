@@ -14,6 +14,7 @@ mod planted;
 pub use bytes;
 
 pub mod app;
+pub mod budget;
 mod checksum;
 pub mod client;
 pub mod codec;

@@ -248,7 +248,7 @@ pub enum Refused {
     Raise(RaiseRefused),
     /// The request needs a higher cluster version than the applied log has.
     NotRaised,
-    /// The blocked commands of the cluster take 256 MiB.
+    /// The blocked commands of the cluster take 64 MiB.
     TooManyBlocked,
 }
 

@@ -11,7 +11,7 @@ use quorate::node;
 use quorate::replica::StateMachine;
 use quorate::time::{Micros, Now};
 
-use super::{Client, Clients};
+use super::{Client, Clients, lingering_close};
 use crate::net::listener::Accepted;
 use crate::net::read_size::ReadSize;
 use crate::os::clock::micros;
@@ -90,7 +90,7 @@ impl Clients {
     fn refuse(&mut self, now: Micros, mut stream: Stream, reply: &[u8]) {
         // The socket is new and its buffer empty: this does not block, and nothing can be done if it fails.
         let _ = stream.write(reply);
-        self.lingering.add(now, stream.finish());
+        self.lingering.add(now, stream.finish(), lingering_close::LONG);
     }
 
     #[cold]
@@ -128,6 +128,7 @@ impl Clients {
             self.touched.push(key);
             let mut connection = Connection::serving(key, &from.to_string(), now, settings, commands);
             connection.set_idle_timeout(self.timeout);
+            connection.write_in_pieces();
             if is_full {
                 connection.reserve_for_admins();
                 self.reserve.insert(key);
@@ -143,6 +144,7 @@ impl Clients {
                 fresh: true,
                 closing: false,
                 is_held: false,
+                awaits_turn: false,
                 in_ready: true,
                 in_touched: true,
                 in_answered: false,
@@ -255,7 +257,7 @@ impl Clients {
     ) {
         if let Some(client) = self.clients.get_mut(key) {
             client.connection.step(now, event, context, &mut self.actions);
-            self.after_step(now, key, context, events);
+            self.after_step(now, key, events);
         }
     }
 

@@ -50,6 +50,8 @@ pub(super) struct Client {
     pub(super) closing: bool,
     /// Its input stays unparsed, and no more is read, until the node has room for long writes.
     pub(super) is_held: bool,
+    /// No more is read until it has a turn for its long input.
+    pub(super) awaits_turn: bool,
     pub(super) in_ready: bool,
     pub(super) in_touched: bool,
     pub(super) in_answered: bool,
@@ -61,7 +63,8 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn wants_input(&self) -> bool {
-        !self.closing && !self.ended && !self.is_held && self.connection.wants_input()
+        !(self.closing || self.ended || self.is_held || self.awaits_turn)
+            && (self.connection.wants_input() || (!self.writable && self.connection.may_read_ahead()))
     }
 
     /// Whether it has recently sent more than a few short commands at once.
@@ -93,9 +96,9 @@ impl Client {
         }
     }
 
-    /// Reads up to the limit of a turn. `readable` stays set if there may be more.
-    pub(super) fn read(&mut self, total: &mut u64) -> io::Result<()> {
-        let mut left = READ_PER_TURN;
+    /// Reads up to the limit of a turn, or `once`. `readable` stays set if there may be more.
+    pub(super) fn read(&mut self, once: bool, total: &mut u64) -> io::Result<()> {
+        let mut left = if once { 1 } else { READ_PER_TURN };
         while self.readable && left > 0 && !self.ended {
             let space = self.connection.space(read_space(self.read_size.get()));
             let room = space.len();

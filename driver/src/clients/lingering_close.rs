@@ -20,14 +20,15 @@ const ROUND: Micros = 5_000;
 /// The size of one read, in bytes.
 const PIECE: usize = 64 << 10;
 
-/// The most reads from one socket in a round.
+/// The most reads in a round, but one for each socket.
 const PIECES: usize = 64;
 
 /// A client that is silent for this long has seen the end. Microseconds.
 const SILENCE: Micros = 2_000_000;
 
-/// The longest time that a socket lingers, in microseconds.
-const MAX_TIME: Micros = 30_000_000;
+/// How long a socket lingers, in microseconds: enough for the rest of a command, or only for the way of the reply.
+pub(super) const LONG: Micros = 30_000_000;
+pub(super) const SHORT: Micros = 250_000;
 
 #[derive(Debug)]
 struct Socket {
@@ -45,9 +46,9 @@ pub(crate) struct Lingering {
 }
 
 impl Lingering {
-    /// Shuts the socket down for writing, and waits for the client to close. It must be deregistered from the
-    /// poll.
-    pub(crate) fn add(&mut self, now: Micros, stream: TcpStream) {
+    /// Shuts the socket down for writing, and waits at most `time` for the client to close. It must be
+    /// deregistered from the poll.
+    pub(crate) fn add(&mut self, now: Micros, stream: TcpStream, time: Micros) {
         // The client is gone already.
         if stream.shutdown(Shutdown::Write).is_err() {
             return;
@@ -55,7 +56,7 @@ impl Lingering {
         if self.waiting.len() >= MAX_SOCKETS {
             self.waiting.pop_front();
         }
-        self.waiting.push_back(Socket { stream, silent_since: now, ends_at: now.saturating_add(MAX_TIME) });
+        self.waiting.push_back(Socket { stream, silent_since: now, ends_at: now.saturating_add(time) });
         self.next_round = now.saturating_add(ROUND);
     }
 
@@ -71,8 +72,8 @@ impl Lingering {
         }
         self.next_round = now.saturating_add(ROUND);
         self.buffer.resize(PIECE, 0);
-        let buffer = &mut self.buffer;
-        self.waiting.retain_mut(|socket| socket.drain(now, buffer));
+        let (buffer, pieces) = (&mut self.buffer, PIECES.div_ceil(self.waiting.len()));
+        self.waiting.retain_mut(|socket| socket.drain(now, buffer, pieces));
         if self.waiting.is_empty() {
             self.buffer = Vec::new();
         }
@@ -81,8 +82,8 @@ impl Lingering {
 
 impl Socket {
     /// Discards input. Returns whether the socket stays open.
-    fn drain(&mut self, now: Micros, buffer: &mut [u8]) -> bool {
-        for _ in 0..PIECES {
+    fn drain(&mut self, now: Micros, buffer: &mut [u8], pieces: usize) -> bool {
+        for _ in 0..pieces {
             match self.stream.read(buffer) {
                 Ok(0) => return false,
                 Ok(_) => self.silent_since = now,
@@ -116,7 +117,7 @@ mod tests {
         client.write_all(&[7; 100_000]).unwrap();
         server.write_all(b"-ERR too long\r\n").unwrap();
         let mut lingering = Lingering::default();
-        lingering.add(0, server);
+        lingering.add(0, server, LONG);
         // More than the sockets' buffers hold: it arrives only if it is read.
         let sender = std::thread::spawn(move || {
             client.write_all(&vec![7; 32 << 20]).unwrap();
@@ -127,7 +128,7 @@ mod tests {
         let mut now = 0;
         while lingering.wake_at().is_some() {
             // Time stands still while the client sends.
-            lingering.turn(lingering.next_round.min(MAX_TIME / 2));
+            lingering.turn(lingering.next_round.min(LONG / 2));
             lingering.next_round = 0;
             now += 1;
             if sender.is_finished() {
@@ -143,7 +144,7 @@ mod tests {
     fn a_silent_client_is_closed_in_time() {
         let (_silent, server) = pair();
         let mut lingering = Lingering::default();
-        lingering.add(0, server);
+        lingering.add(0, server, LONG);
         lingering.turn(SILENCE - 1);
         assert_eq!(lingering.wake_at(), Some(SILENCE - 1 + ROUND));
         lingering.turn(SILENCE + ROUND);

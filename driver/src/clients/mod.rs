@@ -4,10 +4,12 @@
 mod admission;
 mod batch_io;
 mod client;
+mod denials;
 mod lingering_close;
+mod memory;
 mod ring;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::mem;
 
@@ -15,14 +17,16 @@ use bytes::BytesMut;
 use mio::event::Event as Readiness;
 use mio::net::TcpListener;
 use mio::{Registry, Token};
-use quorate::gateway::{self, Commands, Context, Order, Process};
+use quorate::gateway::{self, ClientMemory, Commands, Context, Order, Process};
 use quorate::node;
 use quorate::replica::{Outcome, Request, StateMachine};
 use quorate::time::{Micros, Now};
 
 pub(crate) use self::admission::Refused;
 use self::client::{Client, MAX_READ_SPACE};
+use self::denials::Denials;
 use self::lingering_close::Lingering;
+use self::memory::Uploads;
 use self::ring::Ring;
 use crate::net::listener::Listener;
 use crate::net::slots::Slots;
@@ -30,15 +34,18 @@ use crate::net::work_list::WorkList;
 use crate::os::stderr::LogLevel;
 use crate::tls::{self, Handshakes};
 
-/// The most bytes of commands in one turn. Further clients wait for the next turn, because copying and
-/// sending more would delay heartbeats.
+/// The most bytes of commands, and of replies that need no node, in one turn. Further clients wait for the next
+/// turn, because copying and sending more would delay heartbeats.
 const COMMANDS_PER_TURN: usize = 4 << 20;
+
+/// A change of a subscription takes about as long as so many bytes of a command.
+const LISTEN_BYTES: usize = 1 << 10;
 
 /// The most spare read buffers. A connection holds a buffer only while it has input. A turn that reads from
 /// more clients allocates new ones, which costs more than the rest of a small request.
 const MAX_SPARES: usize = 1024;
 
-/// How long a closing connection may take to write its output, in microseconds.
+/// How long the client of a closing connection may read none of its output, in microseconds.
 const CLOSING: Micros = 2_000_000;
 
 /// All connections of clients.
@@ -55,6 +62,11 @@ pub(crate) struct Clients {
     is_protected: bool,
     clients: Slots<Client>,
     lingering: Lingering,
+    memory: ClientMemory,
+    uploads: Uploads,
+    denials: Denials,
+    /// The clients that wait for CLIENT LIST.
+    listing: VecDeque<u64>,
     /// When the last warning about `max_clients` was logged.
     warned_full_at: Option<Micros>,
     /// Clients whose sockets may have input.
@@ -84,6 +96,7 @@ pub(crate) struct Clients {
     received: u64,
     pub(crate) refused: Refused,
     slow_subscribers: u64,
+    evicted: u64,
     bytes_in: u64,
     bytes_out: u64,
 }
@@ -110,6 +123,10 @@ impl Clients {
             is_protected: false,
             clients: Slots::new(),
             lingering: Lingering::default(),
+            memory: ClientMemory::new(quorate::budget::CLIENTS),
+            uploads: Uploads::default(),
+            denials: Denials::default(),
+            listing: VecDeque::new(),
             warned_full_at: None,
             ready: WorkList::default(),
             touched: WorkList::default(),
@@ -127,6 +144,7 @@ impl Clients {
             received: 0,
             refused: Refused::default(),
             slow_subscribers: 0,
+            evicted: 0,
             bytes_in: 0,
             bytes_out: 0,
         }
@@ -153,6 +171,7 @@ impl Clients {
         (process.clients, process.connections_received) = (self.clients.len() as u64, self.received);
         (process.bytes_in, process.bytes_out) = (self.bytes_in, self.bytes_out);
         process.slow_subscribers = self.slow_subscribers;
+        (process.client_bytes, process.evicted_clients) = (self.memory.used(), self.evicted);
         process.io_uring = self.ring.as_ref().is_some_and(Ring::works) && !self.handshakes.port.requires_tls;
         process.connections_refused = self.refused.full + self.refused.denied;
     }
@@ -181,7 +200,7 @@ impl Clients {
     /// Whether [`step`](Self::step) or [`wake`](Self::wake) has a connection to step.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         let timer = self.timers.first().map(|(at, _)| *at).into_iter().chain(self.lingering.wake_at()).min();
-        !self.touched.is_empty() || timer.is_some_and(|at| at <= now.mono)
+        !self.touched.is_empty() || !self.listing.is_empty() || timer.is_some_and(|at| at <= now.mono)
     }
 
     /// Whether the next turn has work that the poll will not report.
@@ -189,6 +208,7 @@ impl Clients {
         !self.ready.is_empty()
             || !self.touched.is_empty()
             || !self.dirty.is_empty()
+            || !self.listing.is_empty()
             || self.has_orders()
             || self.listener.as_ref().is_some_and(Listener::is_ready)
     }
@@ -227,15 +247,22 @@ impl Clients {
                 self.ready.push(key);
                 continue;
             }
+            let is_rationed = self.is_rationed(key);
+            if is_rationed {
+                self.line_up(key);
+            }
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.in_ready = false;
             if !client.readable || !client.wants_input() {
                 continue;
             }
             client.connection.lend(&mut self.spares);
-            let read = client.read(&mut self.bytes_in);
+            let read = client.read(is_rationed, &mut self.bytes_in);
             // Only large reads are worth a look at the clock.
-            ends = client.read_size.get() >= MAX_READ_SPACE && is_late();
+            if client.read_size.get() >= MAX_READ_SPACE {
+                self.memory.count(&mut client.connection);
+                ends = is_late();
+            }
             self.after_read(key, read, events);
         }
         self.ready.give_back(ready);
@@ -285,11 +312,11 @@ impl Clients {
     ) {
         let mut touched = self.touched.take();
         let mut begun = events.len();
-        let mut bytes = 0;
+        let (mut bytes, before) = (0, self.memory.used());
         for key in touched.drain(..) {
             bytes += events.get(begun..).unwrap_or_default().iter().map(command_len).sum::<usize>();
             begun = events.len();
-            if bytes > COMMANDS_PER_TURN {
+            if bytes + self.memory.used().saturating_sub(before) > COMMANDS_PER_TURN {
                 self.touched.push(key);
                 continue;
             }
@@ -306,9 +333,15 @@ impl Clients {
             if client.ended {
                 client.connection.step(now, gateway::Event::InputEnded, context, &mut self.actions);
             }
-            self.after_step(now, key, context, events);
+            self.after_step(now, key, events);
         }
         self.touched.give_back(touched);
+        // Each list takes time for all clients, so a turn makes one.
+        if let Some(key) = self.listing.pop_front() {
+            let mut lines = Vec::new();
+            self.clients.iter().for_each(|(_, client)| client.connection.describe(now, &mut lines));
+            self.notify(now, key, gateway::Event::Clients(lines), context, events);
+        }
     }
 
     /// Hands a reply of the node to its connection, if that is still there.
@@ -331,7 +364,7 @@ impl Clients {
         let event = gateway::Event::Reply { number: request.number, outcome };
         client.connection.step(now, event, context, &mut self.actions);
         if !self.actions.is_empty() {
-            self.after_step(now, key, context, events);
+            self.after_step(now, key, events);
         } else if !client.in_answered {
             client.in_answered = true;
             self.answered.push(key);
@@ -349,6 +382,10 @@ impl Clients {
         for &key in to {
             let Some(client) = self.clients.get_mut(key) else { continue };
             if client.connection.deliver(now, push) {
+                // Others are counted after their next write.
+                if !client.writable {
+                    self.memory.count(&mut client.connection);
+                }
                 client.queue(key, &mut self.ready, &mut self.dirty);
             } else {
                 self.slow_subscribers += 1;
@@ -360,17 +397,12 @@ impl Clients {
     }
 
     /// Finishes a turn's replies once for each connection, because a pipeline gets many of them.
-    pub(crate) fn after_replies<S: StateMachine>(
-        &mut self,
-        now: Now,
-        context: &Context<'_>,
-        events: &mut Vec<node::Event<S>>,
-    ) {
+    pub(crate) fn after_replies<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         let mut answered = self.answered.take();
         for key in answered.drain(..) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.in_answered = false;
-            self.after_step(now, key, context, events);
+            self.after_step(now, key, events);
         }
         self.answered.give_back(answered);
     }
@@ -394,27 +426,21 @@ impl Clients {
             if client.connection.wake_at().is_some_and(|at| at <= now.mono) {
                 client.connection.step(now, gateway::Event::Wake, context, &mut self.actions);
             }
-            self.after_step(now, key, context, events);
+            self.after_step(now, key, events);
         }
     }
 
     /// Performs the actions of a connection's last step.
-    fn after_step<S: StateMachine>(
-        &mut self,
-        now: Now,
-        key: u64,
-        context: &Context<'_>,
-        events: &mut Vec<node::Event<S>>,
-    ) {
-        // One action may cause another.
+    fn after_step<S: StateMachine>(&mut self, now: Now, key: u64, events: &mut Vec<node::Event<S>>) {
         while let Some(action) = self.actions.pop() {
-            self.perform(now, key, action, context, events);
+            self.perform(now, key, action, events);
         }
         let Some(client) = self.clients.get_mut(key) else { return };
         if client.closing && client.connection.output().is_empty() {
             return self.close(now.mono, key, events);
         }
         client.connection.give_back(&mut self.spares, MAX_SPARES);
+        self.memory.count(&mut client.connection);
         client.queue(key, &mut self.ready, &mut self.dirty);
         client.arm(key, &mut self.timers);
     }
@@ -424,23 +450,13 @@ impl Clients {
         now: Now,
         key: u64,
         action: gateway::Action,
-        context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) {
         match action {
             gateway::Action::Request { id, epoch, request } => {
                 events.push(node::Event::Request { id, epoch, deadline: None, request });
             }
-            gateway::Action::ListClients => {
-                let mut lines = Vec::new();
-                for (_, client) in self.clients.iter() {
-                    client.connection.describe(now, &mut lines);
-                }
-                if let Some(client) = self.clients.get_mut(key) {
-                    let event = gateway::Event::Clients(lines);
-                    client.connection.step(now, event, context, &mut self.actions);
-                }
-            }
+            gateway::Action::ListClients => self.listing.push_back(key),
             gateway::Action::Listen { topic, listens } => {
                 events.push(node::Event::Listen { connection: key, topic, listens })
             }
@@ -448,7 +464,11 @@ impl Clients {
             gateway::Action::Audit { line, is_routine: true } => {
                 self.handshakes.stderr().log(LogLevel::Debug, line)
             }
-            gateway::Action::Audit { line, is_routine: false } => self.handshakes.stderr().audit(line),
+            gateway::Action::Audit { line, is_routine: false } => {
+                if let Some(line) = self.denials.admit(now.mono, line) {
+                    self.handshakes.stderr().audit(line);
+                }
+            }
             gateway::Action::TakeSnapshot => events.push(node::Event::TakeSnapshot),
             gateway::Action::Close => {
                 if let Some(client) = self.clients.get_mut(key) {
@@ -474,12 +494,22 @@ impl Clients {
             } else if client.closing && client.connection.output().is_empty() {
                 self.close(now.mono, key, events);
             } else {
+                // Its socket was writable, so the client reads.
+                client.close_by = client.close_by.map(|_| now.mono.saturating_add(CLOSING));
+                self.memory.count(&mut client.connection);
                 client.queue(key, &mut self.ready, &mut self.dirty);
                 // A connection that was paused by its output resumes once that is written.
                 client.arm(key, &mut self.timers);
             }
         }
         self.dirty.give_back(dirty);
+        if self.memory.may_be_exceeded() {
+            self.evict(events);
+        }
+        self.take_turns(now.mono);
+        if let Some(line) = self.denials.summary(now.mono) {
+            self.handshakes.stderr().audit(line);
+        }
     }
 
     /// Closes a connection whose last reply is written.
@@ -488,7 +518,12 @@ impl Clients {
         let Some(client) = self.remove(key, events) else { return };
         let mut socket = client.stream.finish();
         if !(client.ended && client.ending) && self.registry.deregister(&mut socket).is_ok() {
-            self.lingering.add(now, socket);
+            let is_hopeless = client.connection.has_read_garbage();
+            self.lingering.add(
+                now,
+                socket,
+                if is_hopeless { lingering_close::SHORT } else { lingering_close::LONG },
+            );
         }
     }
 
@@ -499,7 +534,8 @@ impl Clients {
 
     /// Removes a client without notifying the node.
     fn forget(&mut self, key: u64) -> Option<Client> {
-        let client = self.clients.remove(key)?;
+        let mut client = self.clients.remove(key)?;
+        self.memory.forget(&mut client.connection);
         if let Some(at) = client.timer {
             self.timers.remove(&(at, key));
         }
@@ -512,9 +548,11 @@ impl Clients {
 fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
     match event {
         node::Event::Request {
-            request: request @ (Request::Write(_) | Request::Once { .. } | Request::Signed(_)),
+            request:
+                request @ (Request::Read(_) | Request::Write(_) | Request::Once { .. } | Request::Signed(_)),
             ..
         } => quorate::codec::forward::payload(request).len(),
+        node::Event::Listen { .. } => LISTEN_BYTES,
         _ => 0,
     }
 }

@@ -53,10 +53,9 @@
 //!
 //! These are limited: bytes read from one socket per turn; connections accepted per turn; the number of
 //! clients ([`Setup::max_clients`]); the number of links, the bytes that wait on each, and the time for
-//! connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the output that
-//! waits for one client ([`gateway::Settings`](quorate::gateway::Settings)). The loop stops reading from a
-//! client that does not read its replies, and from those with long input while the node is
-//! [congested](Node::is_congested).
+//! connecting, the first frame and closing ([`PeerLimits`](crate::peer::PeerLimits)); and the memory of all
+//! clients ([`Settings::maxmemory_clients`]). The loop stops reading from clients with long input while the
+//! node is [congested](Node::is_congested).
 
 mod alarm;
 pub(crate) mod backups;
@@ -434,7 +433,7 @@ where
                 }
             }
         }
-        self.clients.after_replies(now, &context, events);
+        self.clients.after_replies(now, events);
         if replies || !self.batches.is_empty() || self.node.has_requests() {
             self.jobs.served();
         }

@@ -116,7 +116,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         });
         let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
         self.clients.reply(self.now, request, Outcome::Reply(reply.into()), &context, &mut self.events);
-        self.clients.after_replies(self.now, &context, &mut self.events);
+        self.clients.after_replies(self.now, &mut self.events);
     }
 
     #[cold]
@@ -156,6 +156,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             ));
         }
         self.clients.configure(max_clients, settings.timeout, settings.tcp_keepalive);
+        self.clients.limit_memory(settings.maxmemory_clients);
         self.node.set_thrifty(settings.thrifty);
         self.process.slow_log.set_max_len(settings.slowlog_max_len);
         self.process.settings = settings.shown().into();

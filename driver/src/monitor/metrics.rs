@@ -147,6 +147,16 @@ impl Page {
             "Subscribers that were closed for reading too slowly.",
             process.slow_subscribers,
         );
+        self.one(
+            "quorate_client_bytes",
+            "What connections use of maxmemory-clients.",
+            process.client_bytes as u64,
+        );
+        self.one(
+            "quorate_evicted_clients_total",
+            "Connections that were closed for maxmemory-clients.",
+            process.evicted_clients,
+        );
         let failed = ["client", "peer"].into_iter().zip(gauges.failed_handshakes);
         self.by("quorate_tls_handshake_failures_total", "Handshakes that failed.", "use", failed);
         self.one(

@@ -62,6 +62,8 @@ pub struct Settings {
     pub direct_io: bool,
     /// The most client connections.
     pub max_clients: usize,
+    /// The bytes that they may hold together, or 0 for no limit. Beyond that the largest are closed.
+    pub maxmemory_clients: u64,
     /// Certificates, and who needs one.
     pub tls: TlsSettings,
     /// A file with the users of this node, in the form of Redis.
@@ -108,6 +110,7 @@ impl Default for Settings {
             io_uring: true,
             direct_io: true,
             max_clients: 10_000,
+            maxmemory_clients: quorate::budget::CLIENTS as u64,
             tls: TlsSettings::default(),
             aclfile: None,
             listen_http: None,
@@ -250,7 +253,8 @@ impl Settings {
 
     pub(crate) fn gateway(&self) -> gateway::Settings {
         gateway::Settings {
-            output_hard_limit: 64 << 20,
+            // One budget covers all connections.
+            output_hard_limit: usize::MAX,
             redirect: !self.forward,
             ..gateway::Settings::default()
         }

@@ -275,6 +275,14 @@ pub(crate) const ROWS: &[Row] = &[
     )
     .by(Changes::Set),
     setting(
+        "maxmemory-clients",
+        "N",
+        |to, flag, value| set(&mut to.settings.maxmemory_clients, flags::bytes(flag, &value, 0..=1 << 40)),
+        |of| Shown::Bytes(of.maxmemory_clients),
+        "memory of all client connections together, beyond which the largest are closed; 0 for no limit",
+    )
+    .by(Changes::Set),
+    setting(
         "timeout",
         "N",
         |to, flag, value| set(&mut to.settings.timeout, seconds(flag, &value, i32::MAX as u64)),

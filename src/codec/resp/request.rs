@@ -134,6 +134,20 @@ impl RequestParser {
         self.arguments_left > 0 || !input.filled().is_empty()
     }
 
+    /// The bytes of the arguments that were taken from an incomplete array.
+    pub(crate) fn taken(&self) -> usize {
+        if self.is_in_array() { self.bytes.saturating_sub(self.bulk.unwrap_or(0)) } else { 0 }
+    }
+
+    /// Whether it has failed at bytes that are no request, however long one may be.
+    pub(crate) fn has_found_garbage(&self, input: &Input) -> bool {
+        use ProtocolError::{BulkLength, MultibulkLength, TooBigRequest};
+        // The input begins with the line that has failed.
+        let is_number = input.filled().get(1).is_some_and(u8::is_ascii_digit);
+        self.failed
+            .is_some_and(|it| !(is_number && matches!(it, BulkLength | MultibulkLength | TooBigRequest)))
+    }
+
     /// Whether an array has arrived in part.
     pub fn is_in_array(&self) -> bool {
         self.arguments_left > 0

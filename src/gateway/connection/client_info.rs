@@ -138,7 +138,7 @@ impl Connection {
             out,
             format_args!(
                 " age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={} qbuf={} \
-                 qbuf-free={} obl={} oll={} omem={} events=rw cmd=",
+                 qbuf-free={} obl={} oll={} omem={} tot-mem={} events=rw cmd=",
                 seconds(client.created),
                 seconds(client.last_activity),
                 client.database.number(),
@@ -148,6 +148,7 @@ impl Connection {
                 self.output.len(),
                 self.queue.len(),
                 self.queue.reply_bytes(),
+                self.memory(),
             ),
         );
         let shown = |b: &u8| if b.is_ascii_graphic() { b.to_ascii_lowercase() } else { b'?' };

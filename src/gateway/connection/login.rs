@@ -21,6 +21,9 @@ use crate::time::Micros;
 const TIMEOUT: Micros = 60_000_000;
 const TIMEOUT_IN_RESERVE: Micros = 2_000_000;
 
+/// A connection is closed after so many wrong passwords.
+const MAX_FAILURES: u8 = 32;
+
 #[derive(Debug, Default)]
 pub(crate) struct Login {
     user: Option<Arc<User>>,
@@ -29,6 +32,7 @@ pub(crate) struct Login {
     /// The generation and the catch-ups of the [`Access`] when `user` was looked up.
     generation: Option<u64>,
     catch_ups: u64,
+    failures: u8,
     /// Whether it may run all commands on all keys, and whether also on all channels.
     has_all_data: bool,
     pub(crate) is_unrestricted: bool,
@@ -129,12 +133,20 @@ impl Connection {
         password: &[u8],
         step: &mut Step<'_>,
     ) -> Result<(), Reply> {
+        // EXEC goes on with its commands while the connection closes.
+        if self.login.failures >= MAX_FAILURES {
+            return Err(Reply::error("ERR too many wrong passwords on this connection"));
+        }
         let (process, password) = (step.context.process, Hash::of(password));
         let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
             self.record(Reason::Auth, b"AUTH", name, step);
             self.audit(name, "AUTH", false, false, step);
             // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
             let may_be_right = process.may_miss_users() && !process.access.is_in_file(name);
+            self.login.failures = self.login.failures.saturating_add(1);
+            if self.login.failures >= MAX_FAILURES {
+                self.close_after_replies();
+            }
             let wrong = "WRONGPASS invalid username-password pair or user is disabled.";
             return Err(Reply::error(if may_be_right { reply::LOADING } else { wrong }));
         };

@@ -5,6 +5,7 @@
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  mixed         lets reads travel with the writes beside them
+//!  memory        counts what it holds, within one budget for all
 //!  pieces        takes a long reply from the node as the client reads
 //!  continuation  commands of several requests: blocking, edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
@@ -16,6 +17,7 @@ mod client_info;
 mod continuation;
 mod dispatch;
 mod login;
+mod memory;
 mod mixed;
 mod output;
 mod pieces;
@@ -25,7 +27,7 @@ mod step;
 mod transaction;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
@@ -33,6 +35,7 @@ use bytes::{Bytes, BytesMut};
 pub use action::{Action, Actions, Order, Victims};
 pub(super) use client_info::{ClientType, Filter};
 pub(super) use edit::{Edit, too_many_rules};
+pub use memory::ClientMemory;
 pub use subscriber::Push;
 pub(super) use transaction::OnceNumbers;
 
@@ -265,8 +268,8 @@ pub struct Connection {
     stopped_by_output: bool,
     /// Whether output was written since the last step, which also shows that the client is alive.
     has_written: bool,
-    /// The filters of pending CLIENT LIST commands.
-    lists: VecDeque<Filter>,
+    /// The filter of a pending CLIENT LIST. Its reply may be long, so later commands wait for it.
+    filter: Filter,
     answered: u64,
     /// Pending requests that consist of several commands.
     pipelines: pipeline::Pipelines,
@@ -278,6 +281,8 @@ pub struct Connection {
     spared: Option<Box<pipeline::Sent>>,
     /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
     long: Option<Box<pieces::LongReplies>>,
+    /// Its share of the [`ClientMemory`].
+    counted: usize,
 }
 
 impl Connection {
@@ -295,6 +300,18 @@ impl Connection {
     /// Replaces the default deadlines.
     pub fn with_deadlines(self, deadlines: Deadlines) -> Self {
         Self { deadlines, ..self }
+    }
+
+    /// Lets [`output`](Self::output) return only the first part of what waits, so that long replies are not copied.
+    /// The driver must then write until it is empty.
+    pub fn write_in_pieces(&mut self) {
+        self.output.allow_pieces();
+    }
+
+    /// Whether it closes because the client does not speak RESP. Unlike a command that is too long, the rest of such
+    /// input is not worth reading.
+    pub fn has_read_garbage(&self) -> bool {
+        self.parser.has_found_garbage(&self.input)
     }
 
     /// Changes [`Deadlines::idle`].
@@ -323,6 +340,7 @@ impl Connection {
     /// buffers.
     pub fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
         self.input.give_back(spares, most);
+        self.queue.shrink();
     }
 
     /// Space for at least `min` bytes of input. Read into it, then call [`advance`](Self::advance)

@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::{Buf, Bytes};
 
@@ -11,12 +12,19 @@ use crate::gateway::reply::{Protocol, Reply};
 /// Capacity that an empty buffer keeps.
 const KEEP: usize = 4 * 1024;
 
+/// If pieces are allowed, a reply or a buffer of this many bytes becomes one.
+const PIECE: usize = 256 << 10;
+
 /// A buffer that grows at its end and is written from its start.
 #[derive(Debug, Default)]
 pub(super) struct Output {
-    /// What precedes the buffer, once a long message was shared, and its length.
-    pieces: VecDeque<Bytes>,
+    /// What precedes the buffer, each with the memory that it keeps until it is written.
+    pieces: VecDeque<(Bytes, usize)>,
+    /// The sums of their lengths and of their memory.
     in_pieces: usize,
+    kept: usize,
+    /// Whether replies may be in several pieces. Messages always may.
+    allows_pieces: bool,
     /// Whether all that waits is one piece with a long reply.
     is_alone: bool,
     buffer: Vec<u8>,
@@ -24,6 +32,10 @@ pub(super) struct Output {
 }
 
 impl Output {
+    pub(super) fn allow_pieces(&mut self) {
+        self.allows_pieces = true;
+    }
+
     /// Appends a reply in the version `protocol`.
     #[inline]
     pub(super) fn add(&mut self, reply: Reply, protocol: Protocol) {
@@ -46,27 +58,53 @@ impl Output {
 
     /// The buffer to append to.
     fn end(&mut self) -> &mut Vec<u8> {
-        if self.is_alone {
-            self.gather();
+        if self.is_alone || self.buffer.len() >= PIECE {
+            self.rearrange();
         }
         &mut self.buffer
     }
 
-    /// Moves a long reply into the buffer: drivers may rely on getting all replies in one slice.
+    /// Ends a long buffer. Or moves a long reply into it: drivers may rely on getting all replies in one slice.
     #[cold]
-    fn gather(&mut self) {
-        (self.is_alone, self.in_pieces) = (false, 0);
-        if let Some(reply) = self.pieces.pop_front() {
-            self.buffer = reply.into();
+    fn rearrange(&mut self) {
+        if self.allows_pieces && self.len() >= PIECE {
+            self.seal();
+        } else if mem::take(&mut self.is_alone)
+            && let Some((reply, _)) = self.pieces.pop_front()
+        {
+            (self.buffer, self.in_pieces, self.kept) = (reply.into(), 0, 0);
         }
     }
 
-    /// Appends `bytes`. If they are long and nothing waits, they are not copied.
+    /// Makes the buffer a piece.
+    fn seal(&mut self) {
+        self.is_alone = false;
+        if !self.buffer.is_empty() {
+            let kept = self.buffer.capacity();
+            let rest = Bytes::from(mem::take(&mut self.buffer)).slice(mem::take(&mut self.written)..);
+            self.push_piece(kept, rest);
+        }
+    }
+
+    fn push_piece(&mut self, kept: usize, piece: Bytes) {
+        self.in_pieces += piece.len();
+        self.kept += kept;
+        self.pieces.push_back((piece, kept));
+    }
+
     #[inline]
     fn push(&mut self, bytes: Bytes) {
-        if bytes.len() > KEEP && self.len() == 0 {
-            (self.is_alone, self.in_pieces) = (true, bytes.len());
-            self.pieces.push_back(bytes);
+        if bytes.len() > KEEP { self.push_long(bytes) } else { self.end().extend_from_slice(&bytes) }
+    }
+
+    /// Appends a long reply, without a copy if that is possible.
+    #[inline(never)]
+    fn push_long(&mut self, bytes: Bytes) {
+        if self.len() == 0 {
+            self.is_alone = true;
+            self.push_piece(bytes.len(), bytes);
+        } else if self.allows_pieces && bytes.len() >= PIECE {
+            self.share(&bytes);
         } else {
             self.end().extend_from_slice(&bytes);
         }
@@ -77,17 +115,23 @@ impl Output {
         if bytes.len() <= KEEP {
             return self.end().extend_from_slice(bytes);
         }
-        self.is_alone = false;
-        let before =
-            Bytes::from(core::mem::take(&mut self.buffer)).slice(core::mem::take(&mut self.written)..);
-        self.in_pieces += before.len() + bytes.len();
-        self.pieces.extend([before, bytes.clone()].into_iter().filter(|piece| !piece.is_empty()));
+        self.seal();
+        self.push_piece(bytes.len(), bytes.clone());
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.kept + self.buffer.capacity()
+    }
+
+    /// The address of each piece's end, which is the same in all connections that share it, and its memory.
+    pub(super) fn pieces(&self) -> impl Iterator<Item = (usize, usize)> {
+        self.pieces.iter().map(|(piece, kept)| (piece.as_ptr_range().end.addr(), *kept))
     }
 
     /// The next bytes to write.
     pub(super) fn waiting(&self) -> &[u8] {
         match self.pieces.front() {
-            Some(piece) => piece,
+            Some((piece, _)) => piece,
             None => self.buffer.get(self.written..).unwrap_or_default(),
         }
     }
@@ -98,11 +142,12 @@ impl Output {
 
     /// Removes the first `n` bytes. Moving the others takes no longer than writing them took.
     pub(super) fn written(&mut self, n: usize) {
-        if let Some(piece) = self.pieces.front_mut() {
+        if let Some((piece, kept)) = self.pieces.front_mut() {
             let n = n.min(piece.len());
             piece.advance(n);
             self.in_pieces -= n;
             if piece.is_empty() {
+                self.kept -= *kept;
                 self.pieces.pop_front();
             }
             return;
@@ -118,10 +163,13 @@ impl Output {
 
     /// Removes and returns all bytes.
     pub(super) fn take(&mut self) -> Vec<u8> {
-        let mut taken = core::mem::take(self.end());
-        taken.drain(..core::mem::take(&mut self.written));
-        if core::mem::take(&mut self.in_pieces) > 0 {
-            taken.splice(..0, self.pieces.drain(..).flatten());
+        let mut taken = mem::take(self.end());
+        taken.drain(..mem::take(&mut self.written));
+        if mem::take(&mut self.in_pieces) > 0 {
+            let parts: Vec<&[u8]> =
+                self.pieces.iter().map(|(piece, _)| &piece[..]).chain([&taken[..]]).collect();
+            (taken, self.kept) = (parts.concat(), 0);
+            self.pieces.clear();
         }
         taken
     }

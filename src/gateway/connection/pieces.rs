@@ -4,6 +4,8 @@
 //! output has space. So a client that does not read holds views and no bytes. The connection starts no
 //! command until these replies are complete.
 //!
+//! Joined reads whose replies are too long together wait for space in the same way.
+//!
 //! RESP cannot end a reply halfway with an error. If a piece is lost, the connection closes.
 
 use super::pipeline::Sent;
@@ -49,10 +51,13 @@ impl Connection {
         if is_last {
             long.count -= 1;
             self.queue.end_pieces();
-            if let Some(rest) = self.long.take_if(|long| long.count == 0).and_then(|long| long.rest) {
-                self.send(rest, step);
-            }
+            self.long.take_if(|long| long.count == 0 && long.rest.is_none());
         }
+    }
+
+    #[cold]
+    pub(super) fn postpone_reads(&mut self, rest: Sent) {
+        self.long.get_or_insert_default().rest = Some(rest);
     }
 
     /// A request was answered with a view.
@@ -73,9 +78,18 @@ impl Connection {
         self.queue.first_in_pieces().map(|(number, _)| number)
     }
 
+    /// Whether only postponed reads are left, and the output can take their replies.
+    fn wants_rest(&self) -> bool {
+        self.long.as_ref().is_some_and(|long| long.count == 0) && self.output.len() < self.output_limit
+    }
+
     #[cold]
     pub(super) fn ask_for_piece(&mut self, step: &mut Step<'_>) {
-        if let Some((number, long)) = self.wanted_piece().zip(self.long.as_mut()) {
+        if self.wants_rest()
+            && let Some(rest) = self.long.take().and_then(|long| long.rest)
+        {
+            self.send(rest, step);
+        } else if let Some((number, long)) = self.wanted_piece().zip(self.long.as_mut()) {
             long.is_asked = true;
             self.send_request(number, Request::NextPiece, step);
         }
@@ -84,12 +98,13 @@ impl Connection {
     /// The wake-up time during a long reply: at once after the client has made space.
     #[cold]
     pub(super) fn wake_for_piece(&self) -> Option<Micros> {
-        self.wanted_piece().map(|_| 0).or(self.stalls_at())
+        if self.wanted_piece().is_some() || self.wants_rest() { Some(0) } else { self.stalls_at() }
     }
 
     fn stalls_at(&self) -> Option<Micros> {
-        (self.long.is_some() && self.output.len() >= self.output_limit)
-            .then(|| self.client.last_activity.saturating_add(STALLED))
+        let long = self.long.as_ref().filter(|_| self.output.len() >= self.output_limit)?;
+        let patience = if long.count > 0 { STALLED } else { self.deadlines.idle? };
+        Some(self.client.last_activity.saturating_add(patience))
     }
 
     /// Whether the client has stopped reading a long reply.

@@ -182,6 +182,16 @@ pub(super) fn may_join(data: &NodeRequest, joining: Option<&Joining>) -> bool {
         && Mode::of(&data.request).is_some_and(|(_, command)| is_short(command))
 }
 
+/// Whether the reply to a request that is not joined may be much longer than the request.
+pub(super) fn may_have_long_reply(data: &NodeRequest, joining: Option<&Joining>) -> bool {
+    match data.request.bare() {
+        Request::Write(command) | Request::Once { command, .. } if data.kind == Kind::Write => {
+            !joining.is_some_and(|it| (it.may_join)(command))
+        }
+        _ => true,
+    }
+}
+
 impl Connection {
     /// Sends the collected commands.
     pub(super) fn send_batch(&mut self, step: &mut Step<'_>) {
@@ -255,7 +265,7 @@ impl Connection {
     }
 
     /// Splits the reply among the commands. If it did not have space for all reads, the others are
-    /// sent again, each with a new request timeout.
+    /// sent again when the output has space, each with a new request timeout.
     fn on_replies(&mut self, mut sent: Sent, mut replies: Bytes, step: &mut Step<'_>) {
         let mut answered = 0;
         while answered < sent.len
@@ -269,7 +279,7 @@ impl Connection {
         if answered < sent.len
             && let Some(rest) = self.unanswered(sent, answered, step)
         {
-            self.send(rest, step);
+            self.postpone_reads(rest);
         }
     }
 

@@ -10,6 +10,16 @@ use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::table::CommandId;
 use crate::time::Micros;
 
+/// The replies to the pending commands of a connection should have at most so many bytes.
+const REPLIES_AHEAD: usize = 16 << 20;
+
+/// How many commands whose replies may be long can be pending: before any such reply, and after short ones.
+const FIRST_WINDOW: usize = 32;
+const MAX_WINDOW: usize = 256;
+
+/// An empty queue keeps memory for so many commands.
+const KEPT: usize = 64;
+
 /// What the statistics need to know about a command.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Stamp {
@@ -42,7 +52,31 @@ struct Place {
     bytes: usize,
     /// The hash slot of its first key.
     slot: u16,
+    /// Whether it counts in the [`Window`].
+    may_be_long: bool,
     reply: Option<Reply>,
+}
+
+/// Limits the pending commands whose replies may be long. A command cannot be called back once its reply turns
+/// out to be too much, so the last replies have to predict the next ones.
+#[derive(Debug)]
+struct Window {
+    used: usize,
+    size: usize,
+}
+
+impl Default for Window {
+    fn default() -> Self {
+        Self { used: 0, size: FIRST_WINDOW }
+    }
+}
+
+impl Window {
+    #[cold]
+    fn answered(&mut self, bytes: usize) {
+        self.used -= 1;
+        self.size = (REPLIES_AHEAD / bytes.max(1)).min(2 * self.size).clamp(1, MAX_WINDOW);
+    }
 }
 
 /// The commands of a connection whose replies are not written yet.
@@ -52,6 +86,7 @@ pub(super) struct Queue {
     /// The number of the first command in the queue.
     first: u64,
     pending: Pending,
+    window: Window,
     /// Bytes of replies that wait for an earlier one.
     reply_bytes: usize,
 }
@@ -112,15 +147,36 @@ impl Queue {
         let number = self.next();
         *self.pending.count(kind) += 1;
         self.pending.bytes = self.pending.bytes.saturating_add(bytes);
-        self.places.push_back(Place { kind, protocol, stamp, bytes, slot, reply: None });
+        self.places.push_back(Place { kind, protocol, stamp, bytes, slot, may_be_long: false, reply: None });
         number
+    }
+
+    /// Whether a command whose reply may be long has to wait.
+    pub(super) fn is_window_full(&self) -> bool {
+        self.window.used >= self.window.size
+    }
+
+    /// Notes that the reply to the last request may be long.
+    pub(super) fn expect_long_reply(&mut self) {
+        if let Some(place) = self.places.back_mut() {
+            place.may_be_long = true;
+            self.window.used += 1;
+        }
     }
 
     /// Adds a command that is answered already.
     pub(super) fn answered(&mut self, protocol: Protocol, stamp: Stamp, reply: Reply) {
         self.reply_bytes = self.reply_bytes.saturating_add(reply.len());
         let kind = Kind::Read;
-        self.places.push_back(Place { kind, protocol, stamp, bytes: 0, slot: 0, reply: Some(reply) });
+        self.places.push_back(Place {
+            kind,
+            protocol,
+            stamp,
+            bytes: 0,
+            slot: 0,
+            may_be_long: false,
+            reply: Some(reply),
+        });
     }
 
     /// The command `number`, if it waits for the node.
@@ -175,6 +231,9 @@ impl Queue {
         *count = count.saturating_sub(1);
         self.pending.bytes = self.pending.bytes.saturating_sub(place.bytes);
         self.reply_bytes = self.reply_bytes.saturating_add(reply.len());
+        if place.may_be_long {
+            self.window.answered(reply.len());
+        }
         place.reply = Some(reply);
     }
 
@@ -217,6 +276,18 @@ impl Queue {
 
     pub(super) fn pending(&self) -> Pending {
         self.pending
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.places.capacity() * size_of::<Place>() + self.reply_bytes
+    }
+
+    /// Frees the memory of a long pipeline that has ended.
+    #[inline]
+    pub(super) fn shrink(&mut self) {
+        if self.places.capacity() > KEPT && self.is_empty() {
+            self.places = VecDeque::new();
+        }
     }
 
     pub(super) fn reply_bytes(&self) -> usize {

@@ -1,6 +1,6 @@
 //! The steps of a connection: parse, send to the node or hold back, answer in order, close.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -95,13 +95,14 @@ impl Connection {
             has_sent_command: false,
             stopped_by_output: false,
             has_written: false,
-            lists: VecDeque::new(),
+            filter: Filter::default(),
             answered: 0,
             pipelines: Pipelines::default(),
             lone_reads: 0,
             hides_full_disk: false,
             spared: None,
             long: None,
+            counted: 0,
         }
     }
 
@@ -245,10 +246,17 @@ impl Connection {
             self.send_batch(step);
         }
         let blocks = matches!(data.continuation, Continuation::Block(_));
-        if self.has_to_wait(data.kind) || (blocks && !self.queue.pending().is_empty()) {
+        let may_be_long = !joins && pipeline::may_have_long_reply(&data, self.commands.joining);
+        if self.has_to_wait(data.kind)
+            || (blocks && !self.queue.pending().is_empty())
+            || (may_be_long && self.queue.is_window_full())
+        {
             self.held = Some(Held::Request(data));
         } else {
             self.start(data, joins, step);
+            if may_be_long {
+                self.queue.expect_long_reply();
+            }
         }
     }
 
@@ -343,7 +351,7 @@ impl Connection {
 
     pub(super) fn list_clients(&mut self, filter: Filter, step: &mut Step<'_>) {
         self.queue.wait(Kind::List, self.protocol, self.current, 0, 0);
-        self.lists.push_back(filter);
+        (self.filter, self.is_blocked) = (filter, true);
         step.out.push(Action::ListClients);
     }
 
@@ -386,7 +394,8 @@ impl Connection {
 
     fn on_clients(&mut self, lines: &[u8]) {
         let Some(number) = self.queue.first_list() else { return };
-        let filter = self.lists.pop_front().unwrap_or_default();
+        let filter = mem::take(&mut self.filter);
+        self.is_blocked = false;
         let reply = Reply::of(|out| write::verbatim(out, &filter.apply(lines)));
         self.queue.answer(number, reply);
     }

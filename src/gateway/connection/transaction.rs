@@ -82,6 +82,8 @@ pub(crate) struct Assembly {
     protocol: Protocol,
     /// The database after the transaction, if that is another one.
     pub(super) selects: Option<Prefix>,
+    /// The bytes of `parts`.
+    pub(super) memory: usize,
 }
 
 /// The numbers of a ONCE that contains EXEC.
@@ -96,6 +98,11 @@ impl Transaction {
     /// The number of queued commands.
     pub(super) fn len(&self) -> usize {
         self.queued.len()
+    }
+
+    /// Each command is kept as words, and encoded.
+    pub(super) fn memory(&self) -> usize {
+        2 * self.words.len() + self.queued.capacity() * size_of::<Queued>()
     }
 
     /// Queues a command of `bytes` bytes, unless all queued ones together would exceed `most`.
@@ -330,7 +337,8 @@ impl Connection {
         // With this, the whole transaction is refused when it is submitted.
         self.has_missing_database |= has_stray_write;
         let selects = Some(self.client.database).filter(|database| *database != database_before);
-        let assembly = Assembly { parts, protocol: self.protocol, selects };
+        let memory = size_of_val(&parts[..]) + reply_bytes;
+        let assembly = Assembly { parts, protocol: self.protocol, selects, memory };
         if calls.is_empty() && watched.is_empty() && once.is_none() {
             return Ok(Response::Reply(assembly.interleave(b"")));
         }

@@ -74,6 +74,10 @@ pub struct Process {
     pub topic_bytes: usize,
     /// Subscribers that were closed because they read too slowly.
     pub slow_subscribers: u64,
+    /// The bytes that connections [use](super::ClientMemory::used) of their budget.
+    pub client_bytes: usize,
+    /// Connections that were closed because all together exceeded it.
+    pub evicted_clients: u64,
     /// What the state machine uses.
     pub usage: Usage,
     /// The most bytes of memory that were in use, or 0 if unknown.

@@ -116,6 +116,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         }
     }
     write!(to, "used_memory_dataset:{data}\r\nmaxmemory_policy:{}\r\n", limit.policy())?;
+    write!(to, "mem_clients_normal:{}\r\n", process.client_bytes)?;
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
 }
 
@@ -147,6 +148,7 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("rejected_connections", process.connections_refused),
         ("expired_keys", process.usage.expired),
         ("evicted_keys", process.usage.evicted),
+        ("evicted_clients", process.evicted_clients),
         ("keyspace_hits", process.usage.hits),
         ("keyspace_misses", process.usage.misses),
         ("pubsub_channels", process.topics[0] as u64),

@@ -2,6 +2,7 @@
 
 use alloc::collections::VecDeque;
 
+use crate::budget;
 use crate::codec::forward::payload;
 use crate::node::{Actions, Node, RequestId};
 use crate::replica::{Refused, Request, StateMachine};
@@ -9,12 +10,6 @@ use crate::time::Micros;
 
 /// The most requests in one queue.
 const MAX_QUEUED: usize = 64 << 10;
-
-/// The most bytes of requests in one queue.
-const MAX_QUEUED_BYTES: usize = 256 << 20;
-
-/// With more bytes of writes in its queue, a node is [congested](Node::is_congested).
-const CONGESTED_BYTES: usize = 32 << 20;
 
 /// A request of one of this node's clients.
 #[derive(Debug)]
@@ -85,7 +80,7 @@ impl Queue {
 
     /// Removes the newest request if the queue is over a limit, so that no pipeline loses one from its middle.
     fn pop_excess(&mut self) -> Option<Asked> {
-        if self.len() <= MAX_QUEUED && self.bytes <= MAX_QUEUED_BYTES {
+        if self.len() <= MAX_QUEUED && self.bytes <= budget::QUEUED {
             return None;
         }
         let asked = self.requests.pop_back()?;
@@ -95,10 +90,14 @@ impl Queue {
 }
 
 impl<S: StateMachine> Node<S> {
-    /// Whether so many bytes of writes wait for their turn that the driver should leave long commands in their
+    /// Whether so many bytes of requests wait for their turn that the driver should leave long commands in their
     /// sockets for now. They would only use up their time here, and above 256 MiB they are refused.
     pub fn is_congested(&self) -> bool {
-        self.requests.writes.queue.bytes > CONGESTED_BYTES
+        self.queued_bytes() > budget::CONGESTED
+    }
+
+    pub(in crate::node) fn queued_bytes(&self) -> usize {
+        self.requests.writes.queue.bytes + self.requests.reads.queue.bytes
     }
 
     fn queues(&mut self) -> [&mut Queue; 2] {

@@ -6,10 +6,8 @@ use core::mem;
 
 use bytes::Bytes;
 
+use crate::budget;
 use crate::replica::Tag;
-
-/// What the blocked commands of a leader may take together.
-const MAX_BYTES: usize = 256 << 20;
 
 /// About what a command, or one of its topics, takes besides its bytes.
 const OVERHEAD: usize = 256;
@@ -78,7 +76,7 @@ impl<T> Lines<T> {
         topics: Vec<(Bytes, u64)>,
     ) -> bool {
         let bytes = len + OVERHEAD + topics.iter().map(|(topic, _)| topic.len() + OVERHEAD).sum::<usize>();
-        if self.bytes + bytes > MAX_BYTES || self.places.contains_key(&tag) {
+        if self.bytes + bytes > budget::BLOCKED || self.places.contains_key(&tag) {
             return false;
         }
         self.bytes += bytes;
@@ -191,7 +189,7 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let mut lines = Lines::default();
-        let added = [1, 2, 3].map(|tag| lines.add((0, tag), (), MAX_BYTES / 3, Vec::new()));
+        let added = [1, 2, 3].map(|tag| lines.add((0, tag), (), budget::BLOCKED / 3, Vec::new()));
         assert_eq!(added, [true, true, false]);
     }
 }

@@ -138,7 +138,7 @@ impl Connection {
         }
     }
 
-    /// Whether a command such as `BLPOP` waits, so that [`Event::Unblock`](super::Event::Unblock) ends it.
+    /// Whether a command such as `BLPOP` waits, so that [`Event::Unblock`](crate::gateway::Event::Unblock) ends it.
     pub fn is_waiting(&self) -> bool {
         self.blocking().is_some_and(|blocking| blocking.end.is_none())
     }

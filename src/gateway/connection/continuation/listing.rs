@@ -32,6 +32,10 @@ impl Listing {
         Self { pattern, database, is_local, found: None }
     }
 
+    pub(in crate::gateway) fn memory(&self) -> usize {
+        self.pattern.len() + self.found.as_ref().map_or(0, |(_, keys)| keys.len())
+    }
+
     /// Handles a reply. `Ok` is the request for the next piece, `Err` the result.
     pub(in crate::gateway) fn next(&mut self, reply: Bytes) -> Result<Request, Outcome> {
         let (cursor, count) = (self.take(reply)?, MAX_SCAN_KEYS.to_string().into());

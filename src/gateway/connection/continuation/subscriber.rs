@@ -10,7 +10,7 @@
 //! After the read index, the leader counts the subscribers right.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::{BTreeMap, Entry};
 use alloc::vec::Vec;
 use core::cell::OnceCell;
 
@@ -31,6 +31,9 @@ use crate::time::{Micros, Now};
 const HARD_LIMIT: usize = 32 << 20;
 const SOFT_LIMIT: usize = 8 << 20;
 const SOFT_TIME: Micros = 60_000_000;
+
+/// About what a subscription takes besides its name, here and in the node.
+const PER_SUBSCRIPTION: usize = 384;
 
 /// A message on its way to many connections. It is encoded once for each version of the protocol.
 #[derive(Debug)]
@@ -73,6 +76,8 @@ fn begin(out: &mut Vec<u8>, protocol: Protocol, len: usize, scope: Scope, kind: 
 pub(in crate::gateway) struct Subscriber {
     /// By scope, each with the index behind which its messages begin.
     topics: [BTreeMap<Bytes, LogIndex>; 3],
+    /// The memory of all of them.
+    topic_bytes: usize,
     /// While a change is pending: the messages that have arrived, and their bytes.
     held: Option<Vec<(Topic, LogIndex, Bytes)>>,
     held_bytes: usize,
@@ -90,6 +95,10 @@ pub(crate) struct Change {
 }
 
 impl Subscriber {
+    pub(in crate::gateway) fn memory(&self) -> usize {
+        self.topic_bytes + self.held_bytes
+    }
+
     fn wants(&self, topic: &Topic, index: LogIndex) -> bool {
         self.topics[topic.scope as usize].get(&topic.name).is_some_and(|since| index > *since)
     }
@@ -125,10 +134,19 @@ impl Subscriber {
                 None => write::null(out),
             })
             .render(protocol, &mut out);
-            match name {
-                Some(name) if listens => _ = self.topics[scope as usize].entry(name).or_insert(index),
-                Some(name) => _ = self.topics[scope as usize].remove(&name),
-                None => {}
+            if let Some(name) = name {
+                let bytes = name.len() + PER_SUBSCRIPTION;
+                match (self.topics[scope as usize].entry(name), listens) {
+                    (Entry::Vacant(new), true) => {
+                        new.insert(index);
+                        self.topic_bytes += bytes;
+                    }
+                    (Entry::Occupied(old), false) => {
+                        old.remove();
+                        self.topic_bytes -= bytes;
+                    }
+                    (Entry::Vacant(_), false) | (Entry::Occupied(_), true) => {}
+                }
             }
             let [channels, patterns, shards] = self.topics.each_ref().map(BTreeMap::len);
             number(&mut out, if scope == Scope::Shard { shards } else { channels + patterns } as u64);

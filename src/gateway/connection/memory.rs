@@ -1,0 +1,125 @@
+//! What connections hold, and the one budget for all of them.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::mem;
+
+use bytes::Bytes;
+
+use super::step::{Held, Phase};
+use super::{Connection, Continuation};
+
+/// So much of each connection is not counted: the limit of clients bounds it, and an idle one must stay.
+const ALLOWANCE: usize = 16 << 10;
+
+/// The most input that is [read ahead](Connection::may_read_ahead).
+const READ_AHEAD: usize = 32 << 20;
+
+impl Connection {
+    /// About how many bytes closing it would free: input, output, a transaction, watched keys and subscriptions.
+    /// Commands that the node has are in [its budget](crate::budget).
+    pub fn memory(&self) -> usize {
+        let of_continuation = |it: &Continuation| match it {
+            Continuation::List(listing) => listing.memory(),
+            Continuation::Exec(assembly) => assembly.memory,
+            _ => 0,
+        };
+        let held = if let Some(Held::Request(request)) = &self.held { request.bytes } else { 0 };
+        self.input_bytes()
+            + held
+            + self.queue.memory()
+            + self.output.memory()
+            + self.transaction.as_ref().map_or(0, |it| it.memory())
+            + self.subscriber.as_ref().map_or(0, |it| it.memory())
+            + self.watched.keys().map(|(_, key)| key.len() + 2 * size_of::<Bytes>()).sum::<usize>()
+            + self.continuations.values().map(of_continuation).sum::<usize>()
+    }
+
+    /// The part of its [memory](Self::memory) that is input and has not become a command yet.
+    pub fn input_bytes(&self) -> usize {
+        self.input.filled().len() + self.parser.taken() + size_of_val(&self.arguments[..])
+    }
+
+    /// Whether a driver with a [`ClientMemory`] should read although the connection [wants no
+    /// input](Self::wants_input), if the socket takes no output. Many clients send a whole pipeline before they read,
+    /// so each side would wait for the other.
+    pub fn may_read_ahead(&self) -> bool {
+        self.phase == Phase::Open && !self.input_ended && self.input_bytes() < READ_AHEAD
+    }
+}
+
+/// One budget for the [memory](Connection::memory) of all connections, beyond 16 KiB each.
+///
+/// A driver [counts](Self::count) a connection after its reads, steps and writes. When the budget
+/// [may be exceeded](Self::may_be_exceeded), it drops the [victims](Self::victims) without writing their output.
+#[derive(Debug, Clone)]
+pub struct ClientMemory {
+    limit: usize,
+    /// The sum over all connections, in which a shared message or value counts for each.
+    sum: usize,
+    /// At least the true amount: what it was at the last search for victims, and all growth since.
+    bound: usize,
+}
+
+impl ClientMemory {
+    /// A budget of so many bytes.
+    pub const fn new(limit: usize) -> Self {
+        Self { limit, sum: 0, bound: 0 }
+    }
+
+    /// The bytes of the budget.
+    pub const fn limit(&self) -> usize {
+        self.limit
+    }
+
+    /// Changes the bytes of the budget.
+    pub fn set_limit(&mut self, limit: usize) {
+        self.limit = limit;
+    }
+
+    /// An upper bound of the bytes in use.
+    pub const fn used(&self) -> usize {
+        self.bound
+    }
+
+    /// Updates the share of a connection.
+    pub fn count(&mut self, connection: &mut Connection) {
+        let bytes = connection.memory().saturating_sub(ALLOWANCE);
+        self.replace(mem::replace(&mut connection.counted, bytes), bytes);
+    }
+
+    /// Removes the share of a connection that ends.
+    pub fn forget(&mut self, connection: &mut Connection) {
+        self.replace(mem::take(&mut connection.counted), 0);
+    }
+
+    fn replace(&mut self, before: usize, after: usize) {
+        self.sum = self.sum.saturating_sub(before).saturating_add(after);
+        self.bound = self.bound.saturating_add(after.saturating_sub(before)).min(self.sum);
+    }
+
+    /// Whether to ask for [victims](Self::victims).
+    pub const fn may_be_exceeded(&self) -> bool {
+        self.bound > self.limit
+    }
+
+    /// The ids of the connections to drop, the largest first. If there are any, they free an eighth of the budget.
+    /// Takes time linear in the number of `all` connections.
+    pub fn victims<'a>(&mut self, all: impl Iterator<Item = &'a Connection>) -> Vec<u64> {
+        let mut all: Vec<_> = all.filter(|it| it.counted > 0).collect();
+        all.sort_by_key(|it| (it.counted, Reverse(it.id)));
+        // Shared bytes count for the smallest of their holders, which would be the last to go.
+        let (mut seen, mut used) = (BTreeMap::new(), 0);
+        let add = |it: &&Connection| {
+            let shared: usize = it.output.pieces().filter_map(|(end, bytes)| seen.insert(end, bytes)).sum();
+            used += it.counted.saturating_sub(shared);
+            used
+        };
+        let sums: Vec<usize> = all.iter().map(add).collect();
+        let target = if used > self.limit { self.limit - self.limit / 8 } else { used };
+        let kept = sums.partition_point(|sum| *sum <= target);
+        self.bound = sums[..kept].last().copied().unwrap_or(0);
+        all[kept..].iter().rev().map(|it| it.id).collect()
+    }
+}
