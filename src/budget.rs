@@ -14,3 +14,10 @@ pub(crate) const CONGESTED: usize = 32 << 20;
 
 /// The blocked commands at a leader. Further ones are refused.
 pub(crate) const BLOCKED: usize = 64 << 20;
+
+/// The replies that all sessions keep. Beyond that, long ones are dropped. All nodes must agree on this number
+/// and on the next, so both belong to cluster version 6.
+pub(crate) const SESSION_BYTES: u64 = 64 << 20;
+
+/// The number of those replies. Beyond it, sessions that keep many have to acknowledge some first.
+pub(crate) const SESSION_REPLIES: usize = 256 << 10;

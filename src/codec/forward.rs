@@ -247,6 +247,7 @@ const fn session_code(error: SessionError) -> u64 {
         SessionError::BeyondWindow => 2,
         SessionError::RepliesFull => 3,
         SessionError::TooMany => 4,
+        SessionError::ReplyDropped => 5,
     }
 }
 
@@ -257,6 +258,7 @@ const fn session_error(code: u64) -> Option<SessionError> {
         2 => SessionError::BeyondWindow,
         3 => SessionError::RepliesFull,
         4 => SessionError::TooMany,
+        5 => SessionError::ReplyDropped,
         _ => return None,
     })
 }
@@ -331,6 +333,7 @@ mod tests {
             Outcome::Session(SessionError::BeyondWindow),
             Outcome::Session(SessionError::RepliesFull),
             Outcome::Session(SessionError::TooMany),
+            Outcome::Session(SessionError::ReplyDropped),
             Outcome::Refused(Refused::NotLeader(NodeId(2))),
             Outcome::Refused(Refused::NoLeader),
             Outcome::Refused(Refused::Busy),

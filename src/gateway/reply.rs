@@ -253,6 +253,9 @@ fn session_error(error: SessionError) -> &'static str {
             "SESSIONFULL the replies kept for the session take all its space: acknowledge some; the command was not done"
         }
         SessionError::TooMany => "SESSIONLIMIT all sessions are taken; no session was opened",
+        SessionError::ReplyDropped => {
+            "STALESEQ the command has run, and its reply was dropped because sessions keep too much; it did not run again"
+        }
     }
 }
 

@@ -112,6 +112,11 @@ impl Version {
         self.cluster >= 6 && self.machine >= 1
     }
 
+    /// Version 6: sessions have a common budget, and end with their user or by an administrator.
+    pub(crate) const fn has_session_budget(self) -> bool {
+        self.cluster >= 6
+    }
+
     /// Version 6: the catalog has priorities of members.
     pub(crate) const fn has_priorities(self) -> bool {
         self.cluster >= 6

@@ -10,7 +10,7 @@ use super::envelope::{Envelope, origin_of, owner_of};
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
-use super::{Answer, Catalog, Context, Outcome, SessionId, StateMachine, View};
+use super::{Answer, Catalog, Context, Outcome, Owner, SessionId, StateMachine, View};
 use crate::raft::{
     CLUSTER_VERSION, ConfigError, Configuration, Entry, EntryKind, Fault, LogId, LogIndex, SnapshotMeta,
     Stamp, Version, offset_of,
@@ -111,6 +111,7 @@ impl<S: StateMachine> Machine<S> {
             state_time: stamp.unix_ms,
             has_subscribers: false,
         };
+        machine.sessions.has_budget = version.has_session_budget();
         machine.state.limit_memory(machine.catalog.memory_limit());
         // This only passes the time to the state. What is due expires at the next entry, as on the
         // other nodes.
@@ -137,6 +138,7 @@ impl<S: StateMachine> Machine<S> {
         match envelope {
             Some(Envelope::Write(command) | Envelope::Once { command, .. }) => self.state.work(command),
             Some(Envelope::Tick) => EXPIRED_BY_TICK as u64 * WORK_OF_EXPIRY,
+            Some(Envelope::Amend(_)) => self.catalog.bytes().len() as u64 * WORK_OF_CATALOG_BYTE,
             _ => 0,
         }
     }
@@ -295,7 +297,13 @@ impl<S: StateMachine> Machine<S> {
 
     #[cold]
     fn amend(&mut self, amendment: &[u8], out: &mut Vec<u8>) -> Effect {
+        let before = self.catalog.clone();
         self.catalog.amend(self.applied, self.version, amendment, out);
+        if self.version.has_session_budget() {
+            for user in before.users().difference(&self.catalog.users()) {
+                self.sessions.end_all_of(Owner::identified(user, before.identity(user)));
+            }
+        }
         self.state.limit_memory(self.catalog.memory_limit());
         self.listen(self.has_subscribers);
         Effect::Written
@@ -314,6 +322,7 @@ impl<S: StateMachine> Machine<S> {
         }
         let was_steady = self.version.has_steady_time();
         self.version = version;
+        self.sessions.has_budget = version.has_session_budget();
         if S::LOG_TIME && !was_steady && version.has_steady_time() {
             self.state.correct_unix_time(0);
         }
@@ -410,7 +419,10 @@ impl<S: StateMachine> Machine<S> {
                 Effect::Outcome(opened.map_or_else(Outcome::Session, Outcome::SessionOpened))
             }
             Envelope::CloseSession { session } => {
-                self.sessions.close(self.session(session, owner_of(data)));
+                match self.version.has_session_budget() {
+                    true => self.sessions.end(session, owner_of(data)),
+                    false => self.sessions.close(self.session(session, owner_of(data))),
+                }
                 Effect::Outcome(Outcome::SessionClosed)
             }
             Envelope::Tick => Effect::Nothing,
@@ -444,6 +456,9 @@ pub(crate) const EXPIRED_BY_TICK: usize = 1024;
 /// About how many nanoseconds one of these pieces takes.
 const WORK_OF_EXPIRY: u64 = 1_000;
 
+/// An amendment writes the whole catalog anew, which takes about so many nanoseconds for each byte.
+const WORK_OF_CATALOG_BYTE: u64 = 10;
+
 /// The index of the entry that forms a cluster.
 const FOUNDING_INDEX: LogIndex = 1;
 
@@ -463,7 +478,7 @@ fn seed(founding: &Bytes) -> Result<u128, Fault> {
 mod tests {
     use super::super::session::Limits;
     use super::super::testing::Tape;
-    use super::super::{Owner, Request, SessionError};
+    use super::super::{Request, SessionError};
     use super::*;
     use crate::raft::{DiskId, Member, NodeId};
     use crate::rng::Rng;

@@ -14,7 +14,7 @@
 //! index of its entry, as `u64`. The two are removed together, so a later user of that name can be
 //! distinguished from this one.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes};
@@ -81,6 +81,11 @@ impl Catalog {
     /// The index of the entry that created a user. 0 if there is none, or it is older than cluster version 6.
     pub(crate) fn identity(&self, user: &[u8]) -> LogIndex {
         take_u64(self.get(&[IDENTITY, user].concat())).map_or(0, |(index, _)| index)
+    }
+
+    /// The names of its users.
+    pub(super) fn users(&self) -> BTreeSet<&[u8]> {
+        self.iter().filter_map(|(name, _)| name.strip_prefix(Self::USER)).collect()
     }
 
     /// The entry that changed it last, or [`LogId::ZERO`].

@@ -406,6 +406,11 @@ impl<S: StateMachine> Replica<S> {
         self.machine.version
     }
 
+    /// The bytes of the replies that sessions keep.
+    pub fn session_bytes(&self) -> u64 {
+        self.machine.sessions.bytes()
+    }
+
     /// The number of open sessions, and of requests in progress.
     pub fn load(&self) -> (usize, usize) {
         (self.machine.sessions.len(), self.pending.len() + self.scripts.queue.len() + self.held_reads())

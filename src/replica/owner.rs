@@ -34,6 +34,17 @@ pub(crate) struct Owner {
 }
 
 impl Owner {
+    /// An administrator, who may close the sessions of all owners.
+    pub(crate) const ANYBODY: Self = Self { short: 0, long: Some(0) };
+
+    /// In a request to close a session, this id stands for all of its owner.
+    pub(crate) const EVERY: SessionId = (1 << INDEX_BITS) - 1;
+
+    /// What both forms of an owner have in common. Few other owners share it.
+    pub(super) fn group(self) -> u16 {
+        self.short
+    }
+
     /// A user before cluster version 6.
     pub(crate) fn named(name: &[u8]) -> Self {
         Self { long: None, ..Self::identified(name, 0) }

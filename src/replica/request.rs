@@ -216,6 +216,9 @@ pub enum SessionError {
     RepliesFull,
     /// All sessions are in use.
     TooMany,
+    /// The command has run before, and its reply was dropped because all sessions together kept too much. From
+    /// cluster version 6 on.
+    ReplyDropped,
 }
 
 /// Why a request was refused. Nothing was done.

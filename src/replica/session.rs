@@ -9,12 +9,15 @@
 //! The limit is a window of numbers, not a number of replies. With "the last five replies", a
 //! client could send 1 to 7 and lose the reply to 1, and the retry of 1 would run a second time.
 
+mod sharing;
+
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::{Owner, SessionError, SessionId};
+use crate::budget;
 use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 use crate::time::Millis;
@@ -33,6 +36,9 @@ pub(super) struct Limits {
     /// Idle milliseconds with a leader after which the session has expired.
     pub(super) ttl_ms: u64,
 }
+
+/// The bytes and the number of replies.
+type Kept = (u64, usize);
 
 /// One client's session.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +61,8 @@ impl Session {
         self.used_ms.saturating_add(self.limits.ttl_ms)
     }
 
-    fn raise_floor(&mut self, floor: u64) {
+    /// Also takes what it frees off the sums of all sessions.
+    fn raise_floor(&mut self, floor: u64, kept: &mut Kept) {
         if floor <= self.floor {
             return;
         }
@@ -65,6 +72,7 @@ impl Session {
         let mut freed: u64 = self.replies.drain(..below).map(|(_, reply)| reply.len() as u64).sum();
         planted!("kept-bytes-never-shrink" => freed = 0);
         self.kept_bytes = self.kept_bytes.saturating_sub(freed);
+        *kept = (kept.0.saturating_sub(freed), kept.1.saturating_sub(below));
     }
 }
 
@@ -86,6 +94,11 @@ pub(super) struct Sessions {
     by_nonce: CowMap<Arc<[u8]>, SessionId>,
     /// When each expires.
     by_due: CowMap<(Millis, SessionId), ()>,
+    /// How many each [group](Owner::group) of owners has.
+    counts: CowMap<u16, u64>,
+    kept: Kept,
+    /// Whether the rules of [`sharing`] apply.
+    pub(super) has_budget: bool,
 }
 
 impl Sessions {
@@ -139,7 +152,9 @@ impl Sessions {
         if planted!("session-is-evicted") && self.live.len() as u64 >= max_sessions {
             self.by_due.first().copied().into_iter().for_each(|((_, id), ())| self.remove(id));
         }
-        if self.live.len() as u64 >= max_sessions {
+        if self.live.len() as u64 >= max_sessions
+            || self.has_had_its_share(Owner::of_nonce(nonce), max_sessions)
+        {
             return Err(SessionError::TooMany);
         }
         let session = Session {
@@ -163,7 +178,8 @@ impl Sessions {
     /// Decides whether command `seq` of a session runs. `ack` is applied before the window is
     /// checked, so a client can free a full window with the command that acknowledges.
     pub(super) fn admit(&mut self, id: SessionId, seq: u64, ack: u64, now: Millis) -> Admission {
-        let Some(session) = self.touch(id, now) else {
+        let most_replies = self.most_replies();
+        let Some((session, kept)) = self.touch(id, now) else {
             return Admission::Refused(SessionError::Expired);
         };
         let mut is_acknowledged = seq < session.floor;
@@ -175,15 +191,22 @@ impl Sessions {
             && let Some((_, reply)) = session.replies.get(if planted!("reply-of-another") { 0 } else { at })
         {
             let reply = reply.clone();
-            session.raise_floor(ack);
-            return Admission::Ran(reply);
+            session.raise_floor(ack, kept);
+            let is_dropped = reply == sharing::DROPPED;
+            return if is_dropped {
+                Admission::Refused(SessionError::ReplyDropped)
+            } else {
+                Admission::Ran(reply)
+            };
         }
         // A command cannot be acknowledged before it has run. `keep` applies the full `ack`.
-        session.raise_floor(ack.min(seq));
+        session.raise_floor(ack.min(seq), kept);
         if seq.saturating_sub(session.floor) >= session.limits.window {
             return Admission::Refused(SessionError::BeyondWindow);
         }
-        if session.kept_bytes >= session.limits.reply_bytes {
+        // The client cannot acknowledge later replies before it has this one.
+        let earlier = session.replies.partition_point(|&(other, _)| other < seq);
+        if session.kept_bytes >= session.limits.reply_bytes || earlier >= most_replies {
             return Admission::Refused(SessionError::RepliesFull);
         }
         Admission::Run
@@ -200,7 +223,11 @@ impl Sessions {
         // Copied, since a slice would keep the replies of a whole step alive.
         session.replies.insert(at, (seq, Bytes::copy_from_slice(reply)));
         session.kept_bytes = session.kept_bytes.saturating_add(reply.len() as u64);
-        session.raise_floor(ack);
+        self.kept = (self.kept.0 + reply.len() as u64, self.kept.1 + 1);
+        session.raise_floor(ack, &mut self.kept);
+        if self.has_budget && self.bytes() > budget::SESSION_BYTES && !planted!("sessions-keep-all-replies") {
+            self.drop_replies();
+        }
     }
 
     /// A view of all sessions in ascending order. They are shared, not copied.
@@ -220,12 +247,15 @@ impl Sessions {
             self.by_nonce.insert(Arc::clone(&session.nonce), id);
         }
         self.by_due.insert((session.due(), id), ());
+        let group = Owner::of_nonce(&session.nonce).group();
+        self.counts.insert(group, self.counts.get(&group).map_or(1, |count| count + 1));
+        self.kept = (self.kept.0 + session.kept_bytes, self.kept.1 + session.replies.len());
         self.live.insert(id, Arc::new(session));
         true
     }
 
     /// The session, marked as used at `now`; `None` if there is none, or it is due.
-    fn touch(&mut self, id: SessionId, now: Millis) -> Option<&mut Session> {
+    fn touch(&mut self, id: SessionId, now: Millis) -> Option<(&mut Session, &mut Kept)> {
         let due = self.live.get(&id)?.due();
         if due < now {
             self.remove(id);
@@ -239,12 +269,17 @@ impl Sessions {
                 self.by_due.insert((session.due(), id), ());
             }
         }
-        Some(session)
+        Some((session, &mut self.kept))
     }
 
     fn remove(&mut self, id: SessionId) {
         if let Some(session) = self.live.remove(&id) {
             self.by_due.remove(&(session.due(), id));
+            self.kept = (self.kept.0 - session.kept_bytes, self.kept.1 - session.replies.len());
+            let group = Owner::of_nonce(&session.nonce).group();
+            if let Some(count @ 2..) = self.counts.remove(&group) {
+                self.counts.insert(group, count - 1);
+            }
             if !session.nonce.is_empty() {
                 self.by_nonce.remove(&session.nonce);
             }
@@ -265,7 +300,13 @@ mod tests {
     }
 
     /// Runs a command whose reply is `reply`, as the machine does. `None` when it did not run.
-    fn send(sessions: &mut Sessions, id: SessionId, seq: u64, ack: u64, reply: &[u8]) -> Admission {
+    pub(super) fn send(
+        sessions: &mut Sessions,
+        id: SessionId,
+        seq: u64,
+        ack: u64,
+        reply: &[u8],
+    ) -> Admission {
         let admission = sessions.admit(id, seq, ack, 0);
         if admission == Admission::Run {
             sessions.keep(id, seq, ack, reply);

@@ -157,6 +157,7 @@ impl Page {
             "Connections that were closed for maxmemory-clients.",
             process.evicted_clients,
         );
+        self.one("quorate_session_bytes", "The replies that sessions keep.", process.session_bytes);
         let failed = ["client", "peer"].into_iter().zip(gauges.failed_handshakes);
         self.by("quorate_tls_handshake_failures_total", "Handshakes that failed.", "use", failed);
         self.one(

@@ -69,8 +69,11 @@ impl Login {
 
     /// The owner of this connection's sessions.
     pub(crate) fn owner(&self, process: &Process) -> Owner {
-        let user = self.user.as_ref().filter(|user| user.name != DEFAULT);
-        match user {
+        Self::owner_for(self.user.as_deref(), process)
+    }
+
+    pub(crate) fn owner_for(user: Option<&User>, process: &Process) -> Owner {
+        match user.filter(|user| user.name != DEFAULT) {
             Some(user) if process.version.has_identities() && !planted!("owner-has-16-bits") => {
                 Owner::identified(&user.name, user.identity)
             }

@@ -35,6 +35,7 @@ use bytes::{Bytes, BytesMut};
 pub use action::{Action, Actions, Order, Victims};
 pub(super) use client_info::{ClientType, Filter};
 pub(super) use edit::{Edit, too_many_rules};
+pub(super) use login::Login;
 pub use memory::ClientMemory;
 pub use subscriber::Push;
 pub(super) use transaction::OnceNumbers;

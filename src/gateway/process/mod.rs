@@ -78,6 +78,8 @@ pub struct Process {
     pub client_bytes: usize,
     /// Connections that were closed because all together exceeded it.
     pub evicted_clients: u64,
+    /// The bytes of the replies that sessions keep.
+    pub session_bytes: u64,
     /// What the state machine uses.
     pub usage: Usage,
     /// The most bytes of memory that were in use, or 0 if unknown.
@@ -103,7 +105,7 @@ impl Process {
         self.topic_bytes = node.topic_bytes();
         self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
-            self.usage = replica.usage();
+            (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
             self.access.adopt(replica.catalog());
         }
         let was_outdated = self.may_miss_users();

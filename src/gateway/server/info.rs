@@ -117,6 +117,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     }
     write!(to, "used_memory_dataset:{data}\r\nmaxmemory_policy:{}\r\n", limit.policy())?;
     write!(to, "mem_clients_normal:{}\r\n", process.client_bytes)?;
+    write!(to, "mem_sessions:{}\r\n", process.session_bytes)?;
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
 }
 

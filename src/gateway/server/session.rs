@@ -3,6 +3,7 @@
 //! ```text
 //! SESSION OPEN [nonce]                         :id    the same nonce (at most 64 bytes) returns the same session
 //! SESSION CLOSE id                             +OK
+//! SESSION KILL ID id | USER name | ALL         +OK    for administrators: whoever has opened them
 //! ONCE session seq ack COMMAND [argument …]    runs the command, or returns its earlier reply if `seq` was used before
 //! ONCE session seq ack EXEC                    the same for the transaction since MULTI
 //! ```
@@ -14,9 +15,9 @@ use bytes::Bytes;
 
 use super::{Answer, InMulti, ServerCommand, argument, help, only_subcommands, rest, unsigned};
 use crate::command::{self, Call, Categories, CommandError, CommandInfo, Group, Needs, describe};
-use crate::gateway::connection::{Connection, Kind, NodeRequest, OnceNumbers, Response, Step};
+use crate::gateway::connection::{Connection, Kind, Login, NodeRequest, OnceNumbers, Response, Step};
 use crate::gateway::reply::Reply;
-use crate::replica::{MAX_NONCE, Request};
+use crate::replica::{MAX_NONCE, Owner, Request, SessionId};
 
 #[rustfmt::skip]
 pub(super) const SESSION: ServerCommand = row("session", -2, "", "Opens or closes a session for ONCE.")
@@ -24,6 +25,8 @@ pub(super) const SESSION: ServerCommand = row("session", -2, "", "Opens or close
         row("session|open", -2, "[nonce]", "Open a session and return its id; the same nonce returns the same one.")
             .runs(open).not_in_multi(),
         row("session|close", 3, "id:int", "Close a session and forget its replies.").runs(close).not_in_multi(),
+        describe("session|kill", -3, &["write", "admin", "noscript"], "(ID id:int|USER name|ALL)",
+            "End a session of any user, all of one user, or all.").runs(kill).not_in_multi(),
         command::help("session|help").with_flags(&["fast"]).also_in(Categories::CONNECTION).runs(help),
     ]);
 
@@ -57,8 +60,33 @@ fn open(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
 
 fn close(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let owner = connection.login.owner(step.context.process);
-    let request =
-        owner.sign(Request::CloseSession { session: owner.claim(unsigned(argument(arguments, 2))?) });
+    closing(owner, id_in(argument(arguments, 2))?)
+}
+
+fn kill(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let process = step.context.process;
+    if !process.version.has_session_budget() {
+        return Err(CommandError::TooNew("session|kill").into());
+    }
+    match (&argument(arguments, 2).to_ascii_lowercase()[..], rest(arguments, 3)) {
+        (b"all", []) => closing(Owner::ANYBODY, Owner::EVERY),
+        (b"id", [id]) => closing(Owner::ANYBODY, id_in(id)?),
+        (b"user", [name]) => match process.access.user(name) {
+            Some(user) => closing(Login::owner_for(Some(&user), process), Owner::EVERY),
+            // It may be in the file of another node, or have left that of this one.
+            None => closing(Owner::identified(name, 0), Owner::EVERY),
+        },
+        _ => Err(CommandError::Syntax.into()),
+    }
+}
+
+/// The id of a single session. None has the id 0.
+fn id_in(word: &[u8]) -> Result<SessionId, CommandError> {
+    unsigned(word).map(|id| if id == Owner::EVERY { 0 } else { id })
+}
+
+fn closing(owner: Owner, id: SessionId) -> Answer {
+    let request = owner.sign(Request::CloseSession { session: owner.claim(id) });
     Ok(Response::Request(NodeRequest::new(Kind::Write, request, MAX_NONCE)))
 }
 

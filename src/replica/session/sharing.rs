@@ -1,0 +1,135 @@
+//! What keeps some sessions from taking the room of all others, from cluster version 6 on.
+//!
+//! The length of a reply is known only when its command has run. So the budget cannot refuse that command. It
+//! drops older replies instead, and keeps their numbers: a retry does not run again, and learns that it is too late.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Owner, SessionId, Sessions};
+use crate::budget::{SESSION_BYTES, SESSION_REPLIES};
+
+/// Stands for a reply that was dropped, in snapshots too.
+pub(super) const DROPPED: &[u8] = b"\xffthis reply was dropped\xff";
+
+/// A reply of at most so many bytes is never dropped.
+const SHORT: usize = 64;
+
+/// A session may always keep so many replies.
+const FEW: usize = 16;
+
+impl Sessions {
+    /// The bytes of all kept replies.
+    pub(in crate::replica) fn bytes(&self) -> u64 {
+        self.kept.0
+    }
+
+    /// The most replies that a session may have before its next command.
+    pub(super) fn most_replies(&self) -> usize {
+        if self.has_budget && self.kept.1 >= SESSION_REPLIES { FEW } else { usize::MAX }
+    }
+
+    /// Whether a named user has to leave the last tenth of the sessions to those who have few.
+    pub(super) fn has_had_its_share(&self, owner: Owner, max_sessions: u64) -> bool {
+        self.has_budget
+            && owner != Owner::default()
+            && self.len() as u64 >= max_sessions - max_sessions / 10
+            && self.counts.get(&owner.group()).is_some_and(|count| *count > max_sessions / 100)
+    }
+
+    /// Frees a quarter of the budget, beginning with the sessions that would expire first.
+    #[cold]
+    pub(super) fn drop_replies(&mut self) {
+        let modest = SESSION_BYTES / 4 / self.len().max(1) as u64;
+        for ((_, id), ()) in self.by_due.clone().iter() {
+            if self.bytes() <= SESSION_BYTES / 4 * 3 {
+                return;
+            }
+            let Some(session) = self.live.get_mut(id).filter(|it| it.kept_bytes > modest) else { continue };
+            let session = Arc::make_mut(session);
+            for (_, reply) in session.replies.iter_mut().filter(|(_, reply)| reply.len() > SHORT) {
+                let freed = (reply.len() - DROPPED.len()) as u64;
+                *reply = Bytes::from_static(DROPPED);
+                session.kept_bytes -= freed;
+                self.kept.0 -= freed;
+            }
+        }
+    }
+
+    /// Ends what a request names: one session, or [every](Owner::EVERY) one of its owner.
+    pub(in crate::replica) fn end(&mut self, claim: SessionId, long: Option<u128>) {
+        match Owner::of_claim(claim, long) {
+            (owner, Owner::EVERY) => self.end_all_of(owner),
+            (Owner::ANYBODY, id) => self.remove(id),
+            _ => self.remove(self.claimed(claim, long)),
+        }
+    }
+
+    #[cold]
+    pub(in crate::replica) fn end_all_of(&mut self, owner: Owner) {
+        if owner == Owner::ANYBODY || self.counts.contains_key(&owner.group()) {
+            let is_owned = |nonce: &[u8]| owner == Owner::ANYBODY || Owner::of_nonce(nonce).admits(owner);
+            let ids: Vec<_> =
+                self.live.iter().filter(|(_, it)| is_owned(&it.nonce)).map(|(id, _)| *id).collect();
+            ids.into_iter().for_each(|id| self.remove(id));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::send;
+    use super::super::{Admission, Limits, SessionError};
+    use super::*;
+
+    const LIMITS: Limits = Limits { window: 256, reply_bytes: 256 << 10, ttl_ms: 1000 };
+
+    fn opened(count: u64, has_budget: bool) -> Sessions {
+        let mut sessions = Sessions { has_budget, ..Sessions::default() };
+        (1..=count).for_each(|id| assert_eq!(sessions.open(id, count, LIMITS, b"", 0), Ok(id)));
+        sessions
+    }
+
+    #[test]
+    fn old_long_replies_are_dropped_and_their_commands_do_not_run_again() {
+        let long = alloc::vec![7; 1 << 20];
+        for has_budget in [false, true] {
+            let mut sessions = opened(70, has_budget);
+            send(&mut sessions, 1, 1, 0, &long[..1000]);
+            (2..=70).for_each(|id| assert_eq!(send(&mut sessions, id, 1, 0, &long), Admission::Run));
+            assert_eq!(sessions.bytes() <= SESSION_BYTES, has_budget);
+            let kept = [1, 2, 70].map(|id| match sessions.admit(id, 1, 0, 0) {
+                Admission::Ran(reply) => reply.len(),
+                Admission::Refused(SessionError::ReplyDropped) => 0,
+                other => panic!("{other:?}"),
+            });
+            assert_eq!(kept, [1000, if has_budget { 0 } else { 1 << 20 }, 1 << 20]);
+            assert_eq!(send(&mut sessions, 2, 2, 2, b"next"), Admission::Run);
+            sessions.end_all_of(Owner::ANYBODY);
+            assert_eq!(sessions, opened(0, has_budget));
+        }
+    }
+
+    #[test]
+    fn beyond_the_number_of_replies_only_those_who_keep_many_are_refused() {
+        let mut sessions = opened(1025, true);
+        (0..SESSION_REPLIES as u64).for_each(|n| _ = send(&mut sessions, 1 + n / 256, n % 256, 0, b""));
+        let admitted = (0..256).filter(|seq| send(&mut sessions, 1025, *seq, 0, b"") == Admission::Run);
+        assert_eq!(admitted.count(), FEW);
+        assert_eq!(send(&mut sessions, 1025, 16, 16, b""), Admission::Run);
+    }
+
+    #[test]
+    fn one_user_cannot_take_all_sessions() {
+        let (mut sessions, mut ids) = (opened(0, true), 1..);
+        let taken = [&b"greedy"[..], b"other"].map(|name| {
+            let nonce = |id: u64| Owner::identified(name, 1).nonce(b"", || id.into());
+            ids.by_ref().map_while(|id| sessions.open(id, 1000, LIMITS, &nonce(id), 0).ok()).count()
+        });
+        assert_eq!(taken, [900, 11]);
+        sessions.end_all_of(Owner::identified(b"greedy", 1));
+        assert_eq!(sessions.len(), 11);
+    }
+}
