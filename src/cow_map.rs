@@ -109,6 +109,26 @@ impl<K, V> CowMap<K, V> {
         }
     }
 
+    /// The first entry whose key is not before some point.
+    pub(crate) fn seek(&self, is_before: impl Fn(&K) -> bool) -> Option<&(K, V)> {
+        let (mut node, mut next) = (&*self.root, None);
+        loop {
+            match node {
+                Node::Leaf(entries) => {
+                    match entries.get(entries.partition_point(|(key, _)| is_before(key))) {
+                        None => node = next.take()?,
+                        found => return found,
+                    }
+                }
+                Node::Inner(children) => {
+                    let at = children[1..].partition_point(|(bound, _)| is_before(bound));
+                    next = children.get(at + 1).map(|(_, child)| &**child).or(next);
+                    node = &children[at].1;
+                }
+            }
+        }
+    }
+
     pub(crate) fn contains_key(&self, key: &K) -> bool
     where
         K: Ord,

@@ -4,10 +4,12 @@
 //! entry, so all subscribers see one order. Subscriptions are not in the log: they end with their
 //! connection, and nodes only report their numbers to each other.
 
+mod patterns;
+
 use bytes::Bytes;
 
+pub(crate) use self::patterns::{matches, next_candidate};
 use crate::cow_map::CowMap;
-use crate::glob;
 use crate::raft::LogIndex;
 
 /// The longest name of a channel or a pattern, in bytes: enough for the events of the longest key.
@@ -16,6 +18,9 @@ pub const MAX_NAME: usize = 65 << 10;
 /// The most bytes of the topics that have subscribers on one node, each with 16 besides its name. A node sends all
 /// of them on each new connection to a peer.
 pub const MAX_TOPIC_BYTES: usize = 16 << 20;
+
+/// The nanoseconds after which PUBLISH counts no further patterns. They get the message all the same.
+const MOST_COUNTING: u64 = 10_000_000;
 
 pub(crate) fn counted(name: &[u8]) -> usize {
     name.len() + 16
@@ -102,11 +107,29 @@ impl Audience {
     /// The topics that receive the messages of `channel`, with their subscribers.
     pub fn reached_by(&self, channel: &Topic) -> impl Iterator<Item = (Topic, u64)> {
         let direct = self.0[channel.scope as usize].get(&channel.name).map(|count| (channel.clone(), *count));
-        let patterns = self.0[Scope::Pattern as usize].iter().take_while(|_| channel.scope == Scope::Channel);
-        let patterns = patterns.filter(|(pattern, _)| matches(pattern, &channel.name));
+        let next = move |after| self.next_pattern(channel, after, &mut 0);
+        let patterns = core::iter::successors(next(None), move |&(last, _)| next(Some(last)));
+        let patterns = patterns.filter(|(pattern, _)| matches(pattern, &channel.name, &mut 0));
         direct.into_iter().chain(
             patterns.map(|(name, count)| (Topic { scope: Scope::Pattern, name: name.clone() }, *count)),
         )
+    }
+
+    /// The sum of those subscribers.
+    pub(crate) fn receivers(&self, channel: &Topic, work: &mut u64) -> u64 {
+        let (mut sum, mut last) = (self.subscribers(channel.scope, &channel.name), None);
+        while *work < MOST_COUNTING
+            && let Some((pattern, count)) = self.next_pattern(channel, last, work)
+        {
+            sum += if matches(pattern, &channel.name, work) { *count } else { 0 };
+            last = Some(pattern);
+        }
+        sum
+    }
+
+    fn next_pattern(&self, channel: &Topic, after: Option<&Bytes>, work: &mut u64) -> Option<&(Bytes, u64)> {
+        let patterns = (channel.scope == Scope::Channel).then_some(&self.0[Scope::Pattern as usize])?;
+        next_candidate(patterns, &channel.name, after, work)
     }
 
     /// One node has `after` subscribers of `topic` instead of `before`.
@@ -116,10 +139,4 @@ impl Audience {
             count => self.0[topic.scope as usize].insert(topic.name.clone(), count),
         }
     }
-}
-
-/// Whether `pattern` matches `channel`. One that needs quadratic time for long names does not.
-pub(crate) fn matches(pattern: &[u8], channel: &[u8]) -> bool {
-    let mut steps = 16_384 + 16 * (pattern.len() + channel.len()) as u64;
-    glob::matches(pattern, channel, &mut steps) == Some(true)
 }

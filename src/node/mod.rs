@@ -435,6 +435,10 @@ impl<S: StateMachine> Node<S> {
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
         self.note_stall(now.mono, out);
         self.now = Now::new(now.mono.max(self.now.mono), now.wall);
+        if let Some(member) = &mut self.member {
+            member.replica.begin_step(self.now);
+        }
+        self.subscriptions.undelivered.work.begin_step(0);
         for event in events {
             self.handle_event(event, out);
         }

@@ -266,7 +266,7 @@ impl<S: StateMachine> Node<S> {
             self.send_handshake(link, &PeerMessage::Welcome(facts), out);
         }
         self.exchange_promises(peer, (incarnation.disk, link), out);
-        self.report_subscribers(peer, out);
+        self.subscriptions.introduce_to(peer);
     }
 
     #[cold]

@@ -3,11 +3,15 @@
 //! There are two reasons why it may not. If the disk is full, clients get an error (`storage_rows`
 //! 7). If the log fills faster than its next segment is created, writes wait for that segment, as
 //! for any slow disk.
+//!
+//! Writes also wait while a node is behind with what earlier ones have caused: its snapshot, or the messages for its
+//! subscribers. A follower takes no entries then. So neither its directory nor its memory grows without a bound.
 
 use alloc::vec::Vec;
 
 use super::requests::{write_bytes, write_of};
 use super::{Actions, Node};
+use crate::budget;
 use crate::raft::{Entries, Message, Role};
 use crate::replica::{self, Outcome, Refused, StateMachine};
 
@@ -18,6 +22,8 @@ const MIN_SPACE: usize = 64 << 10;
 pub(super) struct Space<S: StateMachine> {
     /// Writes that wait for the next log segment.
     pub(super) waiting: Vec<replica::Event<S>>,
+    /// Whether they wait because this node is behind.
+    is_held: bool,
     /// Whether writes in the inbox have waited. Earlier ones may have been refused meanwhile.
     pub(super) have_waited: bool,
     /// Whether the driver waits for disk space.
@@ -28,7 +34,13 @@ pub(super) struct Space<S: StateMachine> {
 
 impl<S: StateMachine> Space<S> {
     pub(super) fn new() -> Self {
-        Self { waiting: Vec::new(), have_waited: false, is_driver_waiting: false, is_full: false }
+        Self {
+            waiting: Vec::new(),
+            is_held: false,
+            have_waited: false,
+            is_driver_waiting: false,
+            is_full: false,
+        }
     }
 }
 
@@ -41,13 +53,31 @@ impl<S: StateMachine> Node<S> {
         if bytes == 0 {
             return;
         }
+        let may_wait = !self.space.is_driver_waiting && self.role == Role::Leader;
+        self.space.is_held |= may_wait && self.is_behind();
         let has_room =
             self.space.waiting.is_empty() && member.log.has_room(bytes) && !self.space.is_driver_waiting;
-        if has_room || !member.log.makes_room() || self.space.is_driver_waiting || self.role != Role::Leader {
+        if !(may_wait && (self.space.is_held || (!has_room && member.log.makes_room()))) {
             return self.set_log_full(!has_room);
         }
         self.space.waiting.extend(self.inbox.extract_if(.., |event| write_of(event).is_some()));
         self.bound_waiting_writes(out);
+    }
+
+    #[inline]
+    fn is_behind(&self) -> bool {
+        let is_behind = self.subscriptions.undelivered.bytes() > budget::MESSAGES_BEHIND
+            || self.replica().is_some_and(|it| it.is_snapshot_behind(self.config.segment_bytes));
+        is_behind && !planted!("writers-never-wait")
+    }
+
+    /// Lets the writes go on that have waited for this node to catch up.
+    #[inline]
+    pub(super) fn release_writes(&mut self) {
+        if self.space.is_held && !self.is_behind() {
+            self.space.is_held = false;
+            self.retry_waiting_writes();
+        }
     }
 
     /// Returns the waiting writes to the inbox. A disk job has ended, so the log may have space, or
@@ -125,6 +155,9 @@ impl<S: StateMachine> Node<S> {
     /// Whether a follower's log lacks space for these entries and those that came earlier in this
     /// batch. A full disk is not a failed disk (`storage_rows` 7).
     pub(super) fn lacks_space_for(&self, entries: &Entries) -> bool {
+        if self.is_behind() {
+            return !entries.is_empty();
+        }
         let log = self.member.as_ref().map(|member| &member.log);
         let Some(log) = log.filter(|log| log.is_starved() && !entries.is_empty()) else { return false };
         let bytes = |event: &replica::Event<S>| match event {

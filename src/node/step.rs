@@ -76,7 +76,8 @@ impl<S: StateMachine> Node<S> {
         }
         loop {
             self.raise_new_cluster();
-            self.report_subscription_changes(out);
+            self.tend_subscriptions(out);
+            self.release_writes();
             self.dispatch(out);
             self.advance_stop(out);
             if self.fault.is_some() || !self.step_replica(out) {
@@ -89,7 +90,8 @@ impl<S: StateMachine> Node<S> {
         if self.phase == Phase::Halted {
             return;
         }
-        if self.requests.long.asked() > 0 {
+        if self.requests.long.is_in_use() {
+            self.bound_views(out);
             self.read_pieces(out);
         }
         self.flush_answers(out);
@@ -152,9 +154,9 @@ impl<S: StateMachine> Node<S> {
         member.replica.set_log_space(space);
         member.replica.await_forwarded(awaited);
         let switches = member.replica.switches();
-        member.replica.step_into(self.now, events, &mut outbox);
+        member.replica.continue_step(self.now, events, &mut outbox);
         // Before the replies: a barrier says that all earlier messages are delivered.
-        self.deliver(out);
+        self.take_messages(out);
         for action in outbox.drain() {
             // After a fault, only replies are performed.
             if self.fault.is_none()
@@ -174,6 +176,9 @@ impl<S: StateMachine> Node<S> {
         match action {
             replica::Action::Persist(persist) => self.persist(&persist, out),
             replica::Action::Send { to, message } => self.send(to, &PeerMessage::Raft(message), out),
+            replica::Action::Reply { tag, outcome: Outcome::Applied(index) } => {
+                self.pass_barrier(tag, index, out)
+            }
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
             replica::Action::LongReply { tag, view } => self.begin_pieces(tag, view, out),
             replica::Action::RunScript(script) => out.push(Action::RunScript(script)),

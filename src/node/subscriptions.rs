@@ -4,16 +4,24 @@
 //! A node reports each change to its peers, and all counts on a new connection. The counts are
 //! valid while that connection lasts. A node that may miss messages closes its subscribers'
 //! connections, because they could not notice the gap otherwise.
+//!
+//! A client or a peer may have hundreds of thousands of topics. So to forget them, or to report all to a new peer,
+//! are *chores*, which are done in pieces.
 
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+pub(super) mod delivery;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
+use bytes::Bytes;
+
+use self::delivery::Undelivered;
 use super::{Action, Actions, LinkId, Node};
 use crate::codec::peer::PeerMessage;
-use crate::pubsub::{Audience, Delivery, MAX_TOPIC_BYTES, Topic, counted};
+use crate::cow_map::CowMap;
+use crate::pubsub::{Audience, MAX_TOPIC_BYTES, Scope, Topic, counted};
 use crate::raft::NodeId;
 use crate::replica::StateMachine;
 use crate::time::Micros;
@@ -21,9 +29,13 @@ use crate::time::Micros;
 /// Subscribers stay for this many election timeouts without a leader, and for at least a second.
 const LEADERLESS_TIMEOUTS: u64 = 6;
 
+/// Chores get through so many topics in such a time. Peers have to keep up with the reports.
+const CHORES: (usize, Micros) = (1024, 8_000);
+
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
-    connections: BTreeMap<Topic, Arc<BTreeSet<u64>>>,
+    /// By scope and name.
+    connections: [CowMap<Bytes, Arc<BTreeSet<u64>>>; 3],
     /// The bytes of the topics in `connections`.
     bytes: usize,
     topics: BTreeMap<u64, BTreeSet<Topic>>,
@@ -31,8 +43,15 @@ pub(super) struct Subscriptions {
     changed: BTreeSet<Topic>,
     reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
     pub(super) audience: Audience,
-    /// Whether the replica has an older audience.
-    is_changed: bool,
+    pub(super) undelivered: Undelivered,
+    /// The chores: the topics of connections and links that are gone, and the last topic that each new peer has.
+    leaving: VecDeque<(u64, BTreeSet<Topic>)>,
+    lost: Vec<BTreeMap<Topic, u64>>,
+    introduced: BTreeMap<NodeId, Option<Topic>>,
+    /// For how many topics chores have time, and until when.
+    allowance: (usize, Micros),
+    /// Whether the replica has an older audience, or chores or messages are left.
+    has_work: bool,
     /// The replica's count of switches to a snapshot, as of its last step.
     switches: u64,
     pub(super) cut_off_since: Option<Micros>,
@@ -41,34 +60,36 @@ pub(super) struct Subscriptions {
 impl Subscriptions {
     fn set(&mut self, connection: u64, topic: Topic, listens: bool) {
         let topics = self.topics.entry(connection).or_default();
-        let connections = Arc::make_mut(self.connections.entry(topic.clone()).or_default());
-        let before = connections.len() as u64;
-        if before == 0 {
-            self.bytes += counted(&topic.name);
-        }
         if listens {
             topics.insert(topic.clone());
-            connections.insert(connection);
+            // So subscriptions cannot come faster than they go.
+            self.forget_one();
         } else {
             topics.remove(&topic);
-            connections.remove(&connection);
+            if topics.is_empty() {
+                self.topics.remove(&connection);
+            }
         }
-        self.audience.recount(&topic, before, connections.len() as u64);
-        if topics.is_empty() {
-            self.topics.remove(&connection);
-        }
-        if connections.is_empty() {
-            self.connections.remove(&topic);
-            self.bytes -= counted(&topic.name);
+        self.recount(connection, topic, listens);
+    }
+
+    fn recount(&mut self, connection: u64, topic: Topic, listens: bool) {
+        let all = &mut self.connections[topic.scope as usize];
+        let mut shared =
+            all.remove(&topic.name).inspect(|_| self.bytes -= counted(&topic.name)).unwrap_or_default();
+        let (before, connections) = (shared.len(), Arc::make_mut(&mut shared));
+        _ = if listens { connections.insert(connection) } else { connections.remove(&connection) };
+        self.audience.recount(&topic, before as u64, shared.len() as u64);
+        if !shared.is_empty() {
+            self.bytes += counted(&topic.name);
+            all.insert(topic.name.clone(), shared);
         }
         self.changed.insert(topic);
-        self.is_changed = true;
+        self.has_work = true;
     }
 
     pub(super) fn forget(&mut self, connection: u64) {
-        for topic in self.topics.remove(&connection).unwrap_or_default() {
-            self.set(connection, topic, false);
-        }
+        self.leaving.extend(self.topics.remove_entry(&connection).inspect(|_| self.has_work = true));
     }
 
     pub(super) fn report(&mut self, link: LinkId, counts: Vec<(Topic, u32)>) {
@@ -78,21 +99,63 @@ impl Subscriptions {
                 if count == 0 { known.remove(&topic) } else { known.insert(topic.clone(), count.into()) };
             self.audience.recount(&topic, before.unwrap_or(0), count.into());
         }
-        self.is_changed = true;
+        self.has_work = true;
     }
 
     pub(super) fn forget_link(&mut self, link: LinkId) {
-        for (topic, count) in self.reported.remove(&link).unwrap_or_default() {
-            self.audience.recount(&topic, count, 0);
-            self.is_changed = true;
+        self.lost.extend(self.reported.remove(&link).inspect(|_| self.has_work = true));
+    }
+
+    /// Begins to report all counts to a peer that has just connected.
+    pub(super) fn introduce_to(&mut self, peer: NodeId) {
+        if self.bytes > 0 {
+            self.introduced.insert(peer, None);
+            self.has_work = true;
         }
     }
 
-    fn reports<'a>(&self, topics: impl Iterator<Item = &'a Topic>) -> Vec<PeerMessage> {
-        let count =
-            |topic: &Topic| (topic.clone(), self.connections.get(topic).map_or(0, |all| all.len() as u32));
-        let batches =
-            super::requests::batches(topics.map(count).collect(), crate::codec::subscribers::packed_len);
+    /// Forgets a topic of a connection or a link that is gone. Returns `false` if none is left.
+    fn forget_one(&mut self) -> bool {
+        if let Some(&mut (connection, ref mut topics)) = self.leaving.front_mut() {
+            match topics.pop_first() {
+                // A driver may have given the id to a new connection.
+                Some(topic) if self.topics.get(&connection).is_some_and(|new| new.contains(&topic)) => {}
+                Some(topic) => self.recount(connection, topic, false),
+                None => drop(self.leaving.pop_front()),
+            }
+            return true;
+        }
+        let counted = self.lost.last_mut().and_then(BTreeMap::pop_first);
+        counted.map(|(topic, count)| self.audience.recount(&topic, count, 0)).is_some()
+            || self.lost.pop().is_some()
+    }
+
+    fn topic_behind(&self, last: Option<&Topic>) -> Option<Topic> {
+        Scope::ALL.into_iter().find_map(|scope| {
+            let is_before = |name: &Bytes| last.is_some_and(|last| (scope, name) <= (last.scope, &last.name));
+            self.connections[scope as usize]
+                .seek(is_before)
+                .map(|(name, _)| Topic { scope, name: name.clone() })
+        })
+    }
+
+    /// The next topics for a new peer.
+    fn next_introduction(&mut self) -> Option<(NodeId, Vec<Topic>)> {
+        let (peer, last) = (self.allowance.0 > 0).then(|| self.introduced.pop_first())??;
+        let all = core::iter::successors(self.topic_behind(last.as_ref()), |it| self.topic_behind(Some(it)));
+        let topics: Vec<_> = all.take(self.allowance.0).collect();
+        self.allowance.0 -= topics.len();
+        self.introduced.extend(topics.last().map(|last| (peer, Some(last.clone()))));
+        Some((peer, topics))
+    }
+
+    fn reports(&self, topics: impl IntoIterator<Item = Topic>) -> Vec<PeerMessage> {
+        let count = |topic: Topic| {
+            let count = self.connections[topic.scope as usize].get(&topic.name).map_or(0, |all| all.len());
+            (topic, count as u32)
+        };
+        let counts = topics.into_iter().map(count).collect();
+        let batches = super::requests::batches(counts, crate::codec::subscribers::packed_len);
         batches.into_iter().map(PeerMessage::Subscribers).collect()
     }
 }
@@ -117,49 +180,45 @@ impl<S: StateMachine> Node<S> {
         self.subscriptions.set(connection, topic, listens);
     }
 
-    pub(super) fn report_subscribers(&mut self, peer: NodeId, out: &mut Actions<S>) {
-        for report in self.subscriptions.reports(self.subscriptions.connections.keys()) {
-            self.send(peer, &report, out);
+    /// Goes on with messages and chores, and reports changes. These leave before the barrier of the same batch, so
+    /// the leader counts a subscription before it is confirmed.
+    #[inline]
+    pub(super) fn tend_subscriptions(&mut self, out: &mut Actions<S>) {
+        if self.subscriptions.has_work {
+            self.deliver(out);
+            self.do_chores(out);
+            self.report_changes(out);
         }
     }
 
-    /// Reports changes. They leave before the barrier of the same batch, so the leader counts a subscription
-    /// before it is confirmed.
-    #[inline]
-    pub(super) fn report_subscription_changes(&mut self, out: &mut Actions<S>) {
-        if !self.subscriptions.is_changed {
-            return;
+    #[inline(never)]
+    fn do_chores(&mut self, out: &mut Actions<S>) {
+        let (now, it) = (self.now.mono, &mut self.subscriptions);
+        if now >= it.allowance.1 {
+            it.allowance = (CHORES.0, now.saturating_add(CHORES.1));
         }
+        while it.allowance.0 > 0 && it.forget_one() {
+            it.allowance.0 -= 1;
+        }
+        while let Some((peer, topics)) = self.subscriptions.next_introduction() {
+            self.subscriptions.reports(topics).iter().for_each(|report| self.send(peer, report, out));
+        }
+        let it = &mut self.subscriptions;
+        let next_chores = (it.allowance.0 == 0).then_some(it.allowance.1);
+        self.timers.chores_at = if it.undelivered.is_empty() { next_chores } else { Some(now) };
+        it.has_work = self.timers.chores_at.is_some() || self.member.is_none();
+    }
+
+    #[inline(never)]
+    fn report_changes(&mut self, out: &mut Actions<S>) {
+        let it = &mut self.subscriptions;
         if let Some(member) = &mut self.member {
-            member.replica.set_audience(self.subscriptions.audience.clone());
-            self.subscriptions.is_changed = false;
+            member.replica.set_audience(it.audience.clone(), !it.topics.is_empty());
         }
-        let changed = mem::take(&mut self.subscriptions.changed);
-        for report in self.subscriptions.reports(changed.iter()) {
+        let changed = mem::take(&mut it.changed);
+        for report in it.reports(changed) {
             for peer in self.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
                 self.send(peer, &report, out);
-            }
-        }
-    }
-
-    /// Delivers the messages of the replica's last step.
-    #[inline]
-    pub(super) fn deliver(&mut self, out: &mut Actions<S>) {
-        let Some(member) = &mut self.member else { return };
-        let (switches, messages) = (member.replica.switches(), member.replica.take_messages());
-        if mem::replace(&mut self.subscriptions.switches, switches) != switches
-            && !planted!("subscriber-outlives-a-gap")
-        {
-            self.dismiss_subscribers(out);
-        }
-        for (index, message) in messages {
-            for (topic, _) in self.subscriptions.audience.reached_by(&message.channel) {
-                if let Some(to) = self.subscriptions.connections.get(&topic).cloned() {
-                    out.push(Action::Deliver {
-                        to,
-                        delivery: Box::new(Delivery { index, topic, message: message.clone() }),
-                    });
-                }
             }
         }
     }

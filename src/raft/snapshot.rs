@@ -13,8 +13,8 @@ use super::{
 /// The most entries that a compaction drops within the step. Dropping more could delay a heartbeat.
 const DROPPED_AT_ONCE: u64 = 1024;
 
-/// For a follower that is only slow, memory holds up to so many times more of the log than otherwise.
-const SLOW: usize = 4;
+/// For a follower that is only slow, memory holds so many times more of the log, and at most so many bytes more.
+const SLOW: (usize, usize) = (3, 192 << 20);
 
 impl Raft {
     /// The embedder saved a snapshot of its state, so the log up to there can go, in memory and on
@@ -118,7 +118,7 @@ impl Raft {
         let up_to = applied.min(self.writes.persisted());
         let behind = self.log.bytes_between(up_to + 1, self.log.last().index);
         let kept = self.snapshot.as_ref().map_or(0, |newest| self.kept_for_peers(newest, up_to));
-        let kept = kept.max(self.kept_for_the_slow(up_to, keep.saturating_mul(SLOW)));
+        let kept = kept.max(self.kept_for_the_slow(up_to, keep + keep.saturating_mul(SLOW.0).min(SLOW.1)));
         let gone = self.log.compact(up_to, keep.saturating_sub(behind).max(kept));
         self.membership.compact(self.log.base().index);
         (gone.len() > DROPPED_AT_ONCE).then_some(gone)

@@ -61,7 +61,7 @@ pub(super) struct Machine<S> {
     read_time: Millis,
     /// The time that was last passed to the state machine.
     state_time: Millis,
-    /// Whether the cluster has subscribers, so that published messages are collected.
+    /// Whether this node has subscribers, so that published messages are collected.
     pub(super) has_subscribers: bool,
 }
 

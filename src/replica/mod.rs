@@ -80,6 +80,7 @@ use alloc::vec::Vec;
 
 use bytes::BytesMut;
 
+use crate::budget::Work;
 use crate::raft::{
     self, ConfigError, LogId, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Term, Version,
 };
@@ -198,26 +199,32 @@ pub struct Replica<S: StateMachine> {
 #[derive(Debug, Clone, Copy, Default)]
 struct Done {
     /// Work on commands.
-    applying: u64,
+    applying: Work,
     /// Work on scripts, and on the fork for them.
     scripting: u64,
     /// Work on queries.
-    reading: u64,
+    reading: Work,
     /// The part of it that scripts took.
     reading_scripts: u64,
     /// Bytes of replies to queries.
     read_bytes: usize,
     /// Whether the file of a snapshot was reported as unreadable.
     unreadable: bool,
+    /// Whether the step had an [`Event::Wake`].
+    was_woken: bool,
 }
 
 impl Done {
-    /// The counts that carry over to a step at the same time. An embedder may divide a batch into
-    /// many steps and send nothing in between, and each script may take much of an election
-    /// timeout.
-    fn continued(self) -> Self {
-        let Self { scripting, reading_scripts, .. } = self;
-        Self { scripting, reading_scripts, reading: reading_scripts, ..Self::default() }
+    /// Begins the next step. The work of scripts carries over unless that `is_later`: an embedder may divide a batch
+    /// into many steps and send nothing in between, and each script may take much of an election timeout.
+    #[inline]
+    fn begin_step(&mut self, is_later: bool) {
+        if core::mem::take(&mut self.was_woken) || is_later {
+            (self.scripting, self.reading_scripts) = (0, 0);
+        }
+        self.applying.begin_step(0);
+        self.reading.begin_step(self.reading_scripts);
+        (self.read_bytes, self.unreadable) = (0, false);
     }
 }
 
@@ -309,9 +316,9 @@ impl<S: StateMachine> Replica<S> {
     /// From now on [`Config::snapshot_log_bytes`] limits what a restart takes, not the length of the log
     /// on disk. An entry counts as `entry_cost` bytes and an eighth of its length, or as its length if
     /// that is less. So the log may grow to eight times the limit, if [the disk has
-    /// space](Self::set_free_disk_bytes). Memory holds no more of it than the limit, or four times as much
-    /// while a follower is slow. A follower that needs older entries gets a snapshot, which is then taken
-    /// for it.
+    /// space](Self::set_free_disk_bytes) and the state has a quarter of that. Memory holds no more of it than
+    /// the limit, and up to 192 MiB more while a follower is slow. A follower that needs older entries gets a
+    /// snapshot, which is then taken for it.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.policy.measure_by_restart(entry_cost);
     }
@@ -345,6 +352,18 @@ impl<S: StateMachine> Replica<S> {
     /// How often a snapshot has replaced the state, so that entries were skipped.
     pub(crate) fn switches(&self) -> u64 {
         self.switches
+    }
+
+    /// The work on commands, and that on queries.
+    pub(crate) fn work(&self) -> [Work; 2] {
+        [self.done.applying, self.done.reading]
+    }
+
+    /// Whether the log has grown so much during a snapshot that it should wait for its end. It may always grow by
+    /// `least` bytes.
+    #[inline]
+    pub(crate) fn is_snapshot_behind(&self, least: u64) -> bool {
+        self.policy.is_behind(least)
     }
 
     /// The settings.

@@ -13,6 +13,10 @@ pub struct Saves {
 /// A restart reads and applies long entries about eight times as fast, per byte, as short ones.
 const LONG_ENTRY_SPEEDUP: u64 = 8;
 
+/// A log that is so many times as long as the state calls for a snapshot, however quick a restart would be. So does
+/// a state that has shrunk by this factor.
+const DISPROPORTION: u64 = 4;
+
 /// Decides when a snapshot is due. Bytes are packed bytes of applied entries.
 #[derive(Debug)]
 pub(super) struct SnapshotPolicy {
@@ -25,6 +29,9 @@ pub(super) struct SnapshotPolicy {
     free_bytes: u64,
     /// Length of the last snapshot's file.
     last_len: u64,
+    /// The bytes of the state if it counts them, and the most that it has had since the last snapshot.
+    size: Option<u64>,
+    peak: u64,
     /// The log that was applied since the last snapshot.
     grown: Log,
     /// After a failure, the next attempt waits until `grown` has this many bytes, so that a full
@@ -62,7 +69,18 @@ impl SnapshotPolicy {
     /// snapshot that the log follows.
     pub(super) fn new(log_bytes: Option<u64>, growth_percent: u32, last_len: u64) -> Self {
         let (grown, saving, free_bytes) = (Log::default(), Saving::None, u64::MAX);
-        Self { log_bytes, growth_percent, entry_cost: None, free_bytes, last_len, grown, retry_at: 0, saving }
+        Self {
+            log_bytes,
+            growth_percent,
+            entry_cost: None,
+            free_bytes,
+            last_len,
+            size: None,
+            peak: 0,
+            grown,
+            retry_at: 0,
+            saving,
+        }
     }
 
     /// Makes `log_bytes` limit the restart cost: see `Replica::measure_log_by_restart`.
@@ -73,6 +91,25 @@ impl SnapshotPolicy {
     /// Records the free bytes of the disk.
     pub(super) fn set_free_bytes(&mut self, bytes: u64) {
         self.free_bytes = bytes;
+    }
+
+    /// Whether it needs [`set_size`](Self::set_size) after each step, and not only before a snapshot.
+    #[inline]
+    pub(super) fn follows_size(&self) -> bool {
+        self.entry_cost.is_some()
+    }
+
+    pub(super) fn set_size(&mut self, bytes: Option<u64>) {
+        (self.size, self.peak) = (bytes, self.peak.max(bytes.unwrap_or(0)));
+    }
+
+    fn size(&self) -> u64 {
+        self.size.unwrap_or(self.last_len)
+    }
+
+    /// Whether most of the data is gone. A snapshot is cheap then, and frees the log in memory and on disk.
+    fn has_shrunk(&self) -> bool {
+        self.log_bytes.is_some_and(|limit| self.peak >= limit) && self.size() < self.peak / DISPROPORTION
     }
 
     /// Records that an entry of this length was applied.
@@ -87,7 +124,7 @@ impl SnapshotPolicy {
     /// That keeps the cost of snapshots in proportion to the writes, however large the state
     /// becomes.
     pub(super) fn is_due(&self) -> bool {
-        self.is_free() && self.grown.bytes >= self.retry_at && self.exceeds_threshold(self.grown)
+        self.is_free() && self.grown.bytes >= self.retry_at && (self.has_grown() || self.has_shrunk())
     }
 
     /// Whether a requested snapshot can start: it would hold something new, and no other is being
@@ -96,11 +133,24 @@ impl SnapshotPolicy {
         self.is_free() && self.grown.bytes > 0
     }
 
-    /// Whether the next snapshot is due while the current one is still being saved. The log cannot
-    /// be compacted until that ends.
+    /// Whether the log has grown by the threshold while the current snapshot is being saved. It cannot be
+    /// compacted until that ends.
     pub(super) fn is_pressing(&self) -> bool {
-        let Saving::Since(covered) = self.saving else { return false };
-        self.exceeds_threshold(self.grown.without(covered))
+        self.excess().is_some()
+    }
+
+    /// Whether a pressing snapshot does not keep pace: the log has grown by as much as the whole state since, and by
+    /// at least `least` bytes.
+    #[inline]
+    pub(super) fn is_behind(&self, least: u64) -> bool {
+        self.excess().is_some_and(|bytes| bytes >= self.peak.max(self.last_len).max(least))
+    }
+
+    /// The growth of the log since the snapshot became pressing.
+    #[inline]
+    fn excess(&self) -> Option<u64> {
+        let Saving::Since(covered) = self.saving else { return None };
+        self.grown.without(covered).bytes.checked_sub(self.threshold()?)
     }
 
     /// The state of saving, for the status.
@@ -115,7 +165,7 @@ impl SnapshotPolicy {
 
     /// A snapshot of the current state has started.
     pub(super) fn taken(&mut self) {
-        self.saving = Saving::Since(self.grown);
+        (self.saving, self.peak) = (Saving::Since(self.grown), self.size.unwrap_or(0));
     }
 
     /// The snapshot is saved, in a file of this length.
@@ -141,7 +191,7 @@ impl SnapshotPolicy {
     /// A leader's snapshot has replaced the state. A snapshot that is being saved is older, so its
     /// result is ignored.
     pub(super) fn switched(&mut self, len: u64) {
-        self.grown = Log::default();
+        (self.grown, self.peak) = (Log::default(), 0);
         self.retry_at = 0;
         self.last_len = len;
         if !self.is_free() {
@@ -149,10 +199,14 @@ impl SnapshotPolicy {
         }
     }
 
-    /// Whether this much growth of the log calls for a snapshot.
-    fn exceeds_threshold(&self, grown: Log) -> bool {
-        let measure = if self.is_disk_short() { grown.bytes } else { grown.cost };
-        self.log_bytes.is_some_and(|limit| measure >= limit.max(1) && grown.bytes >= self.min_growth())
+    /// Whether the growth of the log calls for a snapshot.
+    fn has_grown(&self) -> bool {
+        let Log { bytes, cost } = self.grown;
+        self.log_bytes.is_some_and(|limit| {
+            bytes >= limit.max(1)
+                && bytes >= self.min_growth()
+                && (cost >= limit || self.is_disk_short() || bytes / DISPROPORTION >= self.size())
+        })
     }
 
     /// Whether the disk may be too small for the next snapshot and as much log again. That snapshot
@@ -223,6 +277,7 @@ mod tests {
         let grown = |entry: usize, entry_cost: Option<u64>| {
             let mut policy = SnapshotPolicy::new(Some(1 << 20), 0, 0);
             entry_cost.into_iter().for_each(|cost| policy.measure_by_restart(cost));
+            policy.set_size(Some(2 << 20));
             let mut bytes = 0;
             while !policy.is_due() {
                 policy.applied(entry);
@@ -239,6 +294,7 @@ mod tests {
     fn the_log_grows_beyond_its_limit_only_while_the_disk_can_spare_the_space() {
         let grown = |space: u64, last_len: u64| {
             let mut policy = SnapshotPolicy::new(Some(1_000), 0, last_len);
+            policy.set_size(Some(2_000));
             policy.measure_by_restart(0);
             while !policy.is_due() {
                 policy.applied(80);
@@ -251,15 +307,46 @@ mod tests {
     }
 
     #[test]
-    fn on_a_short_disk_a_snapshot_becomes_pressing_sooner() {
+    fn a_small_state_has_a_short_log_however_long_its_entries() {
+        let grown = [0, 1_000, 9_000].map(|size| {
+            let mut policy = SnapshotPolicy::new(Some(1_000), 0, 0);
+            policy.measure_by_restart(0);
+            policy.set_size(Some(size));
+            while !policy.is_due() {
+                policy.applied(200);
+            }
+            policy.grown.bytes
+        });
+        assert_eq!(grown, [1_000, 4_000, 8_000]);
+    }
+
+    #[test]
+    fn a_state_that_has_shrunk_is_saved_once() {
+        let mut policy = SnapshotPolicy::new(Some(100), 50, 4_000);
+        policy.applied(1);
+        let due = [4_000, 1_000, 999].map(|size| {
+            policy.set_size(Some(size));
+            policy.is_due()
+        });
+        assert_eq!(due, [false, false, true]);
+        policy.taken();
+        policy.saved(999);
+        assert!(!policy.is_due());
+    }
+
+    #[test]
+    fn a_snapshot_hurries_first_and_then_holds_the_log() {
         let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
         policy.measure_by_restart(0);
-        policy.applied(800);
+        policy.set_size(Some(300));
         policy.taken();
-        policy.applied(100);
-        assert!(!policy.is_pressing());
-        policy.set_free_bytes(1_800);
-        assert!(policy.is_pressing());
+        let states = [99, 1, 299, 1].map(|bytes| {
+            policy.applied(bytes);
+            (policy.is_pressing(), policy.is_behind(10))
+        });
+        assert_eq!(states, [(false, false), (true, false), (true, false), (true, true)]);
+        policy.not_saved();
+        assert!(!policy.is_behind(10));
     }
 
     #[test]

@@ -160,10 +160,10 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queues_until = 2;
     }
 
-    /// Sets the subscribers of the whole cluster. While there are any, the caller must take the
+    /// Sets the subscribers of the whole cluster. While this node `has_own`, the caller must take the
     /// messages.
-    pub(crate) fn set_audience(&mut self, audience: Audience) {
-        self.machine.listen(!audience.is_empty());
+    pub(crate) fn set_audience(&mut self, audience: Audience, has_own: bool) {
+        self.machine.listen(has_own);
         // The subscribers of followers wait for the commit index.
         self.raft.set_commit_delay(if audience.is_empty() { self.config.raft.commit_delay } else { 0 });
         self.scripts.audience = audience;

@@ -409,6 +409,12 @@ pub trait View: Send + 'static {
     /// Appends the next chunk, of about `target` bytes, to `out`. Returns `false` if there was
     /// nothing more. [`Restorer::push`] gets the same bytes in chunks of any length.
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool;
+
+    /// The most bytes that it keeps in memory, if the state replaces all that they share. A node gives up the
+    /// oldest [long replies](Answer::Pieces) when they keep more than the state has.
+    fn retained_bytes(&self) -> u64 {
+        0
+    }
 }
 
 impl fmt::Debug for dyn View {

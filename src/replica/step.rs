@@ -10,8 +10,8 @@ use super::envelope::{Envelope, sender_len, wrap_in_place};
 use super::pending::Waiter;
 use super::session::Limits;
 use super::{
-    Action, Actions, Done, Event, Garbage, Outcome, Phase, Refused, Replica, ReplicaRestorer, Request,
-    Restored, StateMachine, Wrapped,
+    Action, Actions, Event, Garbage, Outcome, Phase, Refused, Replica, ReplicaRestorer, Request, Restored,
+    StateMachine, Wrapped,
 };
 use crate::raft::{self, Fault, Refusal, SnapshotId, SnapshotMeta, TransferFailed};
 use crate::replica::apply::Machine;
@@ -20,7 +20,24 @@ use crate::time::{Micros, Now};
 impl<S: StateMachine> Replica<S> {
     /// Steps a batch of events and adds the actions to `out`.
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
-        self.done = if now.mono > self.mono { Done::default() } else { self.done.continued() };
+        self.begin_step(now);
+        self.continue_step(now, events, out);
+    }
+
+    /// Grants the work of a step.
+    #[inline]
+    pub(crate) fn begin_step(&mut self, now: Now) {
+        self.done.begin_step(now.mono > self.mono);
+    }
+
+    /// Steps events with the work that is left. A node may need many of these for one step of its own.
+    pub(crate) fn continue_step(
+        &mut self,
+        now: Now,
+        events: impl IntoIterator<Item = Event<S>>,
+        out: &mut Actions<S>,
+    ) {
+        planted!("each-part-of-a-step-has-its-own-work" => self.begin_step(now));
         self.mono = self.mono.max(now.mono);
         self.wall = now.wall;
         self.shorten_log(out);
@@ -77,9 +94,7 @@ impl<S: StateMachine> Replica<S> {
         self.take_snapshot(out);
         self.report_configuration(out);
         self.ask_for_wake(now, woken, out);
-        if woken {
-            self.done = Done::default();
-        }
+        self.done.was_woken |= woken;
     }
 
     /// Gives the core the priorities of the members.
@@ -439,6 +454,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes a view of the state for a snapshot, if the policy or the embedder wants one.
     fn take_snapshot(&mut self, out: &mut Actions<S>) {
+        if self.policy.follows_size() {
+            self.policy.set_size(self.machine.state.usage().bytes);
+        }
         let asked = core::mem::take(&mut self.snapshot_asked) && self.policy.could_take();
         // Clients wait for a starting node. It applies its recovered log first, because a view
         // makes each write copy.
@@ -450,6 +468,7 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         if let Some(point) = self.raft.snapshot_point(self.machine.applied.index) {
+            self.policy.set_size(self.machine.state.usage().bytes);
             self.policy.taken();
             let (point, view) = (Box::new(point), Box::new(self.machine.view()));
             out.push(Action::SaveSnapshot { point, view });

@@ -48,7 +48,7 @@ impl<S: StateMachine> Replica<S> {
     /// do not count: while it applies those, it must still vote, store entries and forward
     /// requests.
     fn may_apply(&self) -> bool {
-        (self.done.applying < self.config.step_work && !self.backlog.is_postponed)
+        (self.done.applying.spent() < self.config.step_work && !self.backlog.is_postponed)
             || self.backlog.has_outgrown(self.config.max_pending)
     }
 
@@ -62,12 +62,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Applies the next entry and answers its request.
     fn apply(&mut self, entry: &Entry, out: &mut Actions<S>) -> Result<(), Fault> {
-        self.done.applying = self.done.applying.saturating_add(self.machine.work(entry));
+        self.done.applying.begin_task();
+        self.done.applying.add(self.machine.work(entry));
         let start = self.replies.mark();
         let forwarded = self.forwarded_for(entry);
         let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
         let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
-        self.done.applying = self.done.applying.saturating_add(self.work_of_reply(start));
+        self.done.applying.add(self.work_of_reply(start));
         if self.machine.has_subscribers {
             self.scripts
                 .messages
@@ -170,7 +171,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether this step has work and bytes left for another query.
     pub(super) fn may_answer(&self) -> bool {
-        self.done.read_bytes < self.config.read_reply_bytes && self.done.reading < self.config.step_work
+        self.done.read_bytes < self.config.read_reply_bytes
+            && self.done.reading.spent() < self.config.step_work
     }
 
     /// Answers the reads whose index is applied, within this step's limits of work and bytes. The
@@ -210,7 +212,8 @@ impl<S: StateMachine> Replica<S> {
         if self.hold_behind_script(waiter, query) {
             return;
         }
-        self.done.reading = self.done.reading.saturating_add(self.machine.state.work(query));
+        self.done.reading.begin_task();
+        self.done.reading.add(self.machine.state.work(query));
         let (tag, start) = (waiter.tag, self.replies.mark());
         if S::is_script(query)
             && let Some(is_answered) = self.answer_script(waiter, query)
@@ -229,7 +232,7 @@ impl<S: StateMachine> Replica<S> {
                 Answer::Pieces(view) => return self.reply_with_view(tag, start, view, out),
             }
         }
-        self.done.reading = self.done.reading.saturating_add(self.work_of_reply(start));
+        self.done.reading.add(self.work_of_reply(start));
         let bytes = self.replies.mark().saturating_sub(start);
         self.done.read_bytes = self.done.read_bytes.saturating_add(bytes);
         self.replies.written(tag, start, out);

@@ -54,7 +54,7 @@ impl<'a> Calls<'a> {
 
     fn run(&mut self, words: &[Bytes], is_resp2: bool, out: &mut Vec<u8>) -> Result<(), Abort> {
         match self.caller.admit(words, self.draft.unix_ms(), out) {
-            Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out),
+            Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out)?,
             Some(info) if info.needs == Needs::Selection => match self.select(words) {
                 Ok(()) => write::simple(out, "OK"),
                 Err(error) => error.reply(out),
@@ -141,15 +141,23 @@ impl<'a> Calls<'a> {
     }
 
     /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.
-    fn message(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) {
+    fn message(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
         match words {
-            [_, subcommand, rest @ ..] if info.channels.is_none() => {
-                messages::inspect(subcommand, rest, self.audience, out)
-                    .unwrap_or_else(|text| write::error(out, &text));
-            }
+            [_, subcommand, rest @ ..] if info.channels.is_none() => self.inspect(subcommand, rest, out)?,
             _ if !self.may_write => write::error(out, READ_ONLY),
             _ => _ = messages::publish(words, self.audience, self.draft.effects, out),
         }
+        Ok(())
+    }
+
+    /// Answers PUBSUB, or leaves a long list to the thread of long scripts.
+    pub(super) fn inspect(&self, subcommand: &[u8], rest: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        if matches!(self.place, Place::Step) && messages::takes_long(subcommand, rest, self.audience) {
+            return Err(Abort::Time);
+        }
+        messages::inspect(subcommand, rest, self.audience, out)
+            .unwrap_or_else(|text| write::error(out, &text));
+        Ok(())
     }
 }
 

@@ -46,9 +46,10 @@ pub(super) fn command(
             script(interpreter, &mut calls.draft, subcommand, rest, out)
         }
         [_, subcommand, rest @ ..] if is("pubsub") => {
-            messages::inspect(subcommand, rest, calls.audience, out).map_err(Failure::from)
+            calls.inspect(subcommand, rest, out).map_err(Failure::Aborted)
         }
         _ => messages::publish(words, calls.audience, calls.draft.effects, out)
+            .map(drop)
             .ok_or_else(|| CommandError::unknown(words).into()),
     };
     match done {

@@ -10,26 +10,31 @@ use crate::codec::resp::write;
 use crate::kv::Effects;
 use crate::pubsub::{Audience, MAX_NAME, Scope, Topic, matches};
 
-/// Publishes a message, and appends the number of its receivers. `None` for any other command.
+/// Publishes a message, and appends the number of its receivers. Returns the work, or `None` for any other command.
 pub(super) fn publish(
     words: &[Bytes],
     audience: &Audience,
     effects: &mut Effects,
     out: &mut Vec<u8>,
-) -> Option<()> {
+) -> Option<u64> {
     let [name, channel, payload] = words else { return None };
     let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
     let scope = if is("publish") { Scope::Channel } else { is("spublish").then_some(Scope::Shard)? };
     if channel.len() > MAX_NAME {
         write::error(out, &format!("ERR the name of a channel has at most {MAX_NAME} bytes"));
-        return Some(());
+        return Some(0);
     }
     effects.publish(scope, channel, payload);
-    write::integer(
-        out,
-        audience.reached_by(&Topic { scope, name: channel.clone() }).map(|(_, count)| count as i64).sum(),
-    );
-    Some(())
+    let mut work = 0;
+    write::integer(out, audience.receivers(&Topic { scope, name: channel.clone() }, &mut work) as i64);
+    Some(work)
+}
+
+/// Whether PUBSUB with these arguments looks at too many names for a step.
+pub(super) fn takes_long(subcommand: &[u8], rest: &[Bytes], audience: &Audience) -> bool {
+    let names = audience.topics(Scope::Channel) + audience.topics(Scope::Shard);
+    let each = 64 + rest.first().map_or(0, Bytes::len);
+    subcommand.to_ascii_lowercase().ends_with(b"channels") && names.saturating_mul(each) > 1 << 20
 }
 
 /// Appends the reply to PUBSUB, or returns its error.
@@ -44,7 +49,7 @@ pub(super) fn inspect(
     match (&name[..], rest) {
         (b"channels" | b"shardchannels", [] | [_]) => {
             let fits = |name: &&Bytes| {
-                rest.iter().all(|pattern| pattern.len() <= MAX_NAME && matches(pattern, name))
+                rest.iter().all(|pattern| pattern.len() <= MAX_NAME && matches(pattern, name, &mut 0))
             };
             write::request(out, &audience.names(scope).filter(fits).collect::<Vec<_>>());
         }

@@ -232,8 +232,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         // A message belongs to no database, and its effect exists at every level.
         let ((_, words), mut reply) =
             (scripted::words(&scripted::unrestrict(script).1, u64::MAX)?, Vec::new());
-        messages::publish(&words, audience, &mut self.effects, &mut reply)?;
-        let matching = 20 * audience.topics(crate::pubsub::Scope::Pattern) as u64;
+        let matching = messages::publish(&words, audience, &mut self.effects, &mut reply)?;
         Some(Ran { effects: self.effects.finish(&reply), is_aborted: false, work: LEAST_WORK + matching })
     }
 

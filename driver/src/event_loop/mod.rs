@@ -36,7 +36,8 @@
 //! | main | the loop | |
 //! | [`log`](crate::disk::log_lane) | writes and syncs the log; all waiting batches share one sync | a stalled disk does not stall the loop |
 //! | [`jobs`](crate::disk::job_lane) | loads the newest snapshot at the start; then creates spare segments, and reads and writes chunks of snapshots | recovery does not wait for the snapshot, nor the log for other files |
-//! | [`snapshots`](crate::disk::job_lane) | recovery; loads snapshots, saves them at leisure, and frees large data | nothing waits for a snapshot |
+//! | [`snapshots`](crate::disk::job_lane) | recovery; loads snapshots, and saves them at leisure | nothing waits for a snapshot |
+//! | `garbage` | frees large data | the loop does not wait for that, nor memory for a snapshot |
 //! | `reclaim` | frees the space of removed files in small pieces | the log's syncs do not wait behind it |
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |

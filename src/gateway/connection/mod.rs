@@ -196,6 +196,8 @@ pub(super) enum Continuation {
     OpenBackup,
     /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
     Subscribe(Box<subscriber::Change>),
+    /// It paces RESET, which has yet to end these subscriptions.
+    Leave(Box<subscriber::Subscriber>),
     /// It belongs to the barrier before a command that seems too new for the cluster.
     CatchUp(Box<continuation::CatchUp>),
     /// It belongs to a command that may block.
@@ -211,6 +213,7 @@ impl Continuation {
             | Self::Edit(_)
             | Self::OpenBackup
             | Self::Subscribe(_)
+            | Self::Leave(_)
             | Self::Block(_)
             | Self::CatchUp(_) => true,
             Self::Exec(assembly) => assembly.selects.is_some(),

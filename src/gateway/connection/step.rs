@@ -313,7 +313,7 @@ impl Connection {
 
     /// Sends a request to the node. If it `joins`, it leaves together with the collected ones at
     /// the end of the step.
-    fn start(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
+    pub(super) fn start(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
         if joins {
             return self.collect(&data, step);
         }

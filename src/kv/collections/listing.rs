@@ -238,6 +238,10 @@ impl Rest {
 }
 
 impl View for Rest {
+    fn retained_bytes(&self) -> u64 {
+        self.shared.collection().size() as u64
+    }
+
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         if self.ranks.is_empty() {
             return false;

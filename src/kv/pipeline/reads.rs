@@ -132,6 +132,11 @@ struct Replies {
 }
 
 impl View for Replies {
+    /// The forks of one entry differ little.
+    fn retained_bytes(&self) -> u64 {
+        self.written.len() as u64 + self.postponed.front().map_or(0, |run| run.fork.bytes())
+    }
+
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
         let start = out.len();
         while out.len() - start < target.max(1) {

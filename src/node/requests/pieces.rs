@@ -4,8 +4,8 @@
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use core::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use super::Requests;
 use super::delegated::Delegated;
 use super::queue::Asked;
 use super::reads::Sent;
+use crate::budget::LONG_REPLIES;
 use crate::codec::forward::Forwarded;
 use crate::node::{Action, Actions, Garbage, LinkId, Node, RequestId};
 use crate::replica::{Outcome, Refused, Request, StateMachine, Tag, View};
@@ -27,7 +28,10 @@ const PIECES_PER_STEP: usize = 2;
 /// The long replies that have begun.
 #[derive(Debug, Default)]
 pub(in crate::node) struct LongReplies {
-    views: BTreeMap<Reader, Box<dyn View>>,
+    /// Each with the [turnover](Node::turnover) at which it was taken.
+    views: BTreeMap<Reader, (Box<dyn View>, u64)>,
+    /// The turnover at which the views are next compared with their budget.
+    checked_at: u64,
     /// The readers that wait for a piece, in the order in which they asked.
     asked: VecDeque<Reader>,
     /// Forwarded reads whose views are at the other end of a link, with their ids there.
@@ -49,13 +53,18 @@ impl LongReplies {
     }
 
     #[inline]
+    pub(in crate::node) fn is_in_use(&self) -> bool {
+        !self.views.is_empty() || !self.asked.is_empty()
+    }
+
+    #[inline]
     pub(in crate::node) fn is_any_at_peers(&self) -> bool {
         !self.at_peers.is_empty()
     }
 
     fn discard<S: StateMachine>(&mut self, readers: RangeInclusive<Reader>, out: &mut Actions<S>) {
         while let Some((&reader, _)) = self.views.range(readers.clone()).next()
-            && let Some(view) = self.views.remove(&reader)
+            && let Some((view, _)) = self.views.remove(&reader)
         {
             discard(view, out);
         }
@@ -71,6 +80,7 @@ impl<S: StateMachine> Node<S> {
     /// The replica has answered a request with a view.
     #[cold]
     pub(in crate::node) fn begin_pieces(&mut self, tag: Tag, view: Box<dyn View>, out: &mut Actions<S>) {
+        let turnover = self.turnover();
         let Requests { delegated, reads, writes, long, .. } = &mut self.requests;
         let peer = delegated.get(tag).filter(|it| self.links.peer_of(it.link).is_some());
         if peer.is_some_and(Delegated::is_write) {
@@ -80,13 +90,51 @@ impl<S: StateMachine> Node<S> {
         }
         let client = reads.local.get(tag).map(|read| read.id).or(writes.get_mut(tag).map(|write| write.id));
         let unused = match client.map(Reader::Client).or(peer.map(|it| Reader::Peer(it.link, it.id))) {
-            Some(reader) => long.views.insert(reader, view),
+            Some(reader) => long.views.insert(reader, (view, turnover)).map(|(view, _)| view),
             None => Some(view),
         };
         if let Some(view) = unused {
             discard(view, out);
         }
         self.finish(tag, Outcome::Piece(Bytes::new()), out);
+    }
+
+    /// About how many bytes of the state were written or copied so far. A nanosecond of work copies at most two.
+    fn turnover(&self) -> u64 {
+        let Some(replica) = self.replica() else { return 0 };
+        let [applying, _] = replica.work();
+        applying.total.saturating_mul(2).saturating_add(self.counters.log_bytes + (replica.switches() << 40))
+    }
+
+    /// Gives up the oldest views if they may keep too much. A young one still shares nearly all with the state.
+    pub(in crate::node) fn bound_views(&mut self, out: &mut Actions<S>) {
+        let turnover = self.turnover();
+        if turnover < self.requests.long.checked_at {
+            return;
+        }
+        let size = self.replica().and_then(|it| it.usage().bytes).unwrap_or(0);
+        let long = &mut self.requests.long;
+        long.checked_at = turnover.saturating_add(LONG_REPLIES / 16);
+        let aged = long
+            .views
+            .iter()
+            .map(|(it, (view, at))| (turnover.saturating_sub(*at), *it, view.retained_bytes()));
+        let mut old: Vec<_> = aged.filter(|(age, ..)| *age > LONG_REPLIES.max(size / 4)).collect();
+        old.sort_unstable();
+        let (mut kept, count) = (0, long.views.len());
+        for (_, reader, bytes) in old {
+            if kept == 0 || bytes.saturating_add(kept) <= LONG_REPLIES.max(size) {
+                kept += bytes;
+            } else {
+                // Its connection closes when it asks for the next piece.
+                long.discard(reader..=reader, out);
+            }
+        }
+        if let dropped @ 1.. = count - long.views.len() {
+            out.warn(format!(
+                "gave up {dropped} long replies: their clients read too slowly for the data to be kept"
+            ));
+        }
     }
 
     /// A client asks for the next piece.
@@ -123,7 +171,7 @@ impl<S: StateMachine> Node<S> {
             let long = &mut self.requests.long;
             let Some(reader) = long.asked.pop_front() else { return };
             let mut piece = Vec::new();
-            let outcome = match long.views.get_mut(&reader).map(|view| view.read(PIECE, &mut piece)) {
+            let outcome = match long.views.get_mut(&reader).map(|(view, _)| view.read(PIECE, &mut piece)) {
                 Some(true) => Outcome::Piece(piece.into()),
                 Some(false) => {
                     long.discard(reader..=reader, out);

@@ -24,7 +24,7 @@ impl<S: StateMachine> Replica<S> {
             (self.machine.context_of_query(self.wall), self.machine.state.fork_state()?);
         let ran = runner.run(&mut fork, context, &scripts.audience, script, self.replies.space());
         self.done.reading_scripts = self.done.reading_scripts.saturating_add(ran.work);
-        self.done.reading = self.done.reading.saturating_add(ran.work);
+        self.done.reading.add(ran.work);
         let is_long = runner.needs_more_time();
         if is_long {
             self.replies.forget(start);

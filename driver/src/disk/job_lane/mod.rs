@@ -43,11 +43,13 @@ impl<S: StateMachine> Work<S> {
     }
 }
 
-/// The event loop's side of both threads.
+/// The event loop's side of the threads.
 #[derive(Debug)]
 pub struct JobLanes<S: StateMachine> {
     short: JobLane<S>,
     long: JobLane<S>,
+    /// It has no jobs, so that no garbage piles up behind a snapshot.
+    garbage: JobLane<S>,
     /// Counts the turns in which the loop served a client or a leader. Background jobs rest only while it
     /// grows.
     served: Arc<AtomicU64>,
@@ -63,7 +65,7 @@ impl<S: StateMachine> JobLanes<S> {
         let served = Arc::default();
         let disk = disk.reclaimed_by(reclaim::start(&served)?);
         let start = |name| JobLane::start(name, disk.clone(), &served, Arc::clone(wakeup));
-        Ok(Self { short: start("jobs")?, long: start("snapshots")?, served })
+        Ok(Self { short: start("jobs")?, long: start("snapshots")?, garbage: start("garbage")?, served })
     }
 
     /// Submits a job. [`try_next`](Self::try_next) returns it when it is done.
@@ -74,9 +76,9 @@ impl<S: StateMachine> JobLanes<S> {
         }
     }
 
-    /// Frees data after the long jobs before it.
+    /// Frees data on a thread of its own.
     pub fn discard(&self, garbage: Garbage<S>) {
-        self.long.send(Work::Drop(garbage));
+        self.garbage.send(Work::Drop(garbage));
     }
 
     /// Whether jobs that run [ahead](quorate::node::Pace::Ahead) of time or at
@@ -116,7 +118,7 @@ impl<S: StateMachine> JobLanes<S> {
 
     /// Whether the threads run.
     pub fn are_alive(&self) -> bool {
-        self.short.is_alive() && self.long.is_alive()
+        self.short.is_alive() && self.long.is_alive() && self.garbage.is_alive()
     }
 }
 

@@ -52,6 +52,10 @@ impl Connection {
                 self.continue_change(number, &outcome, step);
                 return None;
             }
+            (Some(Continuation::Leave(subscriber)), _) => match subscriber.leave_some(step) {
+                true => Ok(Request::ReadIndex),
+                false => return self.end_silently(number),
+            },
             (Some(Continuation::CatchUp(_)), Outcome::SessionClosed) => Ok(Request::Barrier),
             // A new cluster raises itself after its first commit. A write without effect waits behind that.
             (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_))
@@ -63,10 +67,7 @@ impl Connection {
             (Some(Continuation::CatchUp(waiting)), Outcome::Applied(_)) => {
                 let retry = Held::Retry(waiting.stamp, mem::take(&mut waiting.arguments));
                 self.held = (self.phase == Phase::Open).then_some(retry);
-                self.continuations.remove(&number);
-                self.is_blocked = false;
-                self.queue.answer(number, Reply::Encoded(Bytes::new()));
-                return None;
+                return self.end_silently(number);
             }
             (Some(Continuation::CatchUp(_)), outcome) => {
                 self.fail_transaction();
@@ -80,5 +81,13 @@ impl Connection {
             (_, outcome) => Err(outcome),
         };
         next.map(|request| self.send_request(number, request, step)).err()
+    }
+
+    /// Ends a request for which the client expects no reply.
+    fn end_silently(&mut self, number: u64) -> Option<Outcome> {
+        self.continuations.remove(&number);
+        self.is_blocked = false;
+        self.queue.answer(number, Reply::Encoded(Bytes::new()));
+        None
     }
 }

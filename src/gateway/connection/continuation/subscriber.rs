@@ -35,6 +35,9 @@ const SOFT_TIME: Micros = 60_000_000;
 /// About what a subscription takes besides its name, here and in the node.
 const PER_SUBSCRIPTION: usize = 384;
 
+/// A connection that leaves all its topics does so in rounds of so many.
+const ROUND: usize = 4096;
+
 /// A message on its way to many connections. It is encoded once for each version of the protocol.
 #[derive(Debug)]
 pub struct Push {
@@ -92,6 +95,8 @@ pub(crate) struct Change {
     names: Vec<Bytes>,
     listens: bool,
     is_node_notified: bool,
+    /// Whether further rounds follow.
+    goes_on: bool,
 }
 
 impl Subscriber {
@@ -107,6 +112,16 @@ impl Subscriber {
         Scope::ALL.into_iter().flat_map(|scope| {
             self.topics[scope as usize].keys().cloned().map(move |name| Topic { scope, name })
         })
+    }
+
+    /// Ends a round of subscriptions without confirmations. Returns whether more are left.
+    pub(super) fn leave_some(&mut self, step: &mut Step<'_>) -> bool {
+        for (scope, topics) in Scope::ALL.into_iter().zip(&mut self.topics) {
+            for (name, _) in core::iter::from_fn(|| topics.pop_first()).take(ROUND) {
+                step.out.push(Action::Listen { topic: Topic { scope, name }, listens: false });
+            }
+        }
+        !self.topics.iter().all(BTreeMap::is_empty)
     }
 
     fn release(&mut self, out: &mut Vec<u8>) {
@@ -194,11 +209,12 @@ impl Connection {
         listens: bool,
         names: &[Bytes],
     ) -> NodeRequest {
+        let goes_on = names.is_empty() && self.subscriptions()[scope as usize] > ROUND;
         let names = match (names, &self.subscriber) {
-            ([], Some(subscriber)) => subscriber.topics[scope as usize].keys().cloned().collect(),
+            ([], Some(subscriber)) => subscriber.topics[scope as usize].keys().take(ROUND).cloned().collect(),
             _ => names.iter().map(|name| Bytes::copy_from_slice(name)).collect(),
         };
-        let change = Box::new(Change { scope, names, listens, is_node_notified: false });
+        let change = Box::new(Change { scope, names, listens, is_node_notified: false, goes_on });
         let request = if listens { Request::ReadIndex } else { Request::Barrier };
         NodeRequest::new(Kind::Read, request, 0).then(Continuation::Subscribe(change))
     }
@@ -244,23 +260,38 @@ impl Connection {
                 return self.close_after_replies();
             }
         };
+        let next = (change.goes_on && self.phase == Phase::Open).then_some(change.scope);
         let reply = self.subscriber.get_or_insert_default().change(*change, index, self.protocol);
         self.queue.answer(number, Reply::Encoded(reply.into()));
         self.is_blocked = false;
         self.subscriber.take_if(|it| it.topics.iter().all(BTreeMap::is_empty));
-        self.review_subscriptions();
+        match next {
+            Some(scope) => self.next_round(self.change_subscriptions(scope, false, &[]), step),
+            None => self.review_subscriptions(),
+        }
+    }
+
+    /// Sends a further request of the current command.
+    fn next_round(&mut self, request: NodeRequest, step: &mut Step<'_>) {
+        let counted = core::mem::take(&mut self.current);
+        self.send_batch(step);
+        self.start(request, false, step);
+        self.current = counted;
     }
 
     /// Ends all subscriptions without confirmations, for RESET.
     pub(in crate::gateway) fn forget_subscriptions(&mut self, step: &mut Step<'_>) {
-        for topic in self.subscriber.take().iter().flat_map(|it| it.all()) {
-            step.out.push(Action::Listen { topic, listens: false });
+        if let Some(mut subscriber) = self.subscriber.take()
+            && subscriber.leave_some(step)
+        {
+            let request = NodeRequest::new(Kind::Read, Request::ReadIndex, 0);
+            self.next_round(request.then(Continuation::Leave(subscriber)), step);
         }
     }
 
     /// Closes a connection whose user has lost the right to one of its topics, if users have changed.
     pub(in crate::gateway) fn review_subscriptions(&mut self) {
-        if !self.login.has_changed {
+        if !self.login.has_changed || self.login.is_unrestricted {
             return;
         }
         // A pending change was admitted by the old rules, and is reviewed when it is made.
