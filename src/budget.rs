@@ -31,6 +31,10 @@ pub(crate) const MESSAGES: usize = 64 << 20;
 /// Long replies that are being read may keep this much old data, or as much as the state has.
 pub(crate) const LONG_REPLIES: u64 = 64 << 20;
 
+/// By how much a cache may exceed `maxmemory` while evictions catch up. Beyond that, writes get `OOM`. It belongs to
+/// level 1 of the store.
+pub(crate) const OVERDRAFT: u64 = 32 << 20;
+
 /// Counts one kind of work, roughly in nanoseconds. A step begins no further task once it has spent its share.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Work {

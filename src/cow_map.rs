@@ -129,6 +129,17 @@ impl<K, V> CowMap<K, V> {
         }
     }
 
+    /// A random entry. It depends on the shape of the tree, which differs between equal maps.
+    pub(crate) fn draw(&self, rng: &mut crate::rng::Rng) -> Option<&(K, V)> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf(entries) => return entries.get(rng.below(entries.len() as u64) as usize),
+                Node::Inner(children) => node = &children[rng.below(children.len() as u64) as usize].1,
+            }
+        }
+    }
+
     pub(crate) fn contains_key(&self, key: &K) -> bool
     where
         K: Ord,

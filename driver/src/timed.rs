@@ -190,6 +190,10 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         self.state.limit_memory(limit);
     }
 
+    fn evictor(&mut self) -> Option<&mut dyn quorate::replica::Evictor> {
+        self.state.evictor()
+    }
+
     fn cluster_raised(&mut self, cluster: u16, secret: u128) {
         self.state.cluster_raised(cluster, secret);
     }

@@ -173,6 +173,8 @@ pub enum PeerMessage {
     },
     /// How many subscribers these topics have at the sender. It holds while the connection lasts.
     Subscribers(Vec<(crate::pubsub::Topic, u32)>),
+    /// What the sender's clients [have read](crate::replica::Evictor::take_reads). Packed in little-endian order.
+    Reads(Vec<u32>),
 }
 
 impl PeerMessage {
@@ -185,7 +187,7 @@ impl PeerMessage {
             Self::Raft(message) => message.level(),
             Self::Promised { .. } | Self::Ping(_) | Self::Pong(_) | Self::Stamped { .. } => 1,
             Self::Subscribers(_) => 3,
-            Self::Submit { .. } | Self::Seeking | Self::Sighting { .. } => 4,
+            Self::Submit { .. } | Self::Seeking | Self::Sighting { .. } | Self::Reads(_) => 4,
             Self::Hello(_)
             | Self::Welcome(_)
             | Self::Refuse { .. }
@@ -234,6 +236,10 @@ impl PeerMessage {
             }
             Self::Seeking => numbers(kind::SEEKING, []),
             Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
+            Self::Reads(reads) => {
+                let packed: Bytes = reads.iter().flat_map(|hash| hash.to_le_bytes()).collect();
+                with_packed(kind::READS, &(packed.len(),), packed)
+            }
             Self::Subscribers(counts) => {
                 let packed = super::subscribers::pack(counts);
                 with_packed(kind::SUBSCRIBERS, &(packed.len(),), packed)
@@ -507,6 +513,7 @@ mod tests {
             },
             PeerMessage::Ping(u64::MAX),
             PeerMessage::Pong(0),
+            PeerMessage::Reads([1, u32::MAX].into()),
             PeerMessage::Subscribers(
                 crate::pubsub::Scope::ALL.map(|it| (crate::pubsub::Topic::new(it, b"news"), 7)).into()
             ),

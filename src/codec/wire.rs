@@ -56,6 +56,7 @@ pub(super) mod kind {
     pub(in crate::codec) const VOTE_GRANTED: u8 = 32;
     pub(in crate::codec) const TIMED_HEARTBEAT: u8 = 33;
     pub(in crate::codec) const TIMED_READ_INDEX_REPLY: u8 = 34;
+    pub(in crate::codec) const READS: u8 = 35;
 }
 
 /// 128 bits as two numbers: shorter than CBOR's big numbers, and of one form only.
@@ -109,6 +110,7 @@ pub(super) enum Wire {
     Seeking([u64; 0]),
     Sighting((bool,)),
     Subscribers((u64,)),
+    Reads((u64,)),
     Digest((u64, Halves)),
     Promised((Halves, u64, u64, u64)),
     Ping((u64,)),
@@ -178,6 +180,7 @@ impl Wire {
             | Self::Submit((_, _, len))
             | Self::ForwardReply((len,))
             | Self::Subscribers((len,))
+            | Self::Reads((len,))
             | Self::Append((_, _, _, _, len))
             | Self::SnapshotChunk((_, _, _, len)) => *len,
             _ => 0,
@@ -220,6 +223,12 @@ impl Wire {
             Self::Seeking([]) => return Ok(PeerMessage::Seeking),
             Self::Sighting((has_leader,)) => return Ok(PeerMessage::Sighting { has_leader }),
             Self::ForwardReply(_) => return Ok(PeerMessage::ForwardReply(Answered::unpack(packed)?)),
+            Self::Reads(_) => {
+                let (hashes, []) = packed.as_chunks() else {
+                    return Err(FrameError::Malformed("a list of reads"));
+                };
+                return Ok(PeerMessage::Reads(hashes.iter().copied().map(u32::from_le_bytes).collect()));
+            }
             Self::Subscribers(_) => {
                 let counts = super::subscribers::unpack(packed)
                     .ok_or(FrameError::Malformed("a list of subscribers"))?;
@@ -308,6 +317,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::FORMED => Wire::Formed(next(&mut seq)?),
             kind::FORWARD => Wire::Forward(next(&mut seq)?),
             kind::FORWARD_REPLY => Wire::ForwardReply(next(&mut seq)?),
+            kind::READS => Wire::Reads(next(&mut seq)?),
             kind::SUBSCRIBERS => Wire::Subscribers(next(&mut seq)?),
             kind::SUBMIT => Wire::Submit(next(&mut seq)?),
             kind::SEEKING => Wire::Seeking(next(&mut seq)?),

@@ -58,7 +58,7 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
         [REMEMBER, 2, text @ ..] if store.level >= 1 => store.sources.remember(text, Shelf::Used),
         [REMEMBER, _, text @ ..] => store.sources.remember(text, Shelf::Pinned),
         [FORGET] => store.sources = Sources::default(),
-        [MAKE_ROOM] => _ = store.make_room(),
+        [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);
             table::write(store, at, write, false, out).unwrap_or_else(|malformed| malformed.reply(out));
@@ -184,13 +184,14 @@ impl<'a> Draft<'a> {
     /// Evicts keys for `maxmemory`. Call it before the first command: within a script or a
     /// transaction no key may vanish, and none of its commands may fail for what earlier ones added.
     pub(crate) fn make_room(&mut self) {
-        if !self.store.is_within_limit() {
-            self.record(Bytes::from_static(&[MAKE_ROOM]), &mut Vec::new());
+        let is_within = self.store.is_within_limit();
+        if !is_within {
+            self.effects.push(Bytes::from_static(&[MAKE_ROOM]));
         }
-        self.had_room = Some(self.store.is_within_limit());
+        self.had_room = Some(is_within || self.store.make_room(0));
     }
 
-    /// Whether the data was within `maxmemory` before the first command.
+    /// Whether `maxmemory` allowed writes before the first command.
     pub(crate) fn has_room(&mut self) -> bool {
         if self.had_room.is_none() {
             self.make_room();

@@ -8,15 +8,15 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::encoding::{Operation, READ_BIT, Words, fields, whole};
+use super::encoding::{Malformed, Operation, READ_BIT, Words, fields, whole};
 use super::pipeline::Asker;
 use super::prefix::Prefix;
-use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView};
+use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
 use super::strings::get::Get;
 use super::{blocking, effects, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
-use crate::replica::{Answer, Context, MemoryLimit, StateMachine, StateSize, Usage};
+use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
 impl StateMachine for KvStore {
@@ -35,6 +35,7 @@ impl StateMachine for KvStore {
 
     fn raised(&mut self, level: u64) {
         self.level = level.min(Self::LEVEL);
+        self.set_limit(self.limit);
     }
 
     const LOG_TIME: bool = true;
@@ -59,7 +60,7 @@ impl StateMachine for KvStore {
 
     fn prolongs(command: &[u8]) -> bool {
         match command.split_first() {
-            None => false,
+            None | Some((&NOMINATION, _)) => false,
             Some((&pipeline::WRITES, commands)) => fields(commands).any(Self::prolongs),
             Some(_) => {
                 table::find(command).is_none_or(|(_, operation, arguments)| (operation.prolongs)(arguments))
@@ -182,8 +183,11 @@ impl StateMachine for KvStore {
     }
 
     fn limit_memory(&mut self, limit: MemoryLimit) {
-        self.max_bytes = if limit.bytes == 0 { u64::MAX } else { limit.bytes };
-        self.evicts = limit.evicts;
+        self.set_limit(limit);
+    }
+
+    fn evictor(&mut self) -> Option<&mut dyn Evictor> {
+        if self.level >= 1 { Some(self) } else { None }
     }
 
     /// Only an empty store changes its order: cursors of SCAN would skip keys.
@@ -252,6 +256,9 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
         Some((&transaction::WRITES, all)) => transaction::run(store, at, all, out),
         Some((&pipeline::WRITES, all)) => return pipeline::run(store, at, all, asker, out),
         Some((&effects::OPCODE, all)) if store.has_scripts => effects::run(store, at, all, out),
+        Some((&NOMINATION, all)) if store.level >= 1 => {
+            store.accept_victims(all).map(|()| out.extend(b"+OK\r\n")).ok_or(Malformed::Arguments(NOMINATION))
+        }
         _ => table::write(store, at, command, false, out),
     };
     done.unwrap_or_else(|malformed| malformed.reply(out));
@@ -315,6 +322,7 @@ pub fn words(packed: &[u8]) -> Vec<Bytes> {
         Some((&(pipeline::WRITES | pipeline::READS), all)) => {
             pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
         }
+        Some((&NOMINATION, _)) => Some(Words::of("EVICT")),
         Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
         _ if scripted::is_script(packed) => return scripted::shown(packed),
         _ => table::find(packed).and_then(|(_, operation, arguments)| (operation.words)(arguments)),

@@ -16,7 +16,7 @@ impl KvStore {
     #[cold]
     fn make_room_for(&mut self, command: &[u8], out: &mut Vec<u8>) -> bool {
         let grows = table::grows(command, self.level) || transaction::grows(command, self.level);
-        let may_run = !grows || self.make_room();
+        let may_run = !grows || self.make_room(command.len());
         if !may_run {
             reply::error(out, reply::OOM.as_bytes());
         }

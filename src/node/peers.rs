@@ -311,6 +311,7 @@ impl<S: StateMachine> Node<S> {
                 self.check_formation(out);
             }
             PeerMessage::Promised { disk, promise } => self.promise_received(peer, link, disk, promise, out),
+            PeerMessage::Reads(reads) => self.member.iter_mut().for_each(|it| it.replica.note_reads(&reads)),
             PeerMessage::Subscribers(counts) => self.subscriptions.report(link, counts),
             PeerMessage::Ping(number) => self.send_on(link, &PeerMessage::Pong(number), out),
             PeerMessage::Pong(number) => self.predecessor_answered(peer, number, out),

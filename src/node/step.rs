@@ -74,6 +74,7 @@ impl<S: StateMachine> Node<S> {
             }
             return;
         }
+        self.report_reads(out);
         loop {
             self.raise_new_cluster();
             self.tend_subscriptions(out);

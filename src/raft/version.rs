@@ -117,6 +117,11 @@ impl Version {
         self.cluster >= 6
     }
 
+    /// Version 6, with level 1 of the store: the leader names the victims of `maxmemory`.
+    pub(crate) const fn has_nominations(self) -> bool {
+        self.cluster >= 6 && self.machine >= 1
+    }
+
     /// Version 6: the catalog has priorities of members.
     pub(crate) const fn has_priorities(self) -> bool {
         self.cluster >= 6

@@ -60,13 +60,16 @@ impl Catalog {
     /// The first cluster version with [priorities](Self::priorities).
     pub(crate) const PRIORITIES_SINCE: u16 = 6;
 
+    /// The first cluster version with all policies for `maxmemory`.
+    pub(crate) const POLICIES_SINCE: u16 = 6;
+
     /// The most bytes of all records together.
     pub const MAX_BYTES: usize = 1 << 20;
 
     /// The record with [`MemoryLimit::bytes`], in decimal digits.
     pub const MAXMEMORY: &[u8] = b"config/maxmemory";
 
-    /// The record that is `volatile-ttl` for [`MemoryLimit::evicts`].
+    /// The record with [`MemoryLimit::policy`], unless that is `noeviction`.
     pub const MAXMEMORY_POLICY: &[u8] = b"config/maxmemory-policy";
 
     /// The record with the letters of `notify-keyspace-events`.
@@ -107,7 +110,7 @@ impl Catalog {
     /// The limit for the state machine's data.
     pub fn memory_limit(&self) -> MemoryLimit {
         let digits = core::str::from_utf8(self.get(Self::MAXMEMORY)).unwrap_or_default();
-        MemoryLimit::new(digits.parse().unwrap_or(0), self.get(Self::MAXMEMORY_POLICY) == b"volatile-ttl")
+        MemoryLimit::named(digits.parse().unwrap_or(0), self.get(Self::MAXMEMORY_POLICY))
     }
 
     /// The priorities that were set for members, for [`Raft::set_priorities`](crate::raft::Raft::set_priorities).

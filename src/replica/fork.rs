@@ -45,6 +45,8 @@ impl<S: StateMachine> Replica<S> {
             // The real state meets the same fault, and halts.
             ahead.machine.apply(entry, &mut self.scripts.unread).map_err(|_| Refused::Busy)?;
             self.scripts.unread.clear();
+            let evicting = ahead.machine.state.evictor().map_or(0, |it| it.take_work());
+            self.done.scripting = self.done.scripting.saturating_add(evicting);
         }
         if let Some(leftovers) = ahead.machine.state.take_garbage() {
             out.push(Action::Discard(Garbage::Leftovers(leftovers)));

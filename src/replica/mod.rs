@@ -29,7 +29,9 @@ mod catalog;
 mod config;
 mod envelope;
 mod event;
+mod eviction;
 mod fork;
+mod memory_limit;
 mod owner;
 mod pending;
 mod policy;
@@ -58,6 +60,9 @@ pub use config::Config;
 pub(crate) use envelope::ENTRY_OVERHEAD;
 pub(crate) use envelope::{ENVELOPE_ROOM, last_amendment, share};
 pub use event::{Event, Tag};
+pub use eviction::{Demand, Evictor};
+pub use memory_limit::MemoryLimit;
+pub(crate) use memory_limit::{Choice, Rank};
 
 pub(crate) use owner::Owner;
 pub use policy::Saves;
@@ -68,8 +73,7 @@ pub(crate) use scripts::LogSpace;
 pub use scripts::{Kill, LongScript, Ran, Runner, ScriptDone, StopFlag};
 pub use snapshot::{ReplicaRestorer, ReplicaView, Restored, Summary};
 pub use state_machine::{
-    Answer, Context, FromView, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage, View,
-    Whole,
+    Answer, Context, FromView, RestoreError, Restorer, StateMachine, StateSize, Usage, View, Whole,
 };
 #[cfg(feature = "sim")]
 pub(crate) use unix_time::UnixTime;
@@ -156,6 +160,7 @@ pub struct Replica<S: StateMachine> {
     awaited: Option<(Origin, Term)>,
     scripts: scripts::Scripts<S>,
     blocked: blocked::Blocked,
+    evictions: eviction::Evictions,
     /// How often a snapshot has replaced the state.
     switches: u64,
     policy: SnapshotPolicy,
@@ -276,6 +281,7 @@ impl<S: StateMachine> Replica<S> {
             awaited: None,
             scripts: scripts::Scripts::default(),
             blocked: blocked::Blocked::default(),
+            evictions: eviction::Evictions::default(),
             switches: 0,
             aside: BTreeMap::new(),
             leader: None,

@@ -176,6 +176,11 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.space = space;
     }
 
+    /// The bytes that the entries of this step may have.
+    pub(super) fn log_space(&self) -> usize {
+        usize::try_from(self.scripts.space.bytes).unwrap_or(usize::MAX)
+    }
+
     /// Whether it needs a step when the log's space changes.
     pub(crate) fn awaits_log_space(&self) -> bool {
         self.scripts.awaits_space

@@ -7,6 +7,7 @@ use core::fmt;
 
 use bytes::Bytes;
 
+use super::{Evictor, MemoryLimit};
 use crate::raft::LogIndex;
 use crate::time::Millis;
 
@@ -37,28 +38,6 @@ pub struct StateSize {
     pub keys: u64,
     /// Keys with a deadline.
     pub mortal: u64,
-}
-
-/// The cluster's `maxmemory` and `maxmemory-policy`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
-pub struct MemoryLimit {
-    /// The limit for [`Usage::bytes`], or 0 for none.
-    pub bytes: u64,
-    /// Whether data that expires soonest is removed to make room (`volatile-ttl`).
-    pub evicts: bool,
-}
-
-impl MemoryLimit {
-    /// A limit with these values.
-    pub const fn new(bytes: u64, evicts: bool) -> Self {
-        Self { bytes, evicts }
-    }
-
-    /// The name of the policy in Redis.
-    pub const fn policy(&self) -> &'static str {
-        if self.evicts { "volatile-ttl" } else { "noeviction" }
-    }
 }
 
 /// What a state machine uses and has done, for INFO and metrics. The counters are no part of the state.
@@ -317,6 +296,11 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Called on every node at the same entry, and after a machine was restored from a snapshot.
     fn limit_memory(&mut self, limit: MemoryLimit) {
         let _ = limit;
+    }
+
+    /// What chooses victims at the leader, while the limit has a policy that evicts. Optional.
+    fn evictor(&mut self) -> Option<&mut dyn Evictor> {
+        None
     }
 
     /// The cluster has [version](crate::raft::Version::cluster) `cluster` from the next command on. From

@@ -61,6 +61,10 @@ impl<S: StateMachine> Replica<S> {
             self.propose_tick(now);
             self.inbox.push(raft::Event::Wake);
         }
+        let is_cache = self.is_cache();
+        if is_cache {
+            self.nominate();
+        }
         // The backlog continues only after the core's step, because peers wait for its messages.
         let fault = self.step_core(now, out);
         self.backlog.is_postponed &= !woken;
@@ -88,6 +92,9 @@ impl<S: StateMachine> Replica<S> {
             out.push(Action::Halt(fault));
             return;
         }
+        if is_cache {
+            self.tend_evictions();
+        }
         self.tend_fork(out);
         self.follow_catalog();
         self.discard_leftovers(out);
@@ -97,12 +104,13 @@ impl<S: StateMachine> Replica<S> {
         self.done.was_woken |= woken;
     }
 
-    /// Gives the core the priorities of the members.
+    /// Takes the priorities of the members and the limit of memory from the catalog.
     #[inline]
     pub(super) fn follow_catalog(&mut self) {
         let catalog = &self.machine.catalog;
         if mem::replace(&mut self.priorities_of, catalog.changed()) != catalog.changed() {
             self.raft.set_priorities(catalog.priorities());
+            self.evictions.limit = catalog.memory_limit();
         }
     }
 
@@ -119,6 +127,9 @@ impl<S: StateMachine> Replica<S> {
             Event::Receive { from, message } => self.notify_core(raft::Event::Receive { from, message }),
             Event::Persisted { id } => self.notify_core(raft::Event::Persisted { id }),
             Event::Request { tag, client, deadline, request } => {
+                if self.is_cache() {
+                    self.foresee(&request);
+                }
                 if let Err(refused) = self.admit(Waiter { tag, client, deadline }, request, out) {
                     self.replies.ended(tag, Outcome::Refused(refused));
                 }
@@ -479,7 +490,9 @@ impl<S: StateMachine> Replica<S> {
     /// asked for already.
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
         let left = self.phase == Phase::Running
-            && (self.backlog.len() > 0 || self.pending.has_answerable(self.machine.applied.index));
+            && (self.backlog.len() > 0
+                || self.wants_to_nominate()
+                || self.pending.has_answerable(self.machine.applied.index));
         let times = [
             self.core_wake,
             self.pending.wake_at(),

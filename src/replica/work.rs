@@ -69,6 +69,9 @@ impl<S: StateMachine> Replica<S> {
         let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
         let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
         self.done.applying.add(self.work_of_reply(start));
+        if self.is_cache() {
+            self.done.applying.add(self.machine.state.evictor().map_or(0, |it| it.take_work()));
+        }
         if self.machine.has_subscribers {
             self.scripts
                 .messages

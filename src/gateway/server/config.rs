@@ -15,7 +15,7 @@ use crate::gateway::connection::{Connection, Context, Edit, Order, Response, Ste
 use crate::gateway::process::{Process, SlowLog};
 use crate::gateway::reply::{Reply, fields};
 use crate::gateway::settings::parse_size;
-use crate::replica::Catalog;
+use crate::replica::{Catalog, MemoryLimit};
 
 #[rustfmt::skip]
 pub(super) const CONFIG: ServerCommand = container("config", Group::Server, "2.0.0", "Settings.", &[
@@ -73,7 +73,7 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
         }
         // Frameworks set `save ""` and the like when they start, and end at an error.
         let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
-        match cluster_edit(name, value, process).map_err(failed)? {
+        match cluster_edit(name, value, connection.commands.has_scripts(), process).map_err(failed)? {
             Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
             _ if is_in_force => {}
             _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
@@ -114,7 +114,12 @@ fn redact_set(connection: &Connection, shown: &[Bytes], step: &Step<'_>) -> Vec<
 }
 
 /// The change of the catalog, if the setting belongs to the cluster.
-fn cluster_edit(name: &str, value: &[u8], process: &Process) -> Result<Option<Edit>, &'static str> {
+fn cluster_edit(
+    name: &str,
+    value: &[u8],
+    is_store: bool,
+    process: &Process,
+) -> Result<Option<Edit>, &'static str> {
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();
     Ok(Some(match (name, &*text) {
         (REQUIREPASS, _) => Edit::User(DEFAULT.into(), Rule::require(value)),
@@ -125,9 +130,16 @@ fn cluster_edit(name: &str, value: &[u8], process: &Process) -> Result<Option<Ed
         },
         ("maxmemory-policy", "noeviction") => Edit::Setting(Catalog::MAXMEMORY_POLICY, String::new()),
         ("maxmemory-policy", "volatile-ttl") => Edit::Setting(Catalog::MAXMEMORY_POLICY, text),
-        ("maxmemory-policy", _) => {
+        ("maxmemory-policy", _) if !is_store => {
             return Err("argument(s) must be one of the following: volatile-ttl, noeviction");
         }
+        ("maxmemory-policy", _) if !MemoryLimit::named(0, text.as_bytes()).is_cache() => {
+            return Err(
+                "argument(s) must be one of the following: volatile-lru, volatile-lfu, volatile-random, \
+                 volatile-ttl, allkeys-lru, allkeys-lfu, allkeys-random, noeviction",
+            );
+        }
+        ("maxmemory-policy", _) => Edit::Policy(text),
         ("notify-keyspace-events", _) => {
             let classes = crate::kv::Classes::parse(value)
                 .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?;

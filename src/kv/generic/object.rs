@@ -68,7 +68,7 @@ pub(super) const FAMILY: Family = Family {
 /// Redis answers with errors too, under a policy for `maxmemory` that lacks these numbers.
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
     note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
-const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads leave no trace on this server";
+const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads are no part of the state of this server";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fact {

@@ -98,7 +98,7 @@ impl Database {
         self.at(place).find(|record| record.field_deadlines().contains(&deadline))
     }
 
-    fn at(&self, place: u64) -> impl Iterator<Item = &Record> {
+    pub(super) fn at(&self, place: u64) -> impl Iterator<Item = &Record> {
         self.tree.range(place).take_while(move |(hash, _)| *hash == place).map(|(_, record)| record)
     }
 }
@@ -180,6 +180,9 @@ impl<'a> Db<'a> {
         let entry = self.peek(key);
         let count = if entry.is_some() { &self.store.hits } else { &self.store.misses };
         count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
+        if self.store.recency.is_on() && entry.is_some() {
+            self.store.note_read(key);
+        }
         entry
     }
 

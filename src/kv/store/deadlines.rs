@@ -9,6 +9,7 @@
 use alloc::vec::Vec;
 
 use crate::cow_map::CowMap;
+use crate::rng::Rng;
 use crate::time::Millis;
 
 /// Set in a deadline that is a date.
@@ -101,6 +102,12 @@ impl Deadlines {
         let lifetime = self.lifetimes.first().map(split);
         let Some(date) = self.dates.first().map(split) else { return lifetime };
         lifetime.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
+    }
+
+    /// A random deadline, with its place. Nodes may draw different ones.
+    pub(crate) fn draw(&self, rng: &mut Rng) -> Option<(Millis, u64)> {
+        let is_date = rng.below(self.len() as u64) < self.dates.len() as u64;
+        if is_date { &self.dates } else { &self.lifetimes }.draw(rng).map(split)
     }
 
     /// The first date.

@@ -11,6 +11,7 @@ mod collection;
 mod database;
 mod deadlines;
 mod events;
+mod eviction;
 mod hasher;
 mod record;
 mod removal;
@@ -36,6 +37,8 @@ pub(crate) use database::{DATABASES, DbIndex};
 use deadlines::Time;
 pub(crate) use events::Classes;
 use events::Events;
+pub(super) use eviction::NOMINATION;
+use eviction::{Eviction, Recency};
 pub(super) use hasher::{KeyHasher, Placed};
 pub(super) use removal::Garbage;
 pub use snapshot::{
@@ -45,6 +48,8 @@ pub use snapshot::{
 pub(crate) use sources::{Sha, Shelf, Sources, sha_of};
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
+
+use crate::replica::MemoryLimit;
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
 pub struct KvStore {
@@ -61,14 +66,15 @@ pub struct KvStore {
     pub(super) level: u64,
     pub(super) sources: Sources,
     pub(super) events: Events,
-    /// The limit of `maxmemory`.
-    pub(super) max_bytes: u64,
-    pub(super) evicts: bool,
+    pub(super) limit: MemoryLimit,
+    eviction: Eviction,
     /// Statistics, not state. Queries share the store, and it must stay `Sync`.
     pub(super) hits: AtomicUsize,
     pub(super) misses: AtomicUsize,
     pub(super) expired: u64,
     pub(super) evicted: u64,
+    eviction_tries: u64,
+    recency: Recency,
     /// While a command of a pipeline runs: its first key, with the place computed for the prefetch.
     pub(super) placed: Placed,
     /// Buffers for a new record or leaf, and for a small collection that is being changed.
@@ -89,9 +95,10 @@ impl KvStore {
             level: 0,
             sources: Sources::default(),
             events: Events::default(),
-
-            max_bytes: u64::MAX,
-            evicts: false,
+            limit: MemoryLimit::default(),
+            eviction: Eviction::default(),
+            eviction_tries: 0,
+            recency: Recency::default(),
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),
             expired: 0,
@@ -109,6 +116,9 @@ impl KvStore {
             hasher: self.hasher.clone(),
             databases: self.databases.clone(),
             sources: self.sources.clone(),
+            eviction: self.eviction.clone(),
+            eviction_tries: 0,
+            recency: self.recency.fork(),
             events: Events::default(),
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),

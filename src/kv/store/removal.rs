@@ -1,7 +1,6 @@
 //! Removes keys and fields that no command names: by expiry and by eviction. Collects what is slow to drop.
 //!
-//! Every node evicts by itself, from the state alone. So the order of evictions is frozen with
-//! cluster version 4. There is no LRU, because reads are not in the log.
+//! Every node does so by itself, from the state alone. So the order is frozen with cluster version 4.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -15,9 +14,6 @@ use super::deadlines::Deadlines;
 use super::events::Classes;
 use super::record::Record;
 use crate::time::Millis;
-
-/// The most keys and fields that are removed to make room for one command.
-const MAX_EVICTIONS: usize = 64;
 
 /// A deadline, with the place and the database of its key.
 type Due = (Millis, u64, DbIndex);
@@ -100,30 +96,9 @@ impl KvStore {
         removed.unwrap_or_default()
     }
 
-    /// The size of all keys, as `maxmemory` counts it.
-    pub(in crate::kv) fn bytes(&self) -> u64 {
-        self.databases.iter().map(|database| database.bytes).sum()
-    }
-
-    /// Whether the data is within `maxmemory`.
-    #[inline]
-    pub(in crate::kv) fn is_within_limit(&self) -> bool {
-        self.max_bytes == u64::MAX || self.bytes() <= self.max_bytes
-    }
-
-    /// Removes what has expired, and keys that may be evicted. Returns whether that was enough.
-    pub(in crate::kv) fn make_room(&mut self) -> bool {
-        for _ in 0..MAX_EVICTIONS {
-            if let Some(due) = self.due_field() {
-                self.remove_fields(due, 1);
-            } else if !self.remove_soonest(self.evicts) {
-                break;
-            }
-            if self.is_within_limit() {
-                return true;
-            }
-        }
-        false
+    /// Removes an expired field, or what [`remove_soonest`](Self::remove_soonest) does.
+    pub(super) fn remove_next(&mut self, evicts: bool) -> bool {
+        self.due_field().map(|due| self.remove_fields(due, 1)).is_some() || self.remove_soonest(evicts)
     }
 
     /// Removes the key that expires first, if it has expired or `evicts` is set. Returns whether there
@@ -140,10 +115,15 @@ impl KvStore {
         let Some(key) = database.expiring_at(deadline, place).map(|record| record.key().to_vec()) else {
             return database.deadlines.remove(deadline, place);
         };
+        self.evict(index, &key);
+    }
+
+    /// Removes a key that exists, and counts it as evicted unless it has expired.
+    pub(super) fn evict(&mut self, index: DbIndex, key: &[u8]) {
         // A removal writes no version.
         let mut db = self.db_mut(index, 0);
-        if db.take(&key).is_some() {
-            db.notify(Classes::EVICTED, "evicted", &key);
+        if db.take(key).is_some() {
+            db.notify(Classes::EVICTED, "evicted", key);
             self.evicted += 1;
         } else {
             self.expired += 1;

@@ -138,7 +138,7 @@ fn a_stream_is_a_key_like_any_other() {
     client.check(&[("copy s t", ":1|"), ("xgroup destroy s g", ":1|"), ("xtrim s maxlen 0", ":100|")]);
     client.check(&[("rename t u", "+OK|"), ("xinfo stream u full count 0", &full), ("move u 1", ":1|")]);
     client.check(&[("scan 0 type stream", "*2|$1|0|*1|$1|s|"), ("pexpire s 5", ":1|")]);
-    client.store.limit_memory(MemoryLimit { bytes: 1, evicts: false });
+    client.store.limit_memory(MemoryLimit::new(1, false));
     assert!(["xadd s * f v", "xgroup create s h 0"].iter().all(|line| client.say(line).starts_with("-OOM")));
     client.check(&[("xgroup destroy s h", ":0|")]);
     client = client.restored();

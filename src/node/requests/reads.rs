@@ -13,6 +13,7 @@ use core::mem;
 use super::Destination;
 use super::queue::{Asked, Queue};
 use super::tags::Tagged;
+use crate::codec::peer::PeerMessage;
 use crate::node::{Actions, LinkId, Node, Phase};
 use crate::raft::{Role, Term};
 use crate::replica::{self, Outcome, Refused, Request, StateMachine, Tag};
@@ -21,6 +22,9 @@ use crate::time::Micros;
 /// If a node has not answered a read after half an election timeout, it sends all reads to the
 /// leader for this many timeouts: its disk is full or hangs, or it is being caught up.
 const SLOW_TIMEOUTS: u64 = 8;
+
+/// In a cache, a follower reports what was read once it has so many keys, or after so long.
+const REPORT: (usize, Micros) = (1024, 10_000);
 
 /// The reads that have no answer yet, and the requests of administrators.
 #[derive(Debug, Default)]
@@ -32,6 +36,7 @@ pub(in crate::node) struct Reads {
     pub(in crate::node) sent: BTreeMap<Tag, Sent>,
     /// Until this time, reads are forwarded.
     forwards_until: Option<Micros>,
+    reported_at: Micros,
 }
 
 /// A read, or a request for a piece of its reply, that was forwarded.
@@ -74,6 +79,22 @@ fn is_query(asked: &Asked) -> bool {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Reports to the leader which keys are in use, so that it does not evict them.
+    #[inline]
+    pub(in crate::node) fn report_reads(&mut self, out: &mut Actions<S>) {
+        let Some(reads) = self.member.as_mut().map(|member| member.replica.unreported_reads()) else {
+            return;
+        };
+        if !reads.is_empty()
+            && (reads.len() >= REPORT.0 || self.now.mono - self.requests.reads.reported_at >= REPORT.1)
+            && let Some(leader) = self.leader.filter(|_| !planted!("reads-are-not-reported"))
+        {
+            let report = PeerMessage::Reads(mem::take(reads));
+            self.requests.reads.reported_at = self.now.mono;
+            self.send(leader, &report, out);
+        }
+    }
+
     /// Passes all queued reads on.
     pub(super) fn dispatch_reads(&mut self, to: Destination, out: &mut Actions<S>) {
         let now = self.now.mono;

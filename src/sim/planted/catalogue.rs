@@ -204,5 +204,11 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("sender-is-silent", Raft, "a leader takes a follower for silent while that sends it a long message", "silence"),
     bug("slow-link-gets-no-patience", Raft, "a lost packet in a long message costs an election", "silence"),
     bug("preferred-node-flaps", Raft, "a voter that keeps crashing gets the leadership back as fast each time", "transfer"),
+    bug("sessions-keep-all-replies", Replica, "the replies of all sessions together have no limit", "bounds"),
+    bug("messages-are-delivered-at-once", Node, "one step matches all messages against all patterns", "bounds"),
+    bug("each-part-of-a-step-has-its-own-work", Replica, "a node that steps its replica many times gets the work of as many steps", "bounds"),
+    bug("writers-never-wait", Node, "the log grows without a bound beside a slow snapshot", "bounds"),
+    bug("reads-are-not-reported", Node, "a key that is read only at followers is evicted", "cache"),
+    bug("snapshot-without-victims", Kv, "a restored node evicts other keys", "state digest"),
     bug("own-refusal-leaves-a-gap", Gateway, "the gateway itself refuses a write, and the rest of its pipeline runs when the cause is over", "writes"),
 ];

@@ -25,6 +25,8 @@ pub(crate) enum Edit {
     User(Vec<u8>, Vec<Rule>),
     DeleteUser(Vec<u8>),
     Setting(&'static [u8], String),
+    /// A `maxmemory-policy` by which the leader chooses victims.
+    Policy(String),
     Priority(NodeId, Priority),
 }
 
@@ -45,10 +47,14 @@ pub(crate) fn too_many_rules() -> Reply {
 impl Editing {
     /// The cluster version that the changes need, if `version` is below it.
     fn missing(&self, version: Version) -> Option<u16> {
-        match self.edits.iter().any(|edit| matches!(edit, Edit::Priority(..))) {
-            true => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
-            false => (!version.has_catalog()).then_some(Catalog::SINCE),
-        }
+        let missing = self.edits.iter().filter_map(|edit| match edit {
+            Edit::Priority(..) => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
+            Edit::Policy(_) => (!version.has_nominations()).then_some(Catalog::POLICIES_SINCE),
+            Edit::User(..) | Edit::DeleteUser(_) | Edit::Setting(..) => {
+                (!version.has_catalog()).then_some(Catalog::SINCE)
+            }
+        });
+        missing.max()
     }
 
     /// The request that makes the changes to `catalog`.
@@ -71,6 +77,7 @@ impl Editing {
                     amendment.set(catalog, &record, b"");
                 }
                 Edit::Setting(name, value) => amendment.set(catalog, name, value.as_bytes()),
+                Edit::Policy(name) => amendment.set(catalog, Catalog::MAXMEMORY_POLICY, name.as_bytes()),
                 Edit::Priority(id, priority) => {
                     let value =
                         if *priority == DEFAULT_PRIORITY { String::new() } else { format!("{priority}") };

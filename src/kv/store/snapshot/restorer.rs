@@ -5,7 +5,6 @@ use core::hint::black_box;
 use core::{fmt, mem};
 
 use super::{HEAD, PLAIN, WITH_LEVEL};
-use crate::kv::store::KvStore;
 use crate::kv::store::collection::{Assembly, MAX_LEAF};
 use crate::kv::store::database::{DATABASES, Database, DbIndex};
 use crate::kv::store::deadlines::Deadlines;
@@ -13,6 +12,7 @@ use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{HEADER, MAX_RECORD, Record, TREE};
 use crate::kv::store::sources::{self, Sources};
 use crate::kv::store::tree::Builder;
+use crate::kv::store::{Eviction, KvStore};
 use crate::replica::{RestoreError, Restorer, StateMachine};
 use crate::time::Millis;
 
@@ -50,6 +50,7 @@ pub struct KvRestorer {
     pub(in crate::kv) hasher: KeyHasher,
     version: u32,
     level: u64,
+    eviction: Eviction,
     sources: Option<Sources>,
     databases: Vec<Growing>,
     /// The one that the next record belongs to.
@@ -83,6 +84,7 @@ impl KvRestorer {
             hasher: KeyHasher::new(0),
             version: PLAIN,
             level: 0,
+            eviction: Eviction::default(),
             sources: None,
             databases: Vec::new(),
             current: 0,
@@ -116,7 +118,9 @@ impl KvRestorer {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
             Awaits::ExtrasLength => match u32::from_le_bytes(array(part)?) as usize {
-                len if (1..=sources::SHELVES * sources::MAX_BYTES).contains(&len) => Awaits::Extras(len),
+                len if (1..=sources::SHELVES * sources::MAX_BYTES + Eviction::MAX_ENCODED).contains(&len) => {
+                    Awaits::Extras(len)
+                }
                 _ => return Err(RestoreError::Malformed("the length of the scripts")),
             },
             Awaits::Extras(_) => self.take_extras(part)?,
@@ -167,6 +171,7 @@ impl KvRestorer {
                 return Err(RestoreError::Malformed("the level of the store"));
             }
             part = self.take_databases(part).ok_or(RestoreError::Malformed("the list of databases"))?;
+            self.eviction = Eviction::decode(&mut part).ok_or(RestoreError::Malformed("the victims"))?;
         }
         if let Some((&by_slot, sources)) = part.split_first() {
             if by_slot > 1 {
@@ -289,7 +294,7 @@ impl Restorer for KvRestorer {
             _ => return Err(RestoreError::Length),
         }
         let mut store = KvStore::new(self.hasher.seed);
-        (store.hasher, store.level) = (self.hasher, self.level);
+        (store.hasher, store.level, store.eviction) = (self.hasher, self.level, self.eviction);
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
         store.databases = self.databases.into_iter().map(Growing::finish).collect();
         Ok(store)

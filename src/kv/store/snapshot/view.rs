@@ -6,10 +6,10 @@ use core::fmt;
 use bytes::Bytes;
 
 use super::{HEAD, PLAIN, WITH_LEVEL, WITH_SCRIPTS};
-use crate::kv::store::KvStore;
 use crate::kv::store::collection::IntoLeaves;
 use crate::kv::store::sources::Sources;
 use crate::kv::store::tree::Remaining;
+use crate::kv::store::{Eviction, KvStore};
 use crate::replica::{StateMachine, View};
 
 /// A view of a [`KvStore`] for a snapshot, which is freed in small steps while it is read. Writes
@@ -25,6 +25,7 @@ pub struct KvView {
     /// Whether keys are ordered by slot, and the scripts.
     scripts: Option<(bool, Sources)>,
     level: u64,
+    eviction: Eviction,
     /// The rest of a part that did not fit into the last chunk. `None` before the first one.
     rest: Option<Bytes>,
     /// How many bytes of the next record were written, once its length was.
@@ -45,6 +46,11 @@ impl KvView {
             digest: store.digest(),
             scripts: store.has_scripts.then(|| (store.hasher.by_slot, store.sources.clone())),
             level: store.level,
+            eviction: if planted!("snapshot-without-victims") {
+                Eviction::default()
+            } else {
+                store.eviction.clone()
+            },
             rest: None,
             written: None,
             leaves: IntoLeaves::default(),
@@ -62,6 +68,7 @@ impl KvView {
             version = WITH_LEVEL;
             extras.extend([self.level as u8, self.databases.len() as u8]);
             extras.extend(self.databases.iter().flatten().flat_map(|number| number.to_le_bytes()));
+            self.eviction.encode(&mut extras);
         }
         if let Some((by_slot, sources)) = &self.scripts {
             version = version.max(WITH_SCRIPTS);

@@ -1,0 +1,122 @@
+//! Chooses victims at the leader: the stalest of a random sample, as Redis does.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::mem;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::victims::{self, Victim};
+use super::{BY_NOMINATION, NOMINATION};
+use crate::kv::store::KvStore;
+use crate::raft::LogIndex;
+use crate::replica::{Choice, Demand, Evictor, Rank, StateMachine};
+use crate::rng::Rng;
+
+/// Of a sample of so many keys, so many become victims.
+const SAMPLE: (usize, usize) = (96, 16);
+
+/// The most victims of a nomination. It may evict half of them itself.
+const MOST: usize = 2 * BY_NOMINATION;
+
+/// The nanoseconds of an eviction.
+const WORK_OF_EVICTION: u64 = 1_500;
+
+impl KvStore {
+    fn hash_for_recency(&self, key: &[u8]) -> u32 {
+        xxh3_64_with_seed(key, self.hasher.digest_seed) as u32
+    }
+
+    #[cold]
+    pub(in crate::kv::store) fn note_read(&self, key: &[u8]) {
+        self.recency.read(self.hash_for_recency(key));
+    }
+
+    /// The stalest keys of a sample, each with its hash.
+    fn sample(&self, choice: Choice, index: LogIndex, rng: &mut Rng) -> Vec<(Victim, u32)> {
+        let draw = |_| {
+            let (number, database, _) = self.draw_evictable(rng)?;
+            let record = match choice.is_volatile {
+                true => database.deadlines.draw(rng).and_then(|(at, place)| database.expiring_at(at, place)),
+                false => database.tree.draw(rng),
+            };
+            Some((number, record?))
+        };
+        let count = if choice.rank == Rank::Random { SAMPLE.1 } else { SAMPLE.0 };
+        let rated = (0..count).filter_map(draw).map(|(database, record)| {
+            let hash = self.hash_for_recency(record.key());
+            let staleness = self.recency.staleness(hash, record.meta().version, index, choice.rank);
+            (Reverse(staleness), hash, database, record)
+        });
+        let mut drawn: Vec<_> = rated.collect();
+        if choice.rank != Rank::Random {
+            drawn.sort_unstable_by_key(|&(staleness, hash, database, _)| (staleness, hash, database));
+            drawn.dedup_by_key(|(_, hash, database, _)| (*hash, *database));
+        }
+        let victims = drawn.into_iter().take(SAMPLE.1).map(|(_, hash, database, record)| {
+            let (place, bytes) =
+                (self.hasher.place(record.key()), record.counted().try_into().unwrap_or(u32::MAX));
+            (Victim { database, place, version: record.meta().version, bytes }, hash)
+        });
+        victims.collect()
+    }
+
+    /// The bytes of victims that are missing. A reserve covers wrong estimates, and makes nominations rare.
+    fn shortage(&self, demand: Demand) -> u64 {
+        let (limit, reserve) = (self.limit.bytes, (self.limit.bytes / 128).min(256 << 10));
+        // One nomination at a time works off what is above the limit.
+        let used = if demand.is_settled { self.bytes() } else { self.bytes().min(limit) };
+        let needed = (used + reserve).saturating_add_signed(demand.coming);
+        match needed.saturating_sub(limit).saturating_sub(self.eviction.victims.bytes) {
+            0 => 0,
+            bytes => bytes + reserve,
+        }
+    }
+}
+
+impl Evictor for KvStore {
+    fn take_reads(&mut self, reads: &mut Vec<u32>) {
+        self.recency.take_reads(reads);
+    }
+
+    fn note_reads(&mut self, index: LogIndex, reads: &[u32]) {
+        if let Some(choice) = self.limit.choice.filter(|_| self.recency.is_on()) {
+            self.recency.fit(self.len());
+            reads.iter().for_each(|hash| self.recency.touch(*hash, 1, index, choice.rank));
+        }
+    }
+
+    fn take_work(&mut self) -> u64 {
+        mem::take(&mut self.eviction_tries) * WORK_OF_EVICTION
+    }
+
+    /// A key takes about 100 bytes besides its own, and about a microsecond.
+    fn growth(&self, command: &[u8]) -> u64 {
+        command.len() as u64 + (self.work(command) / 10).max(100)
+    }
+
+    fn nominate(&mut self, demand: Demand) -> Option<(Vec<u8>, u64)> {
+        let choice = self.limit.choice.filter(|_| self.limit.bytes > 0);
+        let shortage = choice.map_or(0, |_| self.shortage(demand));
+        let is_needed = demand.is_settled && self.limit.is_far_below(self.bytes());
+        if !(is_needed || shortage > 0) || !self.has_evictable() || demand.max_len <= Victim::LEN {
+            return None;
+        }
+        let room = victims::MAX.min(self.len()).saturating_sub(self.eviction.victims.len());
+        let mut rng = Rng::stream(demand.index, demand.coming.cast_unsigned());
+        let (mut command, mut bytes, mut sample) = (vec![NOMINATION], 0, Vec::new().into_iter());
+        for _ in 0..room.min(MOST).min((demand.max_len - 1) / Victim::LEN) {
+            let Some(choice) = choice.filter(|_| bytes < shortage) else { break };
+            if sample.len() == 0 {
+                sample = self.sample(choice, demand.index, &mut rng).into_iter();
+            }
+            let Some((victim, hash)) = sample.next() else { break };
+            // So it is not chosen again while it waits.
+            self.recency.touch(hash, 0, demand.index, choice.rank);
+            victim.encode(&mut command);
+            bytes += u64::from(victim.bytes);
+        }
+        (is_needed || bytes > 0).then_some((command, bytes))
+    }
+}

@@ -1,0 +1,173 @@
+//! Makes room for `maxmemory`.
+//!
+//! | file | job | is it state? |
+//! | --- | --- | --- |
+//! | this one | evicts: what has expired, then the leader's victims, then what the state alone suggests | yes |
+//! | `victims` | the keys that the leader has nominated | yes |
+//! | `choice` | nominates them | no |
+//! | `recency` | remembers which keys were read | no |
+//!
+//! At level 0 a command removes up to 64 keys, and is refused if that is not enough. From level 1 on, it removes as
+//! many as its own bytes need, and runs while anything is left to evict. Entries of the leader do the rest.
+
+mod choice;
+mod recency;
+mod victims;
+
+use alloc::vec::Vec;
+
+use bytes::{Buf, BufMut};
+
+pub(super) use self::recency::Recency;
+use self::victims::{Victim, Victims};
+use super::KvStore;
+use super::database::{Database, DbIndex};
+use crate::budget::OVERDRAFT;
+use crate::replica::{MemoryLimit, Rank};
+use crate::rng::Rng;
+
+/// The opcode of a nomination. Its arguments are the victims.
+pub(in crate::kv) const NOMINATION: u8 = 0x4f;
+
+/// The most keys and fields that are removed before a short command, before a long one, and by a nomination.
+const BY_SHORT_COMMAND: usize = 64;
+const BY_LONG_COMMAND: usize = 16 << 10;
+const BY_NOMINATION: usize = 1024;
+
+/// Each key counts at least so many bytes.
+const SMALLEST_KEY: usize = 96;
+
+/// What evictions depend on besides the keys. Snapshots have it from level 1 on.
+#[derive(Clone, Default)]
+pub(super) struct Eviction {
+    /// The bytes of the limit in force. A restored store is told them again, which is no change.
+    limit: u64,
+    /// The least size since the limit was set. If that is above the limit, writes only have to keep it.
+    ceiling: u64,
+    victims: Victims,
+}
+
+impl Eviction {
+    pub(super) const MAX_ENCODED: usize = 20 + victims::MAX * Victim::LEN;
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.limit);
+        out.put_u64_le(self.ceiling);
+        out.put_u32_le(self.victims.len() as u32);
+        self.victims.iter().for_each(|victim| victim.encode(out));
+    }
+
+    pub(super) fn decode(from: &mut &[u8]) -> Option<Self> {
+        let (limit, ceiling) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
+        let (len, mut victims) = (from.try_get_u32_le().ok()? as usize, Victims::default());
+        victims.extend(from.split_off(..len.checked_mul(Victim::LEN)?)?)?;
+        Some(Self { limit, ceiling, victims })
+    }
+}
+
+impl KvStore {
+    /// The size of all keys, as `maxmemory` counts it.
+    pub(in crate::kv) fn bytes(&self) -> u64 {
+        self.databases.iter().map(|database| database.bytes).sum()
+    }
+
+    /// Whether the data is within `maxmemory`.
+    #[inline]
+    pub(in crate::kv) fn is_within_limit(&self) -> bool {
+        self.limit.bytes == 0 || self.bytes() <= self.limit.bytes
+    }
+
+    pub(in crate::kv) fn set_limit(&mut self, limit: MemoryLimit) {
+        self.limit = limit;
+        if self.level >= 1 && self.eviction.limit != limit.bytes {
+            self.eviction =
+                Eviction { limit: limit.bytes, ceiling: self.bytes(), victims: Victims::default() };
+        }
+        self.recency.keep(limit.choice.is_some_and(|choice| choice.rank != Rank::Random));
+    }
+
+    /// Evicts for a command of `len` bytes while the data is above the limit. Returns whether the command may run.
+    pub(in crate::kv) fn make_room(&mut self, len: usize) -> bool {
+        if self.level == 0 || !self.has_evictable() {
+            let evicts = self.limit.evicts;
+            self.shrink(self.limit.bytes, BY_SHORT_COMMAND, |store| store.remove_next(evicts));
+            return self.is_within_limit();
+        }
+        let ceiling = self.eviction.ceiling.max(self.limit.bytes);
+        // The leader nominates only as much as the writes add.
+        let target = if self.limit.evicts { self.limit.bytes } else { ceiling };
+        let most = (BY_SHORT_COMMAND + len / SMALLEST_KEY).min(BY_LONG_COMMAND);
+        self.shrink(target, most, |store| store.evict_by_policy() || store.evict_unnominated());
+        self.is_within_limit() || (self.has_evictable() && self.bytes() <= ceiling.saturating_add(OVERDRAFT))
+    }
+
+    /// Applies a nomination. `None` if it is malformed.
+    #[inline(never)]
+    pub(in crate::kv) fn accept_victims(&mut self, encoded: &[u8]) -> Option<()> {
+        self.eviction.victims.extend(encoded)?;
+        if !self.is_within_limit() {
+            self.shrink(self.limit.bytes, BY_NOMINATION, Self::evict_by_policy);
+        }
+        Some(())
+    }
+
+    fn shrink(&mut self, target: u64, most: usize, remove: impl Fn(&mut Self) -> bool) {
+        let tries = (0..most).take_while(|_| self.bytes() > target && remove(self)).count();
+        self.eviction_tries += tries as u64;
+        self.eviction.ceiling = self.eviction.ceiling.min(self.bytes());
+    }
+
+    /// How many keys of a database the policy allows to evict.
+    fn evictable_in(&self, database: &Database) -> usize {
+        match self.limit.choice {
+            Some(choice) if !choice.is_volatile => database.tree.len(),
+            _ if self.limit.is_cache() => database.deadlines.len(),
+            _ => 0,
+        }
+    }
+
+    fn has_evictable(&self) -> bool {
+        self.databases.iter().any(|database| self.evictable_in(database) > 0)
+    }
+
+    /// The database of a random one of those keys, and its rank there.
+    fn draw_evictable(&self, rng: &mut Rng) -> Option<(DbIndex, &Database, usize)> {
+        let mut rank = rng.below(self.databases.iter().map(|it| self.evictable_in(it) as u64).sum()) as usize;
+        DbIndex::all().zip(&self.databases).find_map(|(index, database)| {
+            let beyond = rank.checked_sub(self.evictable_in(database));
+            rank = beyond.unwrap_or(rank);
+            beyond.is_none().then_some((index, database, rank))
+        })
+    }
+
+    /// Returns whether there was anything to try. A victim that was written since its nomination stays.
+    fn evict_by_policy(&mut self) -> bool {
+        if self.remove_next(self.limit.evicts) {
+            return true;
+        }
+        let Some(choice) = self.limit.choice else { return false };
+        let Some(victim) = self.eviction.victims.pop() else { return false };
+        let mut records =
+            self.databases.get(victim.database.get()).into_iter().flat_map(|it| it.at(victim.place));
+        let key = records
+            .find(|it| {
+                it.meta().version == victim.version && (it.meta().deadline != 0 || !choice.is_volatile)
+            })
+            .map(|record| record.key().to_vec());
+        drop(records);
+        key.into_iter().for_each(|key| self.evict(victim.database, &key));
+        true
+    }
+
+    /// For writes that add more than the leader has foreseen. A key that was written long ago may be the one that
+    /// is read most, so chance is the safer choice.
+    fn evict_unnominated(&mut self) -> bool {
+        if self.limit.choice.is_none_or(|choice| choice.is_volatile) {
+            return self.remove_next(true);
+        }
+        let drawn = self.draw_evictable(&mut Rng::new(self.digest_of_keys() as u64));
+        let key =
+            drawn.and_then(|(index, database, rank)| Some((index, database.tree.nth(rank)?.key().to_vec())));
+        key.map(|(index, key)| self.evict(index, &key)).is_some()
+    }
+}
