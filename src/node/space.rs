@@ -64,6 +64,12 @@ impl<S: StateMachine> Node<S> {
         self.bound_waiting_writes(out);
     }
 
+    /// Whether an event is a write that the replica would take, and that the log has no space for.
+    pub(super) fn needs_space(&self, event: &replica::Event<S>) -> bool {
+        let bytes = write_bytes(core::slice::from_ref(event));
+        bytes > 0 && !self.space.is_full && self.member.as_ref().is_some_and(|it| !it.log.has_room(bytes))
+    }
+
     #[inline]
     fn is_behind(&self) -> bool {
         let is_behind = self.subscriptions.undelivered.bytes() > budget::MESSAGES_BEHIND

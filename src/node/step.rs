@@ -5,6 +5,7 @@
 //! finds cold caches, and then each cache line of code on its way costs time.
 
 use alloc::format;
+use alloc::vec::Vec;
 use core::mem;
 
 use super::job::Work;
@@ -133,11 +134,7 @@ impl<S: StateMachine> Node<S> {
         };
         let (held, max_pending) = self.member.as_ref().map_or((0, 0), bounds);
         if self.requests.needs_single_steps(&inbox, &self.config.raft, max_pending, held) {
-            for event in inbox.drain(..) {
-                if !self.refuse_after_refusal(&event, out) {
-                    self.step_events([event], out);
-                }
-            }
+            self.step_singly(&mut inbox, out);
         } else {
             self.step_events(inbox.drain(..), out);
         }
@@ -145,6 +142,19 @@ impl<S: StateMachine> Node<S> {
         inbox.append(&mut self.inbox);
         self.inbox = inbox;
         true
+    }
+
+    /// Each event gets a record of its own then, so the log's space may end halfway. The rest stays in `inbox`.
+    #[cold]
+    fn step_singly(&mut self, inbox: &mut Vec<replica::Event<S>>, out: &mut Actions<S>) {
+        let mut events = mem::take(inbox).into_iter().peekable();
+        while let Some(event) = events.next_if(|event| !self.needs_space(event)) {
+            if !self.refuse_after_refusal(&event, out) {
+                self.step_events([event], out);
+            }
+        }
+        inbox.extend(events);
+        self.space.have_waited |= !inbox.is_empty();
     }
 
     fn step_events(&mut self, events: impl IntoIterator<Item = replica::Event<S>>, out: &mut Actions<S>) {
