@@ -78,6 +78,7 @@ pub struct Clerk {
     link: Option<Link>,
     next_link: LinkId,
     session: Session,
+    lacks_session: bool,
     /// How many sessions have ended. Each one has its own nonce.
     sessions: u64,
     /// When the session was last used.
@@ -98,6 +99,7 @@ impl Clerk {
             link: None,
             next_link: 0,
             session: Session::Closed,
+            lacks_session: false,
             sessions: 0,
             used_at: 0,
             paused_until: 0,
@@ -226,7 +228,13 @@ impl Clerk {
         }
     }
 
+    /// Whether the last attempt to open a session has found all taken. That explains why writes time out.
+    pub fn lacks_session(&self) -> bool {
+        self.lacks_session
+    }
+
     fn on_session_reply(&mut self, now: Micros, reply: &Value, out: &mut Vec<Action>) {
+        self.lacks_session = reply.error_code() == Some(b"SESSIONLIMIT");
         if self.session == Session::Opening {
             self.session = Session::Closed;
         }

@@ -110,6 +110,10 @@ pub(super) fn failure(error: &ClerkError, client: &Client, target: &ConnectFlags
     }
     match error {
         ClerkError::Undetermined => Failure::Failed { code: NOT_KNOWN, text: error.to_string() },
+        ClerkError::TimedOut if client.lacks_session() => Failure::Failed {
+            code: NOT_DONE,
+            text: "all sessions are taken, and nothing was done; SESSION KILL ends some".into(),
+        },
         ClerkError::TimedOut => Failure::Failed {
             code: NOT_DONE,
             text: format!(

@@ -130,6 +130,11 @@ impl Client {
         Self { connector, ..self }
     }
 
+    /// See [`Clerk::lacks_session`].
+    pub(crate) fn lacks_session(&self) -> bool {
+        self.clerk.lacks_session()
+    }
+
     /// Why TLS with a node failed during the last call, if it did. The clerk then tries other nodes, so
     /// the call's own error says only that its time ran out.
     pub fn tls_error(&self) -> Option<&str> {
