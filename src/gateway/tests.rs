@@ -3,6 +3,7 @@
 mod acl;
 mod audit;
 mod blocking;
+mod budgets;
 mod clerk;
 mod control;
 mod course;
@@ -78,6 +79,8 @@ pub(super) struct Harness {
     /// Requests that wait for their outcome, in the order in which they came.
     pub(super) requests: VecDeque<(u64, u32, Request)>,
     pub(super) lists: usize,
+    /// How many subscriptions each step has changed, if any.
+    pub(super) listens: Vec<usize>,
     pub(super) snapshots: usize,
     pub(super) unblocks: usize,
     pub(super) closed: bool,
@@ -102,6 +105,7 @@ impl Harness {
             store: KvStore::empty(1),
             requests: VecDeque::new(),
             lists: 0,
+            listens: Vec::new(),
             snapshots: 0,
             unblocks: 0,
             closed: false,
@@ -116,6 +120,7 @@ impl Harness {
         let context = Context { node: &&self.status, process: &self.process };
         self.connection.step(self.now, event, &context, &mut self.actions);
         assert!(self.actions.batch.is_empty(), "the next step may be another connection's");
+        let mut listens = 0;
         while let Some(action) = self.actions.pop() {
             assert!(!self.closed, "nothing comes after Close: {action:?}");
             match action {
@@ -127,11 +132,12 @@ impl Harness {
                 Action::ListClients => self.lists += 1,
                 Action::TakeSnapshot => self.snapshots += 1,
                 Action::Order { order, .. } => panic!("{order:?} needs a driver"),
-                Action::Listen { .. } => {}
+                Action::Listen { .. } => listens += 1,
                 Action::Audit { line, is_routine } => self.audit.extend((!is_routine).then_some(line)),
                 Action::Close => self.closed = true,
             }
         }
+        self.listens.extend((listens > 0).then_some(listens));
     }
 
     /// Puts bytes in without looking at whether they are wanted.

@@ -352,12 +352,16 @@ impl RequestParser {
 
 /// The number of a whole line that is one byte and up to seven digits without a leading zero, as nearly all lines of
 /// lengths are, and where the line ends. `None` for every other line, right or wrong: those take the long way.
+#[inline(always)]
 pub(super) fn short_length(line: &[u8]) -> Option<(usize, usize)> {
     match *line {
-        [_, one, b'\r', b'\n', ..] => return Some((digit(one)?, 4)),
-        [_, ten @ b'1'..=b'9', one, b'\r', b'\n', ..] => return Some((10 * digit(ten)? + digit(one)?, 5)),
-        _ => {}
+        [_, one, b'\r', b'\n', ..] => Some((digit(one)?, 4)),
+        [_, ten @ b'1'..=b'9', one, b'\r', b'\n', ..] => Some((10 * digit(ten)? + digit(one)?, 5)),
+        _ => longer_length(line),
     }
+}
+
+fn longer_length(line: &[u8]) -> Option<(usize, usize)> {
     let (first, rest) = line.get(1..)?.split_first()?;
     let mut length = digit(*first)?;
     for (at, &byte) in rest.iter().take(7).enumerate() {

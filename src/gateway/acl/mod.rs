@@ -1,4 +1,4 @@
-//! Users and their rights, by the ACL rules of Redis. The manual's page "Users and limits" explains them.
+//! Users and their rights, by the ACL rules of Redis. The manual's page "Users and caches" explains them.
 //!
 //! ```text
 //!  file ────┐

@@ -136,10 +136,6 @@ impl Connection {
         password: &[u8],
         step: &mut Step<'_>,
     ) -> Result<(), Reply> {
-        // EXEC goes on with its commands while the connection closes.
-        if self.login.failures >= MAX_FAILURES {
-            return Err(Reply::error("ERR too many wrong passwords on this connection"));
-        }
         let (process, password) = (step.context.process, Hash::of(password));
         let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
             self.record(Reason::Auth, b"AUTH", name, step);

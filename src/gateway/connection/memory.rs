@@ -85,7 +85,7 @@ impl ClientMemory {
 
     /// Updates the share of a connection.
     pub fn count(&mut self, connection: &mut Connection) {
-        let bytes = connection.memory().saturating_sub(ALLOWANCE);
+        let bytes = if connection.is_exempt { 0 } else { connection.memory().saturating_sub(ALLOWANCE) };
         self.replace(mem::replace(&mut connection.counted, bytes), bytes);
     }
 

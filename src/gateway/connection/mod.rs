@@ -287,6 +287,8 @@ pub struct Connection {
     long: Option<Box<pieces::LongReplies>>,
     /// Its share of the [`ClientMemory`].
     counted: usize,
+    /// Set by CLIENT NO-EVICT: it has none.
+    pub(super) is_exempt: bool,
 }
 
 impl Connection {

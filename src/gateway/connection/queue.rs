@@ -285,8 +285,13 @@ impl Queue {
     /// Frees the memory of a long pipeline that has ended.
     #[inline]
     pub(super) fn shrink(&mut self) {
+        #[cold]
+        #[inline(never)]
+        fn free(places: &mut VecDeque<Place>) {
+            *places = VecDeque::new();
+        }
         if self.places.capacity() > KEPT && self.is_empty() {
-            self.places = VecDeque::new();
+            free(&mut self.places);
         }
     }
 

@@ -103,6 +103,7 @@ impl Connection {
             spared: None,
             long: None,
             counted: 0,
+            is_exempt: false,
         }
     }
 
@@ -239,9 +240,14 @@ impl Connection {
         if self.has_to_wait(data.kind) {
             self.mix(&mut data, joins, step);
         } else if joins && step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
-            // The usual command needs none of the checks below.
             return self.collect(&data, step);
         }
+        self.start_or_hold(data, joins, step);
+    }
+
+    /// Has the checks that the usual command does not need.
+    #[inline(never)]
+    fn start_or_hold(&mut self, data: NodeRequest, joins: bool, step: &mut Step<'_>) {
         if !joins || !step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
             self.send_batch(step);
         }

@@ -19,8 +19,9 @@ pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, 
     row("client|kill", -3, ADMIN, KILL_FILTERS, "Close the connections that match.").runs(kill).not_in_multi(),
     row("client|list", -2, ADMIN, LIST_FILTERS, "Return information about client connections.")
         .runs(list).not_in_multi().routine(),
-    row("client|no-evict", 3, ADMIN, "(ON|OFF)", "Accepted: no client is ever evicted.").runs(switch).routine(),
-    row("client|no-touch", 3, NO_SCRIPT, "(ON|OFF)", "Accepted: keys have no time of access.").runs(switch),
+    row("client|no-evict", 3, ADMIN, "(ON|OFF)", "Exempt this connection from maxmemory-clients.")
+        .runs(no_evict).routine(),
+    row("client|no-touch", 3, NO_SCRIPT, "(ON|OFF)", "Accepted: all reads count for evictions.").runs(switch),
     row("client|reply", 3, NO_SCRIPT, "ON", "Accepted: every command gets its reply.").runs(reply),
     row("client|setinfo", 4, NO_SCRIPT, "(LIB-NAME name|LIB-VER version)", "Name the client's library.")
         .runs(setinfo),
@@ -165,4 +166,9 @@ fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {
         b"master" | b"replica" | b"slave" => Ok(ClientType::Other),
         _ => Err(Reply::quoting_all("ERR Unknown client type '", kind, "'")),
     }
+}
+
+fn no_evict(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let is_on = argument(arguments, 2).eq_ignore_ascii_case(b"on");
+    switch(connection, arguments, step).inspect(|_| connection.is_exempt = is_on)
 }

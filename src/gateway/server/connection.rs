@@ -170,6 +170,7 @@ fn quit(connection: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer {
 /// Answers in RESP2. Sessions stay open, because they do not belong to a connection.
 fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     connection.forget_subscriptions(step);
+    connection.is_exempt = false;
     connection.log_out(step);
     connection.discard_transaction();
     connection.unwatch();

@@ -140,7 +140,7 @@ fn each_container_has_its_help() {
         ("CLUSTER", 23),
         ("COMMAND", 17),
         ("CONFIG", 11),
-        ("SESSION", 7),
+        ("SESSION", 9),
         ("SLOWLOG", 9),
     ] {
         let help = h.say(alloc::format!("{container} HELP\r\n"));

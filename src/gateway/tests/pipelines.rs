@@ -122,6 +122,9 @@ fn reads_that_are_too_long_together_are_asked_in_pieces_and_nothing_overtakes_th
         let outcome = h.outcome(&request);
         h.answer(outcome);
         text += &h.text();
+        if h.connection.wake_at() == Some(0) {
+            h.step(Event::Wake);
+        }
     }
     assert_eq!(asked, "RRRW");
     let mut rest = text.as_str();

@@ -1,0 +1,141 @@
+//! What a connection can hold, alone and with all others.
+
+use alloc::{format, vec};
+
+use super::*;
+use crate::gateway::ClientMemory;
+
+const MIB: usize = 1 << 20;
+
+/// Reads whenever the node has answered all requests. Returns the bytes, and the most that have waited.
+fn read_to_the_end(h: &mut Harness) -> (usize, usize) {
+    let (mut read, mut most) = (0, 0);
+    loop {
+        h.settle();
+        let waiting = core::iter::repeat_with(|| h.output().len()).take_while(|len| *len > 0).sum::<usize>();
+        (read, most) = (read + waiting, most.max(waiting));
+        if h.connection.wake_at() != Some(0) {
+            return (read, most);
+        }
+        h.step(Event::Wake);
+    }
+}
+
+#[test]
+fn joined_reads_wait_for_a_client_that_does_not_read() {
+    let mut h = Harness::new();
+    h.store_runs("SETRANGE page 99999 x");
+    h.feed("GET page\r\n".repeat(500).as_bytes());
+    h.settle();
+    assert_eq!(h.connection.wake_at(), None, "it may take its time");
+    let (read, most) = read_to_the_end(&mut h);
+    assert_eq!((read, most / MIB, h.closed), (500 * 100_011, 1, false));
+}
+
+#[test]
+fn a_pipeline_of_writes_with_long_replies_runs_as_its_client_reads() {
+    let mut h = Harness::with(&Settings { output_hard_limit: 64 * MIB, ..Settings::default() });
+    h.connection.write_in_pieces();
+    (0..200).for_each(|n| h.store_runs(&format!("SETRANGE {n} {} x", MIB - 1)));
+    h.feed((0..200).map(|n| format!("GETDEL {n}\r\n")).collect::<Vec<_>>().concat().as_bytes());
+    h.settle();
+    assert_eq!(h.store.len(), 200 - 33);
+    let (read, most) = read_to_the_end(&mut h);
+    assert_eq!((read, most / MIB, h.closed), (200 * (MIB + 12), 33, false));
+}
+
+#[test]
+fn short_replies_open_the_window() {
+    let mut h = Harness::new();
+    let pending = [(); 2].map(|()| {
+        h.feed("GETDEL k\r\n".repeat(300).as_bytes());
+        let pending = h.requests.len();
+        assert_eq!(h.say(""), "$-1\r\n".repeat(300));
+        pending
+    });
+    assert_eq!(pending, [32, 256]);
+}
+
+#[test]
+fn all_that_a_connection_holds_is_counted() {
+    let word = "x".repeat(50_000);
+    for input in [
+        format!("*3\r\n$3\r\nSET\r\n$50000\r\n{word}\r\n"),
+        format!("*2\r\n$3\r\nGET\r\n$60000\r\n{word}"),
+        format!("MULTI\r\nSET k {word}\r\n"),
+        format!("WATCH {word}\r\n"),
+        format!("SUBSCRIBE {word}\r\n"),
+    ] {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        h.say(&input);
+        assert!((50_000..120_000).contains(&h.connection.memory()), "{input:.20}");
+    }
+}
+
+#[test]
+fn the_largest_connections_go_first_and_a_shared_value_counts_once() {
+    let (shared, own) = (Bytes::from(vec![b'$'; 2 * MIB]), |mib| Bytes::from(vec![b'$'; mib * MIB]));
+    let mut memory = ClientMemory::new(10 * MIB);
+    let replies = [own(3), shared.clone(), own(4), shared.clone(), shared, own(1)];
+    let holding = replies.into_iter().zip(0..).map(|(reply, id)| {
+        let mut h = Harness::new();
+        h.feed(b"GET k\r\n");
+        h.answer(Outcome::Reply(reply));
+        h.connection.id = id;
+        memory.count(&mut h.connection);
+        h.connection
+    });
+    let mut all: Vec<_> = holding.collect();
+    assert!(memory.may_be_exceeded() && memory.victims(all.iter()).is_empty() && !memory.may_be_exceeded());
+    memory.set_limit(5 * MIB);
+    assert_eq!(memory.victims(all.iter()), [2, 0]);
+    all.iter_mut().for_each(|connection| memory.forget(connection));
+    assert_eq!(memory.used(), 0);
+}
+
+#[test]
+fn wrong_passwords_close_the_connection() {
+    let mut h = Harness::new();
+    let replies = h.say("AUTH app guess\r\nHELLO 2 AUTH app guess\r\n".repeat(100));
+    assert_eq!((replies.matches("WRONGPASS").count(), h.closed), (32, true));
+}
+
+#[test]
+fn only_the_rest_of_a_long_command_is_worth_reading_after_an_error() {
+    for (input, is_garbage) in
+        [("*1\r\nx\r\n", true), ("*x\r\n", true), ("*1\r\n$-5\r\n", true), ("*1\r\n$99000000\r\n", false)]
+    {
+        let mut h = Harness::new();
+        assert!(h.say(input).starts_with("-ERR") && h.closed);
+        assert_eq!(h.connection.has_read_garbage(), is_garbage, "{input}");
+    }
+}
+
+#[test]
+fn many_subscriptions_end_in_rounds() {
+    for (command, confirmations, end) in
+        [("UNSUBSCRIBE", 10_000, ":0\r\n+PONG\r\n"), ("RESET", 0, "+RESET\r\n+PONG\r\n")]
+    {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        h.say((0..10_000).fold(String::from("SUBSCRIBE"), |line, n| format!("{line} {n}")) + "\r\n");
+        h.listens.clear();
+        h.feed(format!("{command}\r\nPING\r\n").as_bytes());
+        h.settle();
+        let text = String::from_utf8(h.connection.take_output()).unwrap();
+        assert_eq!((text.matches("unsubscribe").count(), text.ends_with(end)), (confirmations, true));
+        assert_eq!(h.listens, [4096, 4096, 1808]);
+    }
+}
+
+#[test]
+fn an_exempt_connection_is_no_victim() {
+    let victims = ["", "CLIENT NO-EVICT ON\r\n", "CLIENT NO-EVICT ON\r\nRESET\r\n"].map(|first| {
+        let (mut h, mut memory) = (Harness::new(), ClientMemory::new(1));
+        h.feed(format!("{first}ECHO {}\r\n", "x".repeat(50_000)).as_bytes());
+        memory.count(&mut h.connection);
+        memory.victims([&h.connection].into_iter()).len()
+    });
+    assert_eq!(victims, [1, 0, 1]);
+}
