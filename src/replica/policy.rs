@@ -103,8 +103,9 @@ impl SnapshotPolicy {
         (self.size, self.peak) = (bytes, self.peak.max(bytes.unwrap_or(0)));
     }
 
+    /// A state that has neither a count nor a snapshot may have any size.
     fn size(&self) -> u64 {
-        self.size.unwrap_or(self.last_len)
+        self.size.unwrap_or(if self.last_len == 0 { u64::MAX } else { self.last_len })
     }
 
     /// Whether most of the data is gone. A snapshot is cheap then, and frees the log in memory and on disk.
@@ -277,7 +278,6 @@ mod tests {
         let grown = |entry: usize, entry_cost: Option<u64>| {
             let mut policy = SnapshotPolicy::new(Some(1 << 20), 0, 0);
             entry_cost.into_iter().for_each(|cost| policy.measure_by_restart(cost));
-            policy.set_size(Some(2 << 20));
             let mut bytes = 0;
             while !policy.is_due() {
                 policy.applied(entry);
@@ -294,7 +294,6 @@ mod tests {
     fn the_log_grows_beyond_its_limit_only_while_the_disk_can_spare_the_space() {
         let grown = |space: u64, last_len: u64| {
             let mut policy = SnapshotPolicy::new(Some(1_000), 0, last_len);
-            policy.set_size(Some(2_000));
             policy.measure_by_restart(0);
             while !policy.is_due() {
                 policy.applied(80);

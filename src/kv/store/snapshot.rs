@@ -5,7 +5,7 @@
 //! extras   = nothing in version 1
 //!          | length u32 · scripts                               in version 2, from cluster version 5 on
 //!          | length u32 · level u8 · databases · eviction · scripts?    in version 3, from level 1 on
-//! eviction = limit u64 · ceiling u64 · count u32 · victim*
+//! eviction = limit u64 · ceiling u64 · count u32 · victim* · XXH3 of these u64
 //! databases = count u8 · (records u64 · last SWAPDB u64)*
 //! scripts  = ordered by slot u8 · sources
 //! key      = length u32 · record · (length u32 · leaf)*         leaves only in a large collection

@@ -4,7 +4,7 @@ use alloc::format;
 
 use super::*;
 use crate::kv::{pipeline, transaction};
-use crate::replica::{MemoryLimit, Restorer};
+use crate::replica::{Demand, Evictor, MemoryLimit, Restorer};
 use crate::rng::Rng;
 
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.|";
@@ -88,4 +88,76 @@ fn the_counted_size_is_that_of_a_recount_and_of_a_restored_store() {
             "{line}"
         );
     }
+}
+
+/// A full cache of so many keys with 100 bytes of value.
+fn cache(policy: &str, keys: usize) -> Client {
+    let mut client = Client::at_level(1);
+    (0..keys).for_each(|n| drop(client.say(&format!("set {n} {n:0100} ex 1000"))));
+    client.store.limit_memory(MemoryLimit::named(client.store.bytes(), policy.as_bytes()));
+    assert_eq!(client.store.limit.policy(), policy);
+    client
+}
+
+/// Does a leader's part before writes of so many bytes. Returns whether that took an entry.
+fn nominate(client: &mut Client, coming: i64) -> bool {
+    let mut reads = Vec::new();
+    client.store.take_reads(&mut reads);
+    client.store.note_reads(client.index, &reads);
+    let demand = Demand { index: client.index, coming, is_settled: true, max_len: 1 << 20 };
+    let command = client.store.nominate(demand).map(|(command, _)| Call::Write(command.into()));
+    command.map(|command| assert_eq!(applied(client, command), "+OK|")).is_some()
+}
+
+#[test]
+fn a_cache_takes_writes_while_it_works_off_a_long_value_or_a_lower_limit() {
+    for policy in ["volatile-ttl", "allkeys-lru", "volatile-lfu", "allkeys-random"] {
+        let mut client = cache(policy, 10_000);
+        client.check(&[("setrange long 499999 x", ":500000|"), ("set short v ex 5000", "+OK|")]);
+        client.store.limit_memory(MemoryLimit::named(1_000_000, policy.as_bytes()));
+        client.check(&[("set other v ex 5000", "+OK|")]);
+        assert!((0..30).any(|_| !nominate(&mut client, 0)), "{policy}");
+        assert!((500_000..1_070_000).contains(&client.store.bytes()), "{policy}");
+    }
+}
+
+#[test]
+fn writes_are_refused_when_evictions_fall_far_behind_or_nothing_may_go() {
+    let mut client = cache("volatile-lru", 1_000);
+    let taken = (0..9).filter(|n| client.say(&format!("setrange long:{n} 8000000 x")) != OOM).count();
+    assert_eq!(taken, 5);
+    assert!((0..30).any(|_| !nominate(&mut client, 0)));
+    client.check(&[("del long:0", ":1|"), ("set short v", OOM), ("dbsize", ":4|")]);
+}
+
+#[test]
+fn lru_keeps_what_was_read_last_and_lfu_what_was_read_often() {
+    let kept = ["allkeys-lru", "allkeys-lfu"].map(|policy| {
+        let mut client = cache(policy, 1_000);
+        (0..2_000).for_each(|n| drop(client.say(&format!("get {}", n % 100))));
+        for n in 1_000..5_000 {
+            client.say(&format!("get {}", 900 + n % 100));
+            nominate(&mut client, 200);
+            client.check(&[(&format!("set {n} {n:0100}"), "+OK|")]);
+        }
+        [0..100, 100..900, 900..1_000]
+            .map(|keys| keys.filter(|n| client.say(&format!("exists {n}")) == ":1|").count())
+    });
+    assert_eq!(kept, [[0, 0, 100], [100, 0, 100]]);
+}
+
+#[test]
+fn a_restored_store_evicts_the_same_keys_with_and_without_victims() {
+    let mut client = cache("allkeys-lru", 1_000);
+    assert!(nominate(&mut client, 20_000));
+    let mut restored = client.restored();
+    restored.store.limit_memory(client.store.limit);
+    for n in 1_000..1_400 {
+        let line = format!("set {n} {n:0100}");
+        assert_eq!(
+            (client.say(&line), client.store.digest()),
+            (restored.say(&line), restored.store.digest())
+        );
+    }
+    assert!(client.store.len() <= 1_001);
 }

@@ -36,7 +36,7 @@ impl KvStore {
     /// The stalest keys of a sample, each with its hash.
     fn sample(&self, choice: Choice, index: LogIndex, rng: &mut Rng) -> Vec<(Victim, u32)> {
         let draw = |_| {
-            let (number, database, _) = self.draw_evictable(rng)?;
+            let (number, database) = self.draw_database(rng)?;
             let record = match choice.is_volatile {
                 true => database.deadlines.draw(rng).and_then(|(at, place)| database.expiring_at(at, place)),
                 false => database.tree.draw(rng),

@@ -17,6 +17,7 @@ mod victims;
 use alloc::vec::Vec;
 
 use bytes::{Buf, BufMut};
+use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) use self::recency::Recency;
 use self::victims::{Victim, Victims};
@@ -34,6 +35,9 @@ const BY_SHORT_COMMAND: usize = 64;
 const BY_LONG_COMMAND: usize = 16 << 10;
 const BY_NOMINATION: usize = 1024;
 
+/// How often an eviction without a victim draws a key, before it takes the one that expires first.
+const DRAWS: usize = 4;
+
 /// Each key counts at least so many bytes.
 const SMALLEST_KEY: usize = 96;
 
@@ -48,20 +52,25 @@ pub(super) struct Eviction {
 }
 
 impl Eviction {
-    pub(super) const MAX_ENCODED: usize = 20 + victims::MAX * Victim::LEN;
+    pub(super) const MAX_ENCODED: usize = 28 + victims::MAX * Victim::LEN;
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        let start = out.len();
         out.put_u64_le(self.limit);
         out.put_u64_le(self.ceiling);
         out.put_u32_le(self.victims.len() as u32);
         self.victims.iter().for_each(|victim| victim.encode(out));
+        // The digest of the store does not cover these bytes.
+        out.put_u64_le(xxh3_64(&out[start..]));
     }
 
     pub(super) fn decode(from: &mut &[u8]) -> Option<Self> {
+        let all = *from;
         let (limit, ceiling) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
         let (len, mut victims) = (from.try_get_u32_le().ok()? as usize, Victims::default());
         victims.extend(from.split_off(..len.checked_mul(Victim::LEN)?)?)?;
-        Some(Self { limit, ceiling, victims })
+        let checksum = xxh3_64(&all[..all.len() - from.len()]);
+        (from.try_get_u64_le().ok()? == checksum).then_some(Self { limit, ceiling, victims })
     }
 }
 
@@ -130,13 +139,13 @@ impl KvStore {
         self.databases.iter().any(|database| self.evictable_in(database) > 0)
     }
 
-    /// The database of a random one of those keys, and its rank there.
-    fn draw_evictable(&self, rng: &mut Rng) -> Option<(DbIndex, &Database, usize)> {
+    /// The database of a random one of those keys.
+    fn draw_database(&self, rng: &mut Rng) -> Option<(DbIndex, &Database)> {
         let mut rank = rng.below(self.databases.iter().map(|it| self.evictable_in(it) as u64).sum()) as usize;
-        DbIndex::all().zip(&self.databases).find_map(|(index, database)| {
+        DbIndex::all().zip(&self.databases).find(|(_, database)| {
             let beyond = rank.checked_sub(self.evictable_in(database));
             rank = beyond.unwrap_or(rank);
-            beyond.is_none().then_some((index, database, rank))
+            beyond.is_none()
         })
     }
 
@@ -162,12 +171,14 @@ impl KvStore {
     /// For writes that add more than the leader has foreseen. A key that was written long ago may be the one that
     /// is read most, so chance is the safer choice.
     fn evict_unnominated(&mut self) -> bool {
-        if self.limit.choice.is_none_or(|choice| choice.is_volatile) {
-            return self.remove_next(true);
-        }
-        let drawn = self.draw_evictable(&mut Rng::new(self.digest_of_keys() as u64));
-        let key =
-            drawn.and_then(|(index, database, rank)| Some((index, database.tree.nth(rank)?.key().to_vec())));
-        key.map(|(index, key)| self.evict(index, &key)).is_some()
+        let Some(choice) = self.limit.choice else { return false };
+        let mut rng = Rng::new(self.digest_of_keys() as u64);
+        // Only the keys have ranks that are the same on all nodes, so a draw may miss those with a deadline.
+        let drawn = (0..DRAWS).find_map(|_| {
+            let (index, Database { tree, .. }) = self.draw_database(&mut rng)?;
+            let record = tree.nth(rng.below(tree.len() as u64) as usize)?;
+            (record.meta().deadline != 0 || !choice.is_volatile).then(|| (index, record.key().to_vec()))
+        });
+        drawn.map(|(index, key)| self.evict(index, &key)).is_some() || self.remove_next(true)
     }
 }
