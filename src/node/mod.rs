@@ -456,6 +456,34 @@ impl<S: StateMachine> Node<S> {
         matches!(self.phase, Phase::Running)
     }
 
+    /// Each kind of work that a step counts, with the most that it may do before its last task.
+    #[cfg(feature = "sim")]
+    pub(crate) fn work(&self) -> [(&'static str, crate::budget::Work, u64); 3] {
+        let ([applying, reading], most) =
+            (self.replica().map(Replica::work).unwrap_or_default(), self.config.step_work);
+        let of_messages = most.saturating_mul(subscriptions::delivery::SHARE);
+        [
+            ("commands", applying, most),
+            ("queries", reading, most),
+            ("messages", self.subscriptions.undelivered.work, of_messages),
+        ]
+    }
+
+    /// Each kind of memory that it counts, with its bytes and their budget.
+    #[cfg(feature = "sim")]
+    pub(crate) fn budgets(&self) -> [(&'static str, usize, usize); 5] {
+        use crate::{budget, pubsub};
+        let sessions =
+            self.replica().filter(|it| it.version().has_session_budget()).map_or(0, Replica::session_bytes);
+        [
+            ("sessions", sessions as usize, budget::SESSION_BYTES as usize),
+            ("queued commands", self.queued_bytes(), 2 * budget::QUEUED),
+            ("blocked commands", self.replica().map_or(0, Replica::blocked_bytes), budget::BLOCKED),
+            ("messages", self.subscriptions.undelivered.bytes(), budget::MESSAGES),
+            ("topics", self.topic_bytes(), pubsub::MAX_TOPIC_BYTES + pubsub::MAX_NAME + pubsub::counted(b"")),
+        ]
+    }
+
     /// Whether this node leads, as far as it knows.
     pub const fn leads(&self) -> bool {
         matches!(self.role, Role::Leader)

@@ -55,6 +55,11 @@ impl Blocked {
 }
 
 impl<S: StateMachine> Replica<S> {
+    #[cfg(feature = "sim")]
+    pub(crate) fn blocked_bytes(&self) -> usize {
+        self.blocked.lines.bytes
+    }
+
     /// Admits a [`Request::Block`].
     #[inline(never)]
     pub(super) fn block(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {

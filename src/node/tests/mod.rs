@@ -1,6 +1,7 @@
 //! Whole nodes in memory: formation, requests, restarts, refusals.
 
 mod blocked;
+mod budgets;
 mod chaos;
 mod disks;
 mod failovers;

@@ -42,7 +42,7 @@ pub(super) struct Lines<T> {
     changed: BTreeMap<Bytes, u64>,
     /// The commands that were not tried yet.
     untried: VecDeque<Tag>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl<T> Default for Lines<T> {

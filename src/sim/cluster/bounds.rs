@@ -28,10 +28,29 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
-    /// After a step: no more sessions than there may be, and no more of a leader's own entries that wait to be committed.
+    /// After a step: its work and all counted memory are within their budgets.
+    fn check_budgets(&self, node: NodeId) -> Result<(), String> {
+        let Some(process) = self.machines.get(&node).and_then(|it| it.process.as_ref()) else {
+            return Ok(());
+        };
+        for ((what, work, most), before) in process.node.work().iter().zip(&process.work_before) {
+            let done = work.before_last_task(before);
+            if done > *most {
+                return Err(format!("bounds: a step went on with {what} after {done} ns of {most}"));
+            }
+        }
+        let clients = self.equip.map(|_| ("clients", self.client_bytes(node), process.client_memory.limit()));
+        match process.node.budgets().into_iter().chain(clients).find(|(_, used, most)| used > most) {
+            Some((what, used, most)) => Err(format!("bounds: {what} hold {used} bytes of {most}")),
+            None => Ok(()),
+        }
+    }
+
+    /// The same for the number of sessions, and for a leader's own entries that wait to be committed.
     pub(super) fn check_bounds(&self, node: NodeId, status: &Status) -> Result<(), String> {
         let Some(machine) = self.machines.get(&node) else { return Ok(()) };
         let Some(replica) = machine.node().and_then(|node| node.replica()) else { return Ok(()) };
+        self.check_budgets(node)?;
         let (sessions, _) = replica.load();
         if sessions > machine.config.max_sessions {
             return Err(format!("bounds: {sessions} sessions of {}", machine.config.max_sessions));

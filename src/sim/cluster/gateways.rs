@@ -27,6 +27,9 @@ const SHORT_JOINED: usize = 64;
 const SLOW_BYTES: usize = 100;
 const SLOW_PAUSE: Micros = 10_000;
 
+/// The budget for all connections of a whole server.
+pub(super) const CLIENT_BYTES: usize = 8 << 20;
+
 /// The node's end of a connection.
 #[derive(Debug)]
 pub(super) struct Gateway {
@@ -232,6 +235,20 @@ impl<S: StateMachine> Cluster<S> {
             gateway.unread -= 1;
             self.queue.push(self.now, Happening::Wire(Wire::Asks { connection }));
         }
+        let (node, is_whole) = (gateway.node, self.equip.is_some());
+        let process = self.machines.get_mut(&node).and_then(|it| it.process.as_mut()).filter(|_| is_whole);
+        let Some(memory) = process.map(|it| &mut it.client_memory) else { return };
+        memory.count(&mut gateway.connection);
+        if memory.may_be_exceeded() {
+            let all = self.gateways.values().filter(|it| it.node == node).map(|it| &it.connection);
+            memory.victims(all).into_iter().for_each(|victim| self.end_gateway(victim));
+        }
+    }
+
+    /// What the connections of a node hold beyond 16 KiB each, counted anew.
+    pub(super) fn client_bytes(&self, node: NodeId) -> usize {
+        let all = self.gateways.values().filter(|it| it.node == node);
+        all.map(|it| it.connection.memory().saturating_sub(16 << 10)).sum()
     }
 
     fn gateways_of(&self, node: NodeId) -> Vec<u64> {
@@ -245,7 +262,10 @@ impl<S: StateMachine> Cluster<S> {
 
     /// The gateway's end is gone; its node, if it still runs, and the clerk hear of it.
     pub(super) fn end_gateway(&mut self, connection: u64) {
-        let Some(gateway) = self.gateways.remove(&connection) else { return };
+        let Some(mut gateway) = self.gateways.remove(&connection) else { return };
+        if let Some(process) = &mut self.machine(gateway.node).process {
+            process.client_memory.forget(&mut gateway.connection);
+        }
         self.ended_gateways.insert(connection);
         let life = self.machines.get(&gateway.node).map_or(0, |machine| machine.lives);
         self.deliver(gateway.node, life, Event::ConnectionClosed { connection });

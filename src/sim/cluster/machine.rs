@@ -93,6 +93,9 @@ pub(super) struct Process<S: StateMachine> {
     pub(super) shared: gateway::Process,
     /// The generation of the users that all of them have seen.
     pub(super) users_seen: u64,
+    pub(super) client_memory: gateway::ClientMemory,
+    /// The node's work before its last step.
+    pub(super) work_before: [crate::budget::Work; 3],
     pub(super) inbox: Vec<Event<S>>,
     pub(super) log: LogLane,
     pub(super) log_busy: bool,
@@ -115,6 +118,8 @@ impl<S: StateMachine> Process<S> {
             node,
             shared: gateway::Process::default(),
             users_seen: 0,
+            client_memory: gateway::ClientMemory::new(super::gateways::CLIENT_BYTES),
+            work_before: Default::default(),
             inbox: Vec::new(),
             log: LogLane::default(),
             log_busy: false,
@@ -131,6 +136,7 @@ impl<S: StateMachine> Process<S> {
     /// The node takes all these events in one step.
     pub(super) fn step(&mut self, now: Now, events: Vec<Event<S>>, actions: &mut Actions<S>) {
         self.status = None;
+        self.work_before = self.node.work().map(|(_, work, _)| work);
         self.node.step_into(now, events, actions);
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::collections::LIMITS;
 use super::ops::{CHANNEL, Op, Part, draw_read, mark_in, words};
-use super::queues;
+use super::{cache, queues};
 use crate::codec::resp::{Value, reply_length, write};
 use crate::kv::KvStore;
 use crate::raft::{LogIndex, NodeId};
@@ -43,6 +43,8 @@ enum Role {
     Producer,
     /// Blocks until it gets one.
     Worker,
+    /// Reads and fills a cache.
+    Caching,
 }
 
 /// Each with the number of such clients.
@@ -198,6 +200,11 @@ impl Clients {
         self.clients = [vec![(Role::Producer, None); 3], vec![(Role::Worker, None); 12]].concat();
     }
 
+    /// Replaces all clients by users of a cache.
+    pub(super) fn use_cache(&mut self) {
+        self.clients = vec![(Role::Caching, None); 6];
+    }
+
     /// One client does its next thing.
     pub(super) fn act(&mut self, cluster: &mut Cluster<KvStore>) {
         let which = self.rng.below(self.clients.len() as u64) as usize;
@@ -223,6 +230,9 @@ impl Clients {
         }
         let calls = match (role, login) {
             (Role::Application, _) => (0..=self.rng.below(6)).map(|_| self.use_data()).collect(),
+            (Role::Caching, _) => {
+                (0..=self.rng.below(6)).map(|_| single(Ask::Other, &cache::draw(&mut self.rng))).collect()
+            }
             (Role::Worker, _) if awaited > 1 => return,
             (Role::Producer | Role::Worker, _) => {
                 self.last_job += 1;
@@ -292,9 +302,24 @@ impl Clients {
 
     /// Sends one command on a connection of its own, for [`take_result`](Self::take_result).
     pub(super) fn ask_once(&mut self, cluster: &mut Cluster<KvStore>, node: NodeId, line: &str) -> ClerkId {
-        let socket = self.connect(cluster, node, false);
-        self.send(cluster, socket, vec![single(Ask::Other, line)]);
+        self.ask_all(cluster, node, false, &[line.into()])
+    }
+
+    /// The same for a pipeline.
+    pub(super) fn ask_all(
+        &mut self,
+        cluster: &mut Cluster<KvStore>,
+        node: NodeId,
+        is_slow: bool,
+        lines: &[String],
+    ) -> ClerkId {
+        let socket = self.connect(cluster, node, is_slow);
+        self.send(cluster, socket, lines.iter().map(|line| single(Ask::Other, line)).collect());
         socket
+    }
+
+    pub(super) fn conversation(&self, socket: ClerkId) -> &Conversation {
+        &self.history[&socket]
     }
 
     /// `None` while the command is under way, then its reply if it has one.

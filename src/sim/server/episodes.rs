@@ -126,7 +126,7 @@ impl Run {
     }
 
     /// A backup is taken, life goes on, and the backup is restored.
-    fn restore(&mut self) -> Checked<()> {
+    pub(super) fn restore(&mut self) -> Checked<()> {
         self.tally.add("backups restored");
         let (node, acknowledged) = (self.any(&self.members()), self.cluster.committed().len() as u64);
         let reply = self.insist(node, "SNAPSHOT OPEN")?;

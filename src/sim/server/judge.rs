@@ -133,6 +133,10 @@ pub(super) fn failovers(
         let (met, is_right) = match reply.error_code() {
             Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
             Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
+            // A read beside a write shares its entry. It cannot be asked again, because later writes may have run.
+            _ if is_skipped && matches!(reply, Value::Error(it) if it.starts_with(b"TRYAGAIN the read")) => {
+                ("", true)
+            }
             _ if !spared.iter().any(is_spared) => ("", true),
             // A refusal holds for the rest of its pipeline.
             _ => ("failovers: calls spared", !is_refusal(reply) || is_late || has_failed),

@@ -14,15 +14,18 @@
 //! | `episodes` | what happens to the cluster | a situation |
 //! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
 //! | `queues` | the episode in which workers block, and its judge | a blocking command |
+//! | `cache`, `greed` | runs of their own, with a full cache and with clients beyond the budgets | a budget |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
 //! | `judge` | compares history and model | its promises |
 //!
 //! [The page on testing](crate::docs::testing#the-whole-server) lists the promises.
 
+mod cache;
 mod clients;
 mod collections;
 mod episodes;
 mod failovers;
+mod greed;
 mod judge;
 mod model;
 mod ops;
@@ -58,7 +61,35 @@ const PATIENCE: Micros = 20 * SECOND;
 ///
 /// A promise was broken.
 pub fn run(seed: u64) -> Checked<Tally> {
-    play(seed, seed % 8 == 7)
+    let mut tally = play(seed, seed % 8 == 7)?;
+    if seed.is_multiple_of(5) {
+        tally.merge(&play_cache(seed)?);
+    }
+    if seed.is_multiple_of(50) {
+        play_greed(seed)?;
+    }
+    Ok(tally)
+}
+
+fn play_cache(seed: u64) -> Checked<Tally> {
+    let mut run = Run::new(seed)?;
+    run.clients.use_cache();
+    run.raise(KvStore::LEVEL)?;
+    run.cache(seed).map(|()| run.tally)
+}
+
+fn play_greed(seed: u64) -> Checked<()> {
+    let mut run = Run::with(seed, |_| {
+        let mut settings = Settings::new(seed, 3);
+        settings.node.snapshot_log_bytes = None;
+        // Near this limit, a node steps its replica once for each event.
+        settings.node.raft.max_uncommitted_bytes = 256 << 10;
+        settings.node.raft.max_entry_bytes = 128 << 10;
+        settings
+    })?;
+    run.is_busy = false;
+    run.raise(KvStore::LEVEL)?;
+    run.greed()
 }
 
 fn play(seed: u64, has_queues: bool) -> Checked<Tally> {
@@ -101,8 +132,12 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Checked<Self> {
+        Self::with(seed, |rng| settings(seed, rng))
+    }
+
+    fn with(seed: u64, settings: impl FnOnce(&mut Rng) -> Settings) -> Checked<Self> {
         let mut rng = Rng::stream(seed, 500);
-        let mut cluster = Cluster::new(settings(seed, &mut rng));
+        let mut cluster = Cluster::new(settings(&mut rng));
         cluster.serve_all(|node| node.run_scripts(Box::new(Engine::new(ops::Toy, Default::default()))));
         cluster.start_all()?;
         // Collections make a run slower, and need other limits of memory. So every fifth seed has them.

@@ -88,3 +88,18 @@ fn each_rule_of_pauses_and_second_lives_is_needed() {
         ("sole-voter-stops-its-witnesses", "halted", 10),
     ]);
 }
+
+#[test]
+fn each_budget_and_each_rule_of_caches_is_needed() {
+    is_found(play_greed, "sessions-keep-all-replies", "bounds", 0);
+    is_found(play_greed, "messages-are-delivered-at-once", "bounds", 0);
+    is_found(play_greed, "each-part-of-a-step-has-its-own-work", "bounds", 4);
+    is_found(play_cache, "reads-are-not-reported", "cache", 0);
+    is_found(play_cache, "snapshot-without-victims", "state digest", 0);
+}
+
+/// Counterexample: a batch was admitted as one record, and written as several.
+#[test]
+fn writes_that_are_stepped_singly_each_find_space() {
+    play_greed(4).unwrap();
+}

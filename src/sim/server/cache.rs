@@ -1,0 +1,82 @@
+//! A full cache goes through failovers and restores, with one of the policies that evict. The cluster compares the
+//! digests of its nodes at every entry, so all must evict alike.
+
+use std::format;
+use std::string::String;
+use std::vec::Vec;
+
+use super::{MS, Run};
+use crate::codec::resp::Value;
+use crate::raft::NodeId;
+use crate::rng::Rng;
+use crate::sim::Checked;
+
+const POLICIES: [&str; 7] = [
+    "allkeys-lru",
+    "volatile-lfu",
+    "allkeys-random",
+    "volatile-ttl",
+    "allkeys-lfu",
+    "volatile-lru",
+    "volatile-random",
+];
+
+/// Enough for about 200 keys.
+const LIMIT: u64 = 30_000;
+
+/// The next command of a client.
+pub(super) fn draw(rng: &mut Rng) -> String {
+    let range = 1 << rng.below(16);
+    let key = rng.below(range);
+    match rng.below(20) {
+        0..6 => format!("GET {key}"),
+        6 => format!("DEL {key}"),
+        7 => format!("SET {key} brief PX 50"),
+        // It adds more than the leader foresees.
+        8 => format!("COPY {key} copy:{key}"),
+        _ => format!("SET {key} *{} EX 3600", 1 << rng.below(10)),
+    }
+}
+
+impl Run {
+    pub(super) fn cache(&mut self, seed: u64) -> Checked<()> {
+        let policy = POLICIES[seed as usize % POLICIES.len()];
+        self.insist(NodeId(1), &format!("CONFIG SET maxmemory {LIMIT} maxmemory-policy {policy}"))?;
+        self.storm()?;
+        self.fail_over()?;
+        self.restore()?;
+        self.judge()?;
+        self.fill_beside_hot_keys(policy)
+    }
+
+    /// No write is refused, the size stays at the limit, and keys that are read at a follower stay too.
+    fn fill_beside_hot_keys(&mut self, policy: &str) -> Checked<()> {
+        let (leader, mut others) = (self.until("a leader", |run| Ok(run.cluster.leader()))?, self.members());
+        others.retain(|node| *node != leader);
+        let follower = others.pop().unwrap_or(leader);
+        let mut found = Value::Null;
+        // With the quirk of little uncommitted data, a nomination has space for four victims.
+        let most = self.cluster.replica(leader).map_or(0, |it| it.config().raft.max_uncommitted_bytes);
+        let at_once = if most < 64 << 10 { 2 } else { 20 };
+        for round in 0..40 {
+            let lines: Vec<_> = (0..20).map(|n| format!("SET {round}:{n} *50 EX 3600")).collect();
+            lines.chunks(at_once).try_for_each(|lines| self.expect_no_error("cache", leader, lines))?;
+            for _ in 0..3 {
+                found = self.insist(follower, "EXISTS 0:0 0:1 0:2 0:3 0:4 0:5 0:6 0:7")?;
+            }
+            self.pass(60 * MS)?;
+        }
+        let usage = self.cluster.replica(leader).map(|it| it.usage()).unwrap_or_default();
+        let is_ranked = policy.ends_with("lru") || policy.ends_with("lfu");
+        if usage.bytes.is_none_or(|bytes| bytes.abs_diff(LIMIT) > 1_000)
+            || (is_ranked && found != Value::Integer(8))
+        {
+            return Err(self.violation(format!(
+                "cache: {policy} keeps {:?} bytes, and {found:?} of 8 hot keys",
+                usage.bytes
+            )));
+        }
+        self.tally.add_many("keys evicted", usage.evicted);
+        Ok(())
+    }
+}
