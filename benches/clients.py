@@ -24,7 +24,7 @@ from multiprocessing.sharedctypes import Synchronized
 from typing import Any
 
 import measure
-from data_types import Result, ratio, valkey
+from data_types import Result, ratio, run_parts, valkey
 from delay import proxy
 from measure import Cluster, Server, Spread, bench, load, patiently, port_of, say, wait
 from servers import KEYS, settle
@@ -167,17 +167,8 @@ PARTS = {"mixed": mixed, "delay": delay}
 
 def main() -> None:
     parser = measure.arguments(__doc__, 4)
-    parser.add_argument("parts", nargs="+", choices=PARTS)
-    parser.add_argument("--valkey", metavar="BINARY", default="valkey-server", help="(valkey-server)")
     parser.add_argument("--seconds", type=int, default=1, help="in each cell (1)")
-    options = measure.parsed(parser)
-    if "mixed" in options.parts and not shutil.which(options.valkey):
-        parser.error(f"{options.valkey} is not there: see benches/README.md, or give --valkey BINARY")
-    figures = {}
-    for part in options.parts:
-        table, figures[part] = PARTS[part](options)
-        print(f"{table}\n", flush=True)
-    measure.report(options, measure.machine(), figures)
+    run_parts(parser, PARTS, with_valkey={"mixed"})
 
 
 if __name__ == "__main__":

@@ -15,7 +15,7 @@ import os
 import shutil
 import time
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
@@ -47,6 +47,22 @@ def valkey(binary: str, *flags: str) -> Iterator[tuple[int, int]]:
         server.spawn(binary, "--port", str(port), "--bind", "127.0.0.1", "--dir", server.dir, "--save", "", *flags)
         server.await_port(port)
         yield port, server.processes[0].pid
+
+
+def run_parts(
+    parser: argparse.ArgumentParser, parts: Mapping[str, Callable[[argparse.Namespace], Result]], with_valkey: set[str]
+) -> None:
+    """Runs the parts that the command line names, and prints their tables."""
+    parser.add_argument("parts", nargs="+", choices=parts)
+    parser.add_argument("--valkey", metavar="BINARY", default="valkey-server", help="(valkey-server)")
+    options = measure.parsed(parser)
+    if with_valkey & set(options.parts) and not shutil.which(options.valkey):
+        parser.error(f"{options.valkey} is not there: see benches/README.md, or give --valkey BINARY")
+    figures = {}
+    for part in options.parts:
+        table, figures[part] = parts[part](options)
+        print(f"{table}\n", flush=True)
+    measure.report(options, measure.machine(), figures)
 
 
 def ratio(ours: list[float], theirs: list[float]) -> str:
@@ -171,20 +187,11 @@ PARTS = {"speed": speed, "large": large, "memory": memory}
 
 def main() -> None:
     parser = measure.arguments(__doc__, 4)
-    parser.add_argument("parts", nargs="+", choices=PARTS)
-    parser.add_argument("--valkey", metavar="BINARY", default="valkey-server", help="(valkey-server)")
     parser.add_argument("--seconds", type=int, default=1, help="speed: in each cell (1)")
     parser.add_argument("--value-bytes", type=int, default=16, help="speed: of strings, hashes and lists (16)")
     parser.add_argument("--commands", nargs="+", choices=COMMANDS, default=list(COMMANDS), help="speed: only these")
     parser.add_argument("--million", type=int, default=1_000_000, help="large, memory: a smaller number, for a trial")
-    options = measure.parsed(parser)
-    if options.parts != ["large"] and not shutil.which(options.valkey):
-        parser.error(f"{options.valkey} is not there: see benches/README.md, or give --valkey BINARY")
-    figures = {}
-    for part in options.parts:
-        table, figures[part] = PARTS[part](options)
-        print(f"{table}\n", flush=True)
-    measure.report(options, measure.machine(), figures)
+    run_parts(parser, PARTS, with_valkey={"speed", "memory"})
 
 
 if __name__ == "__main__":

@@ -1,0 +1,178 @@
+#!/usr/bin/env python3
+"""Whether nodes keep to the page on limits.
+
+  soak     Three nodes bear all clients of greedy.py at once, beside 16 that behave. Each node's RLIMIT_DATA is what the
+           manual's rule gives. Fails if a node ends, an election is held, a directory exceeds its rule, or a client
+           that behaves gets an error other than OOM.
+  disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
+  scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
+  cache    The share of hits beside Valkey's with as many keys held. Keys are drawn by Zipf's law from 200,000, read
+           at all three nodes in turn, and written after a miss.
+"""
+
+import argparse
+import contextlib
+import itertools
+import os
+import random
+import resource
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+import measure
+from allocators import resident
+from data_types import Result, run_parts, valkey
+from greedy import GREEDY, MIB, Client, behave
+from measure import Bench, Cluster, load, port_of, wait
+from servers import settle
+
+MAXMEMORY = 256 * MIB
+# The rules of the manual, with the defaults of maxmemory-clients and max-clients.
+MEMORY = 4 * MAXMEMORY + 256 * MIB + 10_000 * (20 << 10) + 1536 * MIB
+DISK = 6 * MAXMEMORY + 1536 * MIB
+
+
+def largest_directory(cluster: Cluster, goes_on: Callable[[], bool]) -> int:
+    most = 0
+    while goes_on():
+        with contextlib.suppress(FileNotFoundError):
+            for i in cluster.ids:
+                most = max(most, sum(file.stat().st_blocks * 512 for file in os.scandir(cluster.data_dir(i))))
+        time.sleep(0.1)
+    return most
+
+
+def soak(options: argparse.Namespace) -> Result:
+    with Cluster(3) as cluster, ThreadPoolExecutor(len(GREEDY) + 16) as pool:
+        settle(cluster)
+        for process in cluster.processes.values():
+            resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY, MEMORY))
+        for setting in (f"maxmemory {MAXMEMORY}", "maxmemory-policy allkeys-lru", "notify-keyspace-events KEA"):
+            measure.command(port_of(cluster), "CONFIG", "SET", *setting.split())
+        term, end = int(cluster.info(1)["term"]), time.monotonic() + options.seconds
+        visits, errors = Counter[str](), Counter[str]()
+
+        def repeat(client: Callable[[int], list[str] | None]) -> None:
+            while time.monotonic() < end:
+                try:
+                    errors.update(client(random.choice(list(cluster.client.values()))) or [])
+                except OSError as error:
+                    errors.update([repr(error)] * (client is behave))
+                visits[client.__name__] += 1
+                time.sleep(0.1 if client is behave else 2)
+
+        running = [pool.submit(repeat, client) for client in [*GREEDY, *[behave] * 16]]
+        disk = largest_directory(cluster, lambda: not all(it.done() for it in running))
+        for each in running:
+            each.result()
+        infos = [cluster.info(i) for i in cluster.alive()]
+        figures = {
+            "nodes ended": 3 - len(infos),
+            "elections": max(int(it["term"]) for it in infos) - term,
+            "errors but OOM": sum(count for text, count in errors.items() if not text.startswith("OOM")),
+        }
+        has_failed = any(figures.values()) or disk > DISK
+        figures[f"most memory of {MEMORY >> 20} MiB"] = max(int(it["used_memory_peak"]) for it in infos) >> 20
+        figures[f"largest directory of {DISK >> 20} MiB"] = disk >> 20
+        for name in ("evicted_clients", "evicted_keys", "process_stalls"):
+            figures[name] = sum(int(it[name]) for it in infos)
+        table = measure.table(["", ""], [*figures.items(), *errors.items(), *visits.items()])
+        if has_failed:
+            raise SystemExit("\n".join([*map(cluster.log, cluster.ids), table]))
+    return table, figures
+
+
+def disk(_: argparse.Namespace) -> Result:
+    sizes = {}
+    for name, keys, requests, connections in (("one key", 1, 6000, 1), ("100 MiB", 1048, 40_000, 64)):
+        flags = {"keys": keys, "requests": requests, "connections": connections, "value_bytes": 100_000}
+        with Cluster(3) as cluster, Bench(port_of(cluster), reads=0, warm_up=0, **flags) as run:
+            sizes[name] = largest_directory(cluster, run.is_running) >> 20
+            run.end()
+    return measure.table(["data", "largest directory, MiB"], sizes.items()), sizes
+
+
+def add_keys(port: int, count: int, _: contextlib.ExitStack) -> None:
+    load(port, count)
+
+
+def add_subscriptions(port: int, count: int, stack: contextlib.ExitStack) -> None:
+    stack.enter_context(Client(port)).subscribe(count)
+
+
+def add_waiters(port: int, count: int, stack: contextlib.ExitStack) -> None:
+    clients = [stack.enter_context(Client(port)) for _ in range(count)]
+    for n, client in enumerate(clients):
+        client.send([("BLPOP", f"queue:{n}", 0)])
+    wait(60, "the waiters", lambda: b"blocked_clients:%d\r" % count in measure.command(port, "INFO", "clients"))
+    stack.callback(lambda: [client.read() for client in clients])
+    stack.callback(stack.enter_context(Client(port)).all, [("RPUSH", f"queue:{n}", "job") for n in range(count)])
+
+
+def cost(add: Callable[[int, int, contextlib.ExitStack], None], count: int) -> tuple[float, float]:
+    """Microseconds of the event loop, and bytes, for each item. Subscribers also leave, and waiters are served."""
+    with Cluster(1, "--max-clients=11000") as node, open(f"/proc/{node.processes[1].pid}/schedstat") as times:
+        settle(node)
+        port, began, before = port_of(node), int(times.read().split()[0]), resident(node)
+        with contextlib.ExitStack() as stack:
+            add(port, count, stack)
+            grown = resident(node) - before
+        wait(60, "the end of subscriptions", lambda: node.info(1)["pubsub_channels"] == "0")
+        times.seek(0)
+        return (int(times.read().split()[0]) - began) / 1e3 / count, grown / count
+
+
+def scale(_: argparse.Namespace) -> Result:
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    figures = {
+        f"{count:,} {add.__name__.removeprefix('add_')}": cost(add, count)
+        for add, usual in ((add_keys, 1_000_000), (add_subscriptions, 10_000), (add_waiters, 1_000))
+        for count in (usual, 10 * usual)
+    }
+    rows = [[name, f"{micros:.1f}", f"{size:.0f}"] for name, (micros, size) in figures.items()]
+    return measure.table(["", "µs each", "bytes each"], rows), figures
+
+
+def hits(ports: list[int], policy: str, limit: int) -> tuple[float, int]:
+    """The percentage of hits in the second half of the load, and the keys that are held."""
+    keys = random.Random(1).choices(range(200_000), [1 / n for n in range(1, 200_001)], k=400_000)
+    misses = []
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(Client(port)) for port in ports]
+        clients[0].all([("FLUSHALL",), ("CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy)])
+        began = time.monotonic()
+        for at, client in zip(range(0, len(keys), 100), itertools.cycle(clients)):
+            # The clock of Valkey's LRU counts seconds, so the cache must not turn over in a few.
+            time.sleep(max(0, began + at / 15_000 - time.monotonic()))
+            names = [f"key:{n:012}" for n in keys[at : at + 100]]
+            missed = [name for name, got in zip(names, client.all(("GET", it) for it in names), strict=True) if not got]
+            if errors := set(client.all(("SET", name, bytes(100)) for name in missed)) - {"OK"}:
+                raise SystemExit(f"a cache says {errors}")
+            misses.append(len(missed))
+        return 100 - sum(misses[2000:]) / 2000, clients[0].all([("DBSIZE",)])[0]
+
+
+def cache(options: argparse.Namespace) -> Result:
+    figures = {}
+    with Cluster(3) as cluster, valkey(options.valkey) as (port, _):
+        for policy in ("allkeys-lru", "allkeys-lfu"):
+            theirs = hits([port], policy, 4 * MIB)
+            figures[policy] = *hits(list(cluster.client.values()), policy, theirs[1] * (16 + 100 + 96)), *theirs
+            wait(10, "equal replicas", lambda: len({cluster.info(i)["digest"] for i in cluster.ids}) == 1)
+    rows = [[policy, *(round(it, 1) for it in row)] for policy, row in figures.items()]
+    return measure.table(["", "hits, %", "keys", "Valkey: hits, %", "keys"], rows), figures
+
+
+PARTS = {"soak": soak, "disk": disk, "scale": scale, "cache": cache}
+
+
+def main() -> None:
+    parser = measure.arguments(__doc__, 1)
+    parser.add_argument("--seconds", type=int, default=600, help="of the soak (600)")
+    run_parts(parser, PARTS, with_valkey={"cache"})
+
+
+if __name__ == "__main__":
+    main()

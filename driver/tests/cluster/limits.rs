@@ -1,0 +1,112 @@
+//! Clients that ask for too much, at real sockets and with the command's allocator.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use quorate::codec::resp::Value;
+
+use crate::support::{Cluster, PATIENCE, ask};
+
+fn connect(cluster: &Cluster) -> TcpStream {
+    let socket = TcpStream::connect(cluster.address(1)).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).and(socket.set_write_timeout(Some(PATIENCE))).unwrap();
+    socket
+}
+
+fn run(cluster: &Cluster, line: &str) -> Value {
+    ask(&mut cluster.connection(1), &line.split(' ').collect::<Vec<_>>())
+}
+
+fn field(cluster: &Cluster, name: &str) -> u64 {
+    let text = String::from_utf8_lossy(run(cluster, "INFO").text().unwrap()).into_owned();
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).unwrap()
+}
+
+/// Reads until the end, or `most` bytes.
+fn count_bytes(socket: &TcpStream, most: u64) -> u64 {
+    std::io::copy(&mut socket.take(most), &mut std::io::sink()).unwrap()
+}
+
+#[test]
+fn clients_that_stop_reading_are_closed_with_a_line_and_a_count() {
+    let cluster = Cluster::start(1, &["--maxmemory-clients=8MiB"]);
+    run(&cluster, "SETRANGE page 99999 x");
+    let mut idle = cluster.connection(1);
+    let _stalled = [(); 30].map(|()| {
+        let mut socket = connect(&cluster);
+        socket.write_all("GET page\r\n".repeat(500).as_bytes()).unwrap();
+        socket
+    });
+    cluster.wait_for("the count", || (field(&cluster, "evicted_clients") >= 22).then_some(()));
+    cluster.wait_for("the line", || cluster.log(1).contains("exceed maxmemory-clients").then_some(()));
+    assert_eq!(ask(&mut idle, &["STRLEN", "page"]), Value::Integer(100_000));
+}
+
+#[test]
+fn a_client_may_send_more_than_sockets_hold_before_it_reads() {
+    let (cluster, word) = (Cluster::start(1, &[]), "x".repeat(10_000));
+    let mut socket = connect(&cluster);
+    socket.write_all(format!("ECHO {word}\r\n").repeat(3_000).as_bytes()).unwrap();
+    assert_eq!(count_bytes(&socket, 3_000 * 10_010), 3_000 * 10_010);
+}
+
+#[test]
+fn bytes_after_a_protocol_error_do_not_keep_the_socket_open() {
+    let cluster = Cluster::start(1, &[]);
+    let (mut socket, mut reply) = (connect(&cluster), String::new());
+    socket.write_all(b"*x\r\n").and_then(|()| socket.read_to_string(&mut reply)).unwrap();
+    assert!(reply.starts_with("-ERR Protocol error"), "{reply}");
+    // A node reads at most 4 MiB of them in 5 ms, so a slow machine only lowers the number.
+    let piece = vec![b'x'; 1 << 20];
+    assert!((0..500).any(|_| socket.write_all(&piece).is_err()));
+}
+
+#[test]
+fn slow_readers_keep_only_so_many_old_lists() {
+    let cluster = Cluster::start(1, &[]);
+    let element = "x".repeat(4_000_000);
+    let readers = [(); 5].map(|()| {
+        run(&cluster, "DEL list");
+        (0..9).for_each(|_| drop(ask(&mut cluster.connection(1), &["RPUSH", "list", &element])));
+        let mut socket = connect(&cluster);
+        socket.write_all(b"LRANGE list 0 -1\r\n").and_then(|()| socket.read_exact(&mut [0])).unwrap();
+        socket
+    });
+    let are_whole = [&readers[0], &readers[4]].map(|socket| count_bytes(socket, 36_000_000) == 36_000_000);
+    assert_eq!(are_whole, [false, true]);
+}
+
+#[test]
+fn sessions_end_with_their_user_or_by_an_administrator() {
+    let cluster = Cluster::start(1, &[]);
+    let mut last = Value::Null;
+    for user in ["ann", "bob", "eve"] {
+        run(&cluster, &format!("ACL SETUSER {user} on nopass +@connection"));
+        let mut own = cluster.connection(1);
+        ask(&mut own, &["AUTH", user, "any"]);
+        (0..2).for_each(|_| last = ask(&mut own, &["SESSION", "OPEN"]));
+        let denied = own.ask(&["SESSION", "KILL", "ALL"], std::time::Instant::now() + PATIENCE).unwrap();
+        assert_eq!(denied.error_code(), Some(&b"NOPERM"[..]));
+    }
+    let Value::Integer(id) = last else { panic!("{last:?}") };
+    let left =
+        ["ACL DELUSER ann", "SESSION KILL USER bob", &format!("SESSION KILL ID {id}"), "SESSION KILL ALL"]
+            .map(|line| {
+                run(&cluster, line);
+                field(&cluster, "sessions")
+            });
+    assert_eq!(left, [4, 2, 1, 0]);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_memory_of_deleted_keys_returns_to_the_system() {
+    let cluster = Cluster::start(1, &[]);
+    let (mut socket, mut commands) = (connect(&cluster), Vec::new());
+    (0..100_000).for_each(|n| write!(commands, "SETRANGE {n} 2999 x\r\n").unwrap());
+    socket.write_all(&commands).unwrap();
+    assert_eq!(count_bytes(&socket, 700_000), 700_000);
+    cluster.wait_for("the growth", || (field(&cluster, "used_memory_rss") > 280 << 20).then_some(()));
+    run(&cluster, "FLUSHALL");
+    cluster.wait_for("the return", || (field(&cluster, "used_memory_rss") < 100 << 20).then_some(()));
+}
