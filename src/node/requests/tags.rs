@@ -38,7 +38,7 @@ impl<T> Tagged<T> {
         let next = self.first.saturating_add(self.recent.len() as u64);
         let gap = tag.saturating_sub(next);
         if self.recent.is_empty() || gap > SPARE as u64 {
-            while self.taken > 0 && self.retire() {}
+            while self.retire() {}
             self.first = tag;
         } else if gap > 0 {
             self.recent.extend((0..gap).map(|_| None));
@@ -68,18 +68,19 @@ impl<T> Tagged<T> {
     }
 
     fn take(&mut self, tag: Tag) -> Option<T> {
-        let Some(place) = self.place(tag) else { return self.take_old(tag) };
-        let value = self.recent.get_mut(place)?.take()?;
+        let Some(place) = self.place(tag) else { return self.old.remove(&tag) };
+        // The usual request is the first, and is copied less often this way.
+        let value = if place == 0 {
+            let value = self.recent.pop_front()??;
+            self.first += 1;
+            value
+        } else {
+            self.recent.get_mut(place)?.take()?
+        };
         self.taken -= 1;
         self.drop_empty();
         self.make_room();
         Some(value)
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn take_old(&mut self, tag: Tag) -> Option<T> {
-        self.old.remove(&tag)
     }
 
     /// The value of the smallest tag.
@@ -103,8 +104,6 @@ impl<T> Tagged<T> {
     }
 
     /// Moves the first value of the queue to the map. Returns `false` if there is none.
-    #[cold]
-    #[inline(never)]
     fn retire(&mut self) -> bool {
         let Some(Some(value)) = self.recent.pop_front() else { return false };
         self.old.insert(self.first, value);
