@@ -42,11 +42,11 @@ fn each_rule_of_scripts_is_needed() {
 #[test]
 fn each_rule_of_failovers_is_needed() {
     are_found(&[
-        ("forward-of-an-earlier-term-is-taken", "exactly once", 2),
+        ("forward-of-an-earlier-term-is-taken", "exactly once", 8),
         ("waiting-write-outlives-its-term", "exactly once", 8),
         ("write-is-sent-again-before-the-new-term", "exactly once", 0),
-        ("write-is-sent-again-without-a-marker", "exactly once", 12),
-        ("overtaken-write-is-taken", "exactly once", 232),
+        ("write-is-sent-again-without-a-marker", "exactly once", 19),
+        ("overtaken-write-is-taken", "exactly once", 360),
         ("later-writes-do-not-wait", "order", 0),
         ("covered-write-is-sent-again", "exactly once", 24),
     ]);
