@@ -90,8 +90,8 @@ spec:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
           resources:
-            requests: {cpu: "2", memory: 2304Mi}
-            limits: {memory: 2304Mi}
+            requests: {cpu: "2", memory: 6Gi}
+            limits: {memory: 6Gi}
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -110,7 +110,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 6Gi}
+          requests: {storage: 8Gi}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim

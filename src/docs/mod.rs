@@ -4,8 +4,8 @@
 //!   [Collections](collections), [Exactly once](exactly_once), [Scripts](scripts), [Messages](messages),
 //!   [Job queues](queues), [Time](time).
 //! * **Running it:** [Operations](operations), [Settings](settings), [Security](security),
-//!   [Users and limits](users), [Backup](backup), [Upgrading](upgrading), [Faults of disks](storage_rows),
-//!   [Performance](performance), [Measuring](measuring).
+//!   [Users and caches](users), [Limits](limits), [Backup](backup), [Upgrading](upgrading),
+//!   [Faults of disks](storage_rows), [Performance](performance), [Measuring](measuring).
 //! * **Building on the library:** [Your own service](service), [The I/O contract](io_contract).
 //! * **Changing it:** [Architecture](architecture), [Raft](raft), [Invariants](invariants),
 //!   [Testing](testing).
@@ -36,6 +36,7 @@ page!(collections);
 page!(exactly_once);
 page!(invariants);
 page!(io_contract);
+page!(limits);
 page!(messages);
 page!(operations);
 page!(
