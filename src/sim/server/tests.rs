@@ -48,7 +48,7 @@ fn each_rule_of_failovers_is_needed() {
         ("write-is-sent-again-without-a-marker", "exactly once", 19),
         ("overtaken-write-is-taken", "exactly once", 360),
         ("later-writes-do-not-wait", "order", 0),
-        ("covered-write-is-sent-again", "exactly once", 24),
+        ("covered-write-is-sent-again", "exactly once", 30),
     ]);
 }
 
@@ -80,12 +80,12 @@ fn each_rule_of_users_and_subscribers_is_needed() {
 #[test]
 fn each_rule_of_pauses_and_second_lives_is_needed() {
     are_found(&[
-        ("latest-heartbeat-tells-the-time", "lifetimes", 6),
-        ("amendment-of-another-cluster-is-awaited", "liveness", 1),
-        ("idle-mark-lacks-the-commit", "backup", 4),
+        ("latest-heartbeat-tells-the-time", "lifetimes", 15),
+        ("amendment-of-another-cluster-is-awaited", "liveness", 22),
+        ("idle-mark-lacks-the-commit", "backup", 7),
         ("refused-witness-is-not-heard", "set back", 0),
         ("outgrown-promise-is-kept", "set back", 0),
-        ("sole-voter-stops-its-witnesses", "halted", 10),
+        ("sole-voter-stops-its-witnesses", "halted", 13),
     ]);
 }
 
