@@ -76,6 +76,10 @@ pub enum Group {
     SortedSet,
     /// Commands for streams.
     Stream,
+    /// Commands for HyperLogLogs.
+    HyperLogLog,
+    /// Commands for places on the earth.
+    Geo,
 }
 
 impl Group {
@@ -97,6 +101,8 @@ impl Group {
             Self::Set => "set",
             Self::SortedSet => "sorted-set",
             Self::Stream => "stream",
+            Self::HyperLogLog => "hyperloglog",
+            Self::Geo => "geo",
         }
     }
 
@@ -110,6 +116,8 @@ impl Group {
             Self::Set => const { Categories::of("set") },
             Self::SortedSet => const { Categories::of("sortedset") },
             Self::Stream => const { Categories::of("stream") },
+            Self::HyperLogLog => const { Categories::of("hyperloglog") },
+            Self::Geo => const { Categories::of("geo") },
             Self::Generic | Self::Server => const { Categories::of("keyspace") },
             Self::Module
             | Self::Cluster

@@ -91,6 +91,10 @@ impl KeyAccess {
     pub const OW_INSERT: Self = Self::of("OW insert", false, true);
     /// Removes the key.
     pub const RM_DELETE: Self = Self::of("RM delete", false, true);
+    /// Adds to the value, and the result depends on it.
+    pub(crate) const RW_ACCESS_INSERT: Self = Self::of("RW access insert", true, true);
+    /// Reveals the value. Redis may change how it is stored.
+    pub(crate) const RW_ACCESS: Self = Self::of("RW access", true, false);
     /// The argument is no key, but cluster clients route by it.
     pub(crate) const NOT_KEY: Self = Self::of("not_key", false, false);
 
@@ -161,7 +165,7 @@ impl KeySpec {
     }
 
     /// The keys among `args`, each with its use.
-    pub(super) fn among(self, args: &[Bytes]) -> impl Iterator<Item = (&Bytes, KeyAccess)> {
+    pub(crate) fn among(self, args: &[Bytes]) -> impl Iterator<Item = (&Bytes, KeyAccess)> {
         let access = self.variable.map_or(self.access, |access| access(args));
         let searched = if let Some(Search::Key(find)) = self.search { find(args) } else { None };
         let start = self.keyword.map_or(Some(0), |(keyword, from)| {

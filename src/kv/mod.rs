@@ -24,6 +24,7 @@
 //! table                all commands and operations, by name and by opcode
 //! prefix               the database and the protocol of a command
 //! keys/, generic/      commands for any key, and those that look into any value: one file a family
+//! hyperloglog/, geo/   counters within strings; places within sorted sets
 //! strings/, hashes/, lists/, sets/, sorted_sets/, streams/      the commands of each type
 //! collections/         what the last five share: listings, scans, scores, random ranks
 //! encoding/            opcodes, arguments and costs
@@ -59,7 +60,9 @@ mod collections;
 mod effects;
 mod encoding;
 mod generic;
+mod geo;
 mod hashes;
+mod hyperloglog;
 mod keys;
 mod limits;
 mod lists;

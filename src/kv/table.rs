@@ -7,7 +7,9 @@ use bytes::Bytes;
 use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
 use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
-use super::{collections, generic, hashes, keys, lists, sets, sorted_sets, streams, strings};
+use super::{
+    collections, generic, geo, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings,
+};
 use crate::command::{Call, CommandError, CommandInfo, position_by_name};
 use crate::replica::Context;
 use crate::time::Millis;
@@ -17,7 +19,9 @@ const FOLDERS: &[&[Family]] = &[
     KEYS_AND_STRINGS,
     &[collections::FAMILY],
     generic::FAMILIES,
+    geo::FAMILIES,
     hashes::FAMILIES,
+    &[hyperloglog::FAMILY],
     lists::FAMILIES,
     sets::FAMILIES,
     sorted_sets::FAMILIES,

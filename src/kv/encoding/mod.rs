@@ -12,6 +12,7 @@ pub(super) mod meter;
 mod operation;
 mod packing;
 mod parser;
+pub(super) mod rest;
 mod words;
 
 pub(super) use argument::{Argument, Blob, Byte, Key};

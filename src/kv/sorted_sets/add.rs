@@ -155,7 +155,7 @@ fn add(set: &mut SortedSetMut<'_, '_>, flags: Flags, members: Members<'_>, out: 
 
 /// `ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member …]`. Redis reads ZINCRBY in
 /// the same way.
-fn zadd(mut flags: u8, args: &[Bytes], space: &mut BytesMut) -> Parsed {
+pub(in crate::kv) fn zadd(mut flags: u8, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
     while let Some(flag) = args.one_of(&NAMES) {

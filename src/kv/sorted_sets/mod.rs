@@ -18,6 +18,8 @@ mod tests;
 
 use core::ops::Range;
 
+pub(super) use add::zadd;
+
 use crate::command::{CommandError, KeyPositions};
 use crate::kv::collections::check_work;
 use crate::kv::encoding::Family;

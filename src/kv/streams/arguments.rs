@@ -1,7 +1,8 @@
 //! Reads the words that a command for streams carries: options, numbers and ids.
 
 use crate::command::CommandError;
-use crate::kv::encoding::{Argument, Blob, List};
+use crate::kv::encoding::Argument;
+pub(super) use crate::kv::encoding::rest::{Rest, is, until_nul};
 use crate::kv::limits::MAX_KEY;
 use crate::kv::number::{parse_cursor, parse_i64};
 use crate::kv::store::StreamId;
@@ -9,38 +10,7 @@ use crate::kv::store::StreamId;
 pub(super) const INVALID_ID: CommandError =
     CommandError::Text("ERR Invalid stream ID specified as stream command argument");
 
-/// The remaining words of a command, as the client sent them or packed.
-pub(crate) type Rest<'a> = List<'a, Blob<'a>, 0>;
-
 impl<'a> Rest<'a> {
-    pub(super) fn word(&mut self) -> Result<&'a [u8], CommandError> {
-        self.next().map(|Blob(word)| word).ok_or(CommandError::Syntax)
-    }
-
-    /// Takes the next word if it is `name`, and at least `values` words follow.
-    pub(super) fn option(&mut self, name: &str, values: usize) -> bool {
-        let mut ahead = *self;
-        let is_next = ahead.next().is_some_and(|Blob(word)| is(word, name)) && ahead.len() >= values;
-        if is_next {
-            *self = ahead;
-        }
-        is_next
-    }
-
-    pub(super) fn integer(&mut self) -> Result<i64, CommandError> {
-        parse_i64(self.word()?).ok_or(CommandError::NotInteger)
-    }
-
-    /// Takes an integer, or fails with `error`.
-    pub(super) fn integer_or(&mut self, error: &'static str) -> Result<i64, CommandError> {
-        parse_i64(self.word()?).ok_or(CommandError::Text(error))
-    }
-
-    /// Takes an integer, and fails with `error` if it is negative.
-    pub(super) fn natural(&mut self, error: &'static str) -> Result<u64, CommandError> {
-        self.integer()?.try_into().map_err(|_| CommandError::Text(error))
-    }
-
     /// Takes a count. A negative one is 0.
     pub(super) fn amount(&mut self) -> Result<usize, CommandError> {
         Ok(saturated(self.integer()?.max(0) as u64))
@@ -64,18 +34,6 @@ impl<'a> Rest<'a> {
 
 pub(super) fn saturated(number: u64) -> usize {
     number.try_into().unwrap_or(usize::MAX)
-}
-
-/// Redis reads options, ids and the names in its errors as C strings, which end at a NUL.
-pub(super) fn until_nul(word: &[u8]) -> &[u8] {
-    word.split(|byte| *byte == 0).next().unwrap_or_default()
-}
-
-/// Whether `word` is the option `name`, in any case.
-pub(super) fn is(word: &[u8], name: &str) -> bool {
-    word.split_at_checked(name.len()).is_some_and(|(front, rest)| {
-        front.eq_ignore_ascii_case(name.as_bytes()) && matches!(rest, [] | [0, ..])
-    })
 }
 
 /// A part of an id. Redis refuses a negative number in its shortest form, and leaves the rest to `strtoull`.

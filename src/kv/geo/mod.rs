@@ -1,0 +1,102 @@
+//! Places on the earth: members of a sorted set whose scores are geohashes.
+//!
+//! `earth` has the geometry, `members` the commands for single places, and `search` those for an area, whose options
+//! `query` reads.
+
+mod earth;
+mod members;
+mod query;
+mod search;
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use self::earth::Point;
+use super::collections::Score;
+use super::encoding::Family;
+use super::encoding::rest::{Rest, is};
+use super::reply;
+use crate::command::{CommandError, CommandInfo, Group, KeyPositions, Pack, command};
+
+pub(super) const FAMILIES: &[Family] = &[members::FAMILY, search::FAMILY];
+
+const fn row(
+    name: &'static str,
+    arity: i32,
+    flags: &'static [&'static str],
+    pack: Pack,
+    summary: &'static str,
+) -> CommandInfo {
+    command(name, arity, flags, KeyPositions::ONE, pack)
+        .docs(Group::Geo, "3.2.0", summary)
+        .complexity("O(log N), and O(1) for each member that is named or near.")
+        .from_level(1)
+}
+
+fn take_number(words: &mut Rest<'_>, error: CommandError) -> Result<f64, CommandError> {
+    Score::from_text(words.word()?).map(|Score(number)| number).ok_or(error)
+}
+
+fn take_point(words: &mut Rest<'_>) -> Result<Point, CommandError> {
+    let (x, y) = (take_number(words, CommandError::NotFloat)?, take_number(words, CommandError::NotFloat)?);
+    let invalid =
+        || CommandError::Quoting(format!("ERR invalid longitude,latitude pair {x:.6},{y:.6}").into());
+    Some(Point([x, y])).filter(|point| point.is_valid()).ok_or_else(invalid)
+}
+
+/// The metres of a unit.
+fn take_unit(words: &mut Rest<'_>) -> Result<f64, CommandError> {
+    let (word, units) = (words.word()?, [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)]);
+    let unit = units.into_iter().find_map(|(name, metres)| is(word, name).then_some(metres));
+    unit.ok_or(CommandError::Text("ERR unsupported unit provided. please use M, KM, FT, MI"))
+}
+
+fn write_distance(out: &mut Vec<u8>, distance: f64) {
+    reply::bulk(out, format!("{distance:.4}").as_bytes());
+}
+
+fn write_point(out: &mut Vec<u8>, point: Point) {
+    reply::array(out, 2);
+    for degrees in point.0 {
+        out.extend_from_slice(
+            format!(",{degrees:.17}").trim_end_matches('0').trim_end_matches('.').as_bytes(),
+        );
+        out.extend_from_slice(b"\r\n");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::earth::Shape;
+    use super::*;
+    use crate::rng::Rng;
+
+    fn draw(rng: &mut Rng, around: [f64; 2], degrees: f64) -> Point {
+        Point(around.map(|middle| middle + (rng.below(2_000_001) as f64 / 1e6 - 1.0) * degrees))
+    }
+
+    #[test]
+    fn the_cells_of_a_shape_cover_each_of_its_points_once() {
+        let (mut rng, mut inside) = (Rng::stream(1, 1), 0);
+        for _ in 0..20_000 {
+            let (centre, metres) = (draw(&mut rng, [0.0; 2], 70.0), (10 << rng.below(16)) as f64);
+            let shape =
+                if rng.chance(1, 2) { Shape::Circle(metres) } else { Shape::Box([metres, metres / 2.0]) };
+            let score = draw(&mut rng, centre.0, metres / 80_000.0).score() as f64;
+            if shape.reach(centre, Point::of_score(score)).is_some() {
+                inside += 1;
+                assert_eq!(shape.cover(centre).filter(|scores| scores.contains(&score)).count(), 1);
+            }
+        }
+        assert!(inside > 5_000, "{inside}");
+    }
+
+    /// STOREDIST puts them into the state, so no platform and no release of `libm` may change a bit.
+    #[test]
+    fn distances_are_frozen() {
+        let mut rng = Rng::stream(2, 2);
+        let all =
+            (0..10_000).map(|_| draw(&mut rng, [-90.0, 0.0], 85.0).distance(draw(&mut rng, [0.0; 2], 85.0)));
+        assert_eq!(all.fold(0_u64, |sum, metres| sum.rotate_left(1) ^ metres.to_bits()), 0);
+    }
+}

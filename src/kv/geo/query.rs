@@ -1,0 +1,123 @@
+//! The options of GEOSEARCH and GEORADIUS. Their errors depend on the data, so the store reads them.
+
+use alloc::format;
+
+use super::earth::{Point, Shape};
+use super::{take_number, take_point, take_unit};
+use crate::command::CommandError::{self, Text};
+use crate::kv::encoding::rest::Rest;
+use crate::kv::store::SortedSetRef;
+
+#[derive(Default)]
+pub(super) struct Query<'a> {
+    pub(super) centre: Point,
+    /// With the metres of the unit. `None` only for a missing key.
+    pub(super) shape: Option<(Shape, f64)>,
+    pub(super) is_descending: Option<bool>,
+    pub(super) count: Option<usize>,
+    /// Whether the search ends as soon as it has `count` places.
+    pub(super) takes_any: bool,
+    /// Whether the reply has distances, scores and coordinates.
+    pub(super) with: [bool; 3],
+    /// The key of the option STORE or STOREDIST.
+    pub(super) destination: Option<&'a [u8]>,
+    pub(super) stores_distances: bool,
+}
+
+impl<'a> Query<'a> {
+    /// Reads the words behind the keys of the command `name`. Without a `set`, members are not looked up.
+    pub(super) fn parse(
+        name: &[u8],
+        mut words: Rest<'a>,
+        set: Option<SortedSetRef<'_>>,
+    ) -> Result<Self, CommandError> {
+        let (mut query, set, lower) =
+            (Self::default(), set.filter(|set| !set.is_empty()), name.to_ascii_lowercase());
+        let (is_search, is_store) = (lower.starts_with(b"geosearch"), lower.ends_with(b"store"));
+        let (may_store, mut is_from_member) = (!is_search && !lower.ends_with(b"_ro"), None);
+        match (is_search, lower.starts_with(b"georadiusbymember")) {
+            (true, _) => {}
+            (_, true) if set.is_none() => _ = words.nth(2),
+            (_, true) => {
+                (query.centre, query.shape) = (take_member(&mut words, set)?, Some(take_circle(&mut words)?))
+            }
+            (_, false) => {
+                (query.centre, query.shape) = (take_point(&mut words)?, Some(take_circle(&mut words)?))
+            }
+        }
+        while words.len() > 0 {
+            let is_circle = query.shape.map(|(shape, _)| matches!(shape, Shape::Circle(_)));
+            if is_search && is_from_member != Some(false) && words.option("FROMMEMBER", 1) {
+                (query.centre, is_from_member) = (take_member(&mut words, set)?, Some(true));
+            } else if is_search && is_from_member != Some(true) && words.option("FROMLONLAT", 2) {
+                (query.centre, is_from_member) = (take_point(&mut words)?, Some(false));
+            } else if is_search && is_circle != Some(false) && words.option("BYRADIUS", 2) {
+                query.shape = Some(take_circle(&mut words)?);
+            } else if is_search && is_circle != Some(true) && words.option("BYBOX", 3) {
+                query.shape = Some(take_box(&mut words)?);
+            } else if is_store && words.option("STOREDIST", 0) {
+                query.stores_distances = true;
+            } else if let Some(at) =
+                ["STORE", "STOREDIST"].iter().position(|it| may_store && words.option(it, 1))
+            {
+                (query.destination, query.stores_distances) = (Some(words.word()?), at == 1);
+            } else {
+                query.take_option(&mut words)?;
+            }
+        }
+        let lacks = |what| format!("ERR exactly one of {what} can be specified for {}", name.escape_ascii());
+        let error = if (is_store || query.destination.is_some()) && query.with.contains(&true) {
+            let what = if is_store { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
+            format!("ERR {what} is not compatible with WITHDIST, WITHHASH and WITHCOORD options")
+        } else if is_search && is_from_member.is_none() {
+            lacks("FROMMEMBER or FROMLONLAT")
+        } else if is_search && query.shape.is_none() {
+            lacks("BYRADIUS and BYBOX")
+        } else if query.takes_any && query.count.is_none() {
+            "ERR the ANY argument requires COUNT argument".into()
+        } else {
+            return Ok(query);
+        };
+        Err(CommandError::Quoting(error.into()))
+    }
+
+    /// Takes an option that all forms have.
+    fn take_option(&mut self, words: &mut Rest<'_>) -> Result<(), CommandError> {
+        if let Some(at) = ["WITHDIST", "WITHHASH", "WITHCOORD"].iter().position(|it| words.option(it, 0)) {
+            self.with[at] = true;
+        } else if let Some(at) = ["ASC", "DESC"].iter().position(|it| words.option(it, 0)) {
+            self.is_descending = Some(at == 1);
+        } else if words.option("ANY", 0) {
+            self.takes_any = true;
+        } else if words.option("COUNT", 1) {
+            let count =
+                Some(words.integer()?).filter(|count| *count > 0).ok_or(Text("ERR COUNT must be > 0"))?;
+            self.count = Some(count.try_into().unwrap_or(usize::MAX));
+        } else {
+            return Err(CommandError::Syntax);
+        }
+        Ok(())
+    }
+}
+
+fn take_member(words: &mut Rest<'_>, set: Option<SortedSetRef<'_>>) -> Result<Point, CommandError> {
+    let (member, missing) = (words.word()?, Text("ERR could not decode requested zset member"));
+    set.map_or(Ok(Point::default()), |set| set.score(member).map(Point::of_score).ok_or(missing))
+}
+
+fn take_circle(words: &mut Rest<'_>) -> Result<(Shape, f64), CommandError> {
+    match take_number(words, Text("ERR need numeric radius"))? {
+        ..0.0 => Err(Text("ERR radius cannot be negative")),
+        radius => take_unit(words).map(|unit| (Shape::Circle(radius * unit), unit)),
+    }
+}
+
+fn take_box(words: &mut Rest<'_>) -> Result<(Shape, f64), CommandError> {
+    match [
+        take_number(words, Text("ERR need numeric width"))?,
+        take_number(words, Text("ERR need numeric height"))?,
+    ] {
+        [..0.0, _] | [_, ..0.0] => Err(Text("ERR height or width cannot be negative")),
+        sides => take_unit(words).map(|unit| (Shape::Box(sides.map(|side| side * unit / 2.0)), unit)),
+    }
+}

@@ -1,0 +1,220 @@
+//! PFADD, PFCOUNT and PFMERGE.
+
+mod sketch;
+
+use alloc::vec::Vec;
+
+use self::sketch::{DENSE, MAX_SPARSE, Registers, Sketch, observe};
+use super::encoding::meter::{STORE, copying, reading};
+use super::encoding::*;
+use super::reply;
+use super::store::{Classes, Db, DbMut, Entry, Value};
+use crate::command::{
+    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, READ, command,
+};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("pfadd", -2, GROW_FAST, KeyPositions::ONE, positional::<Add>)
+        .with_arguments("key [element...]").using(KeyAccess::RW_INSERT)
+        .docs(Group::HyperLogLog, "2.8.9", "Let a HyperLogLog count elements")
+        .complexity("O(1) for each element.").from_level(1),
+    command("pfcount", -2, READ, KeyPositions::ALL, positional::<Count>)
+        .with_arguments("key...").using(KeyAccess::RW_ACCESS)
+        .docs(Group::HyperLogLog, "2.8.9", "Estimate how many different elements HyperLogLogs have seen")
+        .complexity("O(1) for each key.").from_level(1),
+    command("pfmerge", -2, GROW, KeyPositions::ALL, positional::<Merge>)
+        .with_arguments("destkey:key [sourcekey:key...]")
+        .with_key_specs(&[
+            KeySpec::at(1, KeyAccess::RW_ACCESS_INSERT),
+            KeySpec::new(KeyPositions { first: 2, ..KeyPositions::ALL }, KeyAccess::RO_ACCESS),
+        ])
+        .docs(Group::HyperLogLog, "2.8.9", "Add what other HyperLogLogs have seen to one")
+        .complexity("O(1) for each key.").from_level(1),
+];
+
+pub(super) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::growing::<Add>(), Row::read::<Count>(), Row::growing::<Merge>()],
+    #[cfg(test)]
+    examples: &["pfadd k", "pfadd k a b", "pfcount a b", "pfmerge a b c"],
+};
+
+/// The cost of reading all registers, and that of finding one in a sparse sketch.
+const UNPACKING: u64 = 15_000;
+const SEEKING: u64 = 3_000;
+/// For more elements, it pays to unpack the registers first.
+const FEW: usize = 16;
+/// The most keys of a union, which are the work of the longest transaction.
+const MAX_SKETCHES: usize = 4096;
+
+/// The highest registers of these keys, and whether one of them is dense.
+fn union<'a>(
+    keys: Keys<'_>,
+    string: impl Fn(&[u8]) -> Result<Option<&'a [u8]>, CommandError>,
+) -> Result<(Registers, bool), CommandError> {
+    if keys.len() > MAX_SKETCHES {
+        return Err(CommandError::Text("ERR at most 4096 HyperLogLogs in one command: merge them in parts"));
+    }
+    let (mut all, mut is_dense) = (Registers::ZERO, false);
+    for Key(key) in keys {
+        let sketch = Sketch::of(string(key)?)?;
+        sketch.merge_into(&mut all)?;
+        is_dense |= sketch.is_dense();
+    }
+    Ok((all, is_dense))
+}
+
+fn store(db: &mut DbMut<'_>, key: &[u8], sketch: &[u8]) {
+    db.put(key, Value::String(sketch), db.get(key).map_or(0, Entry::deadline));
+    db.notify(Classes::STRING, "pfadd", key);
+}
+
+struct Add;
+
+impl Operation for Add {
+    const OPCODE: u8 = 0x58;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "PFADD";
+    type Arguments<'a> = (Key<'a>, List<'a, Blob<'a>, 0>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), elements): Self::Arguments<'a>) -> u64 {
+        meter.writes(key, DENSE);
+        STORE + elements.len().min(MAX_SPARSE) as u64 * SEEKING + 8 * reading(elements.room())
+    }
+
+    fn may_join((_, elements): Self::Arguments<'_>) -> bool {
+        elements.len() <= FEW
+    }
+}
+
+impl Write for Add {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, (Key(key), elements): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let mut sketch = Sketch::of(db.string(key)?)?;
+        let mut known = if elements.len() > FEW && !sketch.is_dense() {
+            sketch.registers()?.0.to_vec()
+        } else {
+            Vec::new()
+        };
+        for (index, value) in elements.map(|Blob(element)| observe(element)) {
+            match known.get_mut(index) {
+                Some(old) if *old >= value => continue,
+                Some(old) => *old = value,
+                None => {}
+            }
+            sketch.raise(index, value)?;
+        }
+        reply::count(out, sketch.is_changed().into());
+        if sketch.is_changed() {
+            let bytes = sketch.finish();
+            store(db, key, &bytes);
+        }
+        Ok(())
+    }
+}
+
+struct Count;
+
+impl Operation for Count {
+    const OPCODE: u8 = 0xe8;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "PFCOUNT";
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        keys.len() as u64 * UNPACKING
+    }
+}
+
+impl Read for Count {
+    fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        let count = match keys.last() {
+            Some(Key(key)) if keys.len() == 1 => {
+                let sketch = Sketch::of(db.string(key)?)?;
+                sketch.cached().map_or_else(|| sketch.registers().map(|all| all.estimate()), Ok)?
+            }
+            _ => union(keys, |key| db.string(key))?.0.estimate(),
+        };
+        reply::integer(out, count);
+        Ok(())
+    }
+}
+
+struct Merge;
+
+impl Operation for Merge {
+    const OPCODE: u8 = 0x59;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "PFMERGE";
+    /// The destination, and the sources.
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        let sparse: usize = keys.map(|Key(key)| meter.len(key).min(MAX_SPARSE)).sum();
+        keys.take(1).for_each(|Key(key)| meter.writes(key, DENSE));
+        keys.len() as u64 * UNPACKING + copying(DENSE + sparse.min(MAX_SPARSE).pow(2))
+    }
+}
+
+impl Write for Merge {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, mut keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        let (all, is_dense) = union(keys, |key| db.string(key))?;
+        let Key(key) = keys.next().ok_or(CommandError::Syntax)?;
+        let mut sketch = Sketch::of(db.string(key)?)?;
+        if is_dense {
+            sketch.assign(&all);
+        } else {
+            let old = sketch.registers()?;
+            let mut higher = all.0.iter().enumerate().filter(|(index, value)| **value > old.0[*index]);
+            higher.try_for_each(|(index, value)| sketch.raise(index, *value))?;
+        }
+        let bytes = sketch.finish();
+        store(db, key, &bytes);
+        reply::ok(out);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::format;
+
+    use crate::kv::tests::Client;
+
+    #[test]
+    fn counts_stay_within_three_percent_while_a_sketch_becomes_dense() {
+        let mut client = Client::at_level(1);
+        for n in 1..=6_000_i64 {
+            client.say(&format!("pfadd {} {n}", n % 2));
+            if n % 250 == 0 {
+                let count = client.say("pfcount 0 1");
+                assert!((count.trim_matches([':', '|']).parse::<i64>().unwrap() - n).abs() <= n * 3 / 100);
+                client.check(&[
+                    ("pfmerge both 0 1", "+OK|"),
+                    ("pfcount both", &count),
+                    ("pfadd both 1", ":0|"),
+                ]);
+            }
+        }
+        client.check(&[("strlen both", ":12304|")]);
+    }
+
+    #[test]
+    fn a_damaged_sketch_is_refused_and_a_deadline_is_kept() {
+        Client::at_level(1).check(&[
+            ("pfadd k", ":1|"),
+            ("pfcount k", ":0|"),
+            ("pexpire k 500", ":1|"),
+            ("pfadd k a b", ":1|"),
+            ("pttl k", ":500|"),
+            ("setrange k 100 zzzz", ":104|"),
+            ("pfcount k", "-INVALIDOBJ Corrupted HLL object detected|"),
+            ("set k HYLL", "+OK|"),
+            ("pfadd k a", "-WRONGTYPE Key is not a valid HyperLogLog string value.|"),
+        ]);
+    }
+}

@@ -1,0 +1,245 @@
+//! A HyperLogLog in the bytes that Redis gives it, so that `GET`, `SET` and dumps carry it over.
+//!
+//! ```text
+//! sketch = "HYLL" · is sparse u8 · 3 unused bytes · cached count u64 · registers
+//! dense  = 16,384 registers of 6 bits, the lowest bits first
+//! sparse = run*
+//! run    = 00nnnnnn | 01nnnnnn nnnnnnnn      n + 1 registers that are 0
+//!        | 1vvvvvnn                          n + 1 registers that are v + 1
+//! ```
+
+use alloc::borrow::Cow;
+use alloc::vec::Vec;
+
+use smallvec::SmallVec;
+
+use crate::command::CommandError;
+
+const INDEX_BITS: u32 = 14;
+const REGISTERS: usize = 1 << INDEX_BITS;
+const HEAD: usize = 16;
+/// The bytes of a dense sketch, and the most that a sparse one grows to.
+pub(super) const DENSE: usize = HEAD + REGISTERS * 6 / 8;
+pub(super) const MAX_SPARSE: usize = 3000;
+/// The highest register of a sparse sketch.
+const MAX_IN_RUN: u8 = 32;
+const EMPTY: &[u8] = b"HYLL\x01\0\0\0\0\0\0\0\0\0\0\0\x7f\xff";
+
+const NO_SKETCH: CommandError = CommandError::Text("WRONGTYPE Key is not a valid HyperLogLog string value.");
+const DAMAGED: CommandError = CommandError::Text("INVALIDOBJ Corrupted HLL object detected");
+
+/// A byte for each register.
+pub(super) struct Registers(pub(super) [u8; REGISTERS]);
+
+impl Registers {
+    pub(super) const ZERO: Self = Self([0; REGISTERS]);
+
+    /// The improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches".
+    pub(super) fn estimate(&self) -> i64 {
+        const HIGHEST: usize = 65 - INDEX_BITS as usize;
+        // Neighbours are often equal, and would wait for each other in one histogram.
+        let mut lanes = [[0_u16; 64]; 4];
+        for four in self.0.as_chunks::<4>().0 {
+            lanes.iter_mut().zip(four).for_each(|(lane, value)| lane[usize::from(value & 63)] += 1);
+        }
+        let (m, count) =
+            (REGISTERS as f64, |value: usize| f64::from(lanes.iter().map(|it| it[value]).sum::<u16>()));
+        let sum =
+            (1..HIGHEST).rfold(m * tau((m - count(HIGHEST)) / m), |sum, value| (sum + count(value)) * 0.5);
+        libm::round(core::f64::consts::LOG2_E / 2.0 * m * m / (sum + m * sigma(count(0) / m))) as i64
+    }
+}
+
+/// Adds the terms of a series until they no longer count.
+fn converge(mut sum: f64, mut term: impl FnMut() -> f64) -> f64 {
+    loop {
+        let next = sum + term();
+        if core::mem::replace(&mut sum, next) == next {
+            return sum;
+        }
+    }
+}
+
+/// Corrects for the share of registers that are 0. It is infinite for 1.
+fn sigma(mut x: f64) -> f64 {
+    let mut weight = 0.5;
+    converge(x, || {
+        (x, weight) = (x * x, weight * 2.0);
+        x * weight
+    })
+}
+
+/// Corrects for saturated registers. `x` is the share of the others.
+fn tau(mut x: f64) -> f64 {
+    let mut weight = 1.0;
+    let sum = converge(1.0 - x, || {
+        (x, weight) = (libm::sqrt(x), weight * 0.5);
+        -(1.0 - x) * (1.0 - x) * weight
+    });
+    sum / 3.0
+}
+
+/// The register of an element, and the value that it has at least.
+pub(super) fn observe(element: &[u8]) -> (usize, u8) {
+    let hash = murmur(element);
+    (hash as usize % REGISTERS, (hash >> INDEX_BITS).trailing_zeros().min(64 - INDEX_BITS) as u8 + 1)
+}
+
+/// MurmurHash64A, with the seed of Redis.
+fn murmur(bytes: &[u8]) -> u64 {
+    let (times, fold) = (|it: u64| it.wrapping_mul(0xc6a4_a793_5bd1_e995), |it: u64| it ^ it >> 47);
+    let (words, tail) = bytes.as_chunks();
+    let words = words.iter().map(|word| times(fold(times(u64::from_le_bytes(*word)))));
+    let tail = tail.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);
+    fold(times(fold(
+        words.chain(tail).fold(0xadc8_3b19 ^ times(bytes.len() as u64), |hash, it| times(hash ^ it)),
+    )))
+}
+
+/// Equal registers in a sparse sketch.
+#[derive(Clone, Copy)]
+struct Run {
+    value: u8,
+    len: usize,
+}
+
+impl Run {
+    /// The run at this byte, and where the next one begins.
+    fn at(bytes: &[u8], at: usize) -> Option<(Self, usize)> {
+        let (value, more, width) = match *bytes.get(at)? {
+            first @ 0..0x40 => (0, first.into(), 1),
+            first @ 0x40..0x80 => (0, u16::from_be_bytes([first & 0x3f, *bytes.get(at + 1)?]), 2),
+            first => ((first >> 2 & 31) + 1, (first & 3).into(), 1),
+        };
+        Some((Self { value, len: usize::from(more) + 1 }, at + width))
+    }
+
+    fn bytes(self) -> SmallVec<[u8; 2]> {
+        match (self.value, self.len.checked_sub(1)) {
+            (_, None) => SmallVec::new(),
+            (0, Some(more @ 64..)) => (0x4000 | more as u16).to_be_bytes().into(),
+            (0, Some(more)) => smallvec::smallvec![more as u8],
+            (value, Some(more)) => smallvec::smallvec![0x80 | (value - 1) << 2 | more as u8],
+        }
+    }
+}
+
+/// It borrows the stored string until it changes.
+pub(super) struct Sketch<'a>(Cow<'a, [u8]>);
+
+impl<'a> Sketch<'a> {
+    /// A missing key is an empty sketch that has yet to be stored.
+    pub(super) fn of(string: Option<&'a [u8]>) -> Result<Self, CommandError> {
+        let Some(bytes) = string else { return Ok(Self(EMPTY.to_vec().into())) };
+        match (bytes.strip_prefix(b"HYLL"), bytes.len()) {
+            (Some([0, ..]), DENSE) | (Some([1, ..]), HEAD..) => Ok(Self(bytes.into())),
+            _ => Err(NO_SKETCH),
+        }
+    }
+
+    pub(super) fn is_dense(&self) -> bool {
+        self.0[4] == 0
+    }
+
+    pub(super) const fn is_changed(&self) -> bool {
+        matches!(self.0, Cow::Owned(_))
+    }
+
+    /// The count that a Redis has left in it, unless that is marked as outdated.
+    pub(super) fn cached(&self) -> Option<i64> {
+        self.0[8..].first_chunk().copied().map(i64::from_le_bytes).filter(|count| *count >= 0)
+    }
+
+    /// The string to store.
+    pub(super) fn finish(self) -> Vec<u8> {
+        let mut bytes = self.0.into_owned();
+        bytes[HEAD - 1] |= 0x80;
+        bytes
+    }
+
+    /// Raises `all` to its own registers.
+    pub(super) fn merge_into(&self, all: &mut Registers) -> Result<(), CommandError> {
+        if self.is_dense() {
+            for (four, &[a, b, c]) in
+                all.0.as_chunks_mut::<4>().0.iter_mut().zip(self.0[HEAD..].as_chunks().0)
+            {
+                let own = [a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2];
+                *four = core::array::from_fn(|at| four[at].max(own[at] & 63));
+            }
+            return Ok(());
+        }
+        let (mut rest, mut at) = (&mut all.0[..], HEAD);
+        while let Some((Run { value, len }, next)) = Run::at(&self.0, at) {
+            rest.split_off_mut(..len).ok_or(DAMAGED)?.iter_mut().for_each(|it| *it = value.max(*it));
+            at = next;
+        }
+        if rest.is_empty() && at == self.0.len() { Ok(()) } else { Err(DAMAGED) }
+    }
+
+    pub(super) fn registers(&self) -> Result<Registers, CommandError> {
+        let mut all = Registers::ZERO;
+        self.merge_into(&mut all).map(|()| all)
+    }
+
+    /// Becomes a dense sketch with these registers.
+    pub(super) fn assign(&mut self, all: &Registers) {
+        let bytes = self.0.to_mut();
+        bytes.resize(DENSE, 0);
+        bytes[4] = 0;
+        for (three, &[a, b, c, d]) in bytes[HEAD..].as_chunks_mut().0.iter_mut().zip(all.0.as_chunks().0) {
+            *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+        }
+    }
+
+    /// Raises a register to `value`.
+    pub(super) fn raise(&mut self, index: usize, value: u8) -> Result<(), CommandError> {
+        if !self.is_dense() {
+            if self.raise_run(index, value)? {
+                return Ok(());
+            }
+            self.assign(&self.registers()?);
+        }
+        let (at, shift) = (HEAD + index / 4 * 3, index % 4 * 6);
+        let four = u32::from_le_bytes([self.0[at], self.0[at + 1], self.0[at + 2], 0]);
+        if let Some(more @ 1..) = u32::from(value).checked_sub(four >> shift & 63) {
+            self.0.to_mut()[at..at + 3].copy_from_slice(&(four + (more << shift)).to_le_bytes()[..3]);
+        }
+        Ok(())
+    }
+
+    /// Splits the run of a register. Returns `false` if the sketch has to become dense instead.
+    fn raise_run(&mut self, mut index: usize, value: u8) -> Result<bool, CommandError> {
+        let (mut previous, mut start) = (HEAD, HEAD);
+        let (old, end) = loop {
+            let (run, end) = Run::at(&self.0, start).ok_or(DAMAGED)?;
+            let Some(rest) = index.checked_sub(run.len) else { break (run, end) };
+            (index, previous, start) = (rest, start, end);
+        };
+        if old.value >= value || value > MAX_IN_RUN {
+            return Ok(old.value >= value);
+        }
+        let runs =
+            [Run { len: index, ..old }, Run { value, len: 1 }, Run { len: old.len - index - 1, ..old }];
+        let new: SmallVec<[u8; 5]> = runs.into_iter().flat_map(Run::bytes).collect();
+        let fits = self.0.len() + new.len() - (end - start) <= MAX_SPARSE;
+        if fits {
+            self.0.to_mut().splice(start..end, new);
+            join_runs(self.0.to_mut(), previous);
+        }
+        Ok(fits)
+    }
+}
+
+/// Joins equal neighbours among the five runs from byte `at` on. Redis looks no further either.
+fn join_runs(bytes: &mut Vec<u8>, mut at: usize) -> Option<()> {
+    for _ in 0..5 {
+        let (one, middle) = Run::at(bytes, at)?;
+        let (other, end) = Run::at(bytes, middle)?;
+        if one.value != 0 && one.value == other.value && one.len + other.len <= 4 {
+            bytes.splice(at..end, Run { len: one.len + other.len, ..one }.bytes());
+        } else {
+            at = middle;
+        }
+    }
+    Some(())
+}
