@@ -79,7 +79,7 @@ mod flags;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub mod fuzz {
-    pub use crate::cli::store::dump::fuzz::{aof, rdb};
+    pub use crate::cli::store::dump::fuzz::{aof, rdb, restore};
     pub use crate::lua::fuzz::{lua_cmsgpack, lua_patterns, lua_struct};
 }
 mod handle;

@@ -7,6 +7,8 @@
 //!         | 0x71 · shelf u8 · text                 the text of a script
 //!         | 0x72                                   SCRIPT FLUSH
 //!         | 0x73                                   remove keys for maxmemory
+//!         | 0x74 · library                         FUNCTION LOAD, from level 1 on
+//!         | 0x75 · name                            FUNCTION DELETE; without a name, FUNCTION FLUSH
 //! ```
 
 use alloc::vec::Vec;
@@ -15,7 +17,7 @@ use core::mem;
 use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Malformed, Packer, Unpacker, fields};
-use super::store::{KvStore, Shelf, Sources};
+use super::store::{KvStore, Libraries, Library, Shelf, Sources};
 use super::{Prefix, reply, table};
 use crate::command::{Call, CommandError};
 use crate::glob;
@@ -29,6 +31,8 @@ const PUBLISH: u8 = 0x70;
 const REMEMBER: u8 = 0x71;
 const FORGET: u8 = 0x72;
 const MAKE_ROOM: u8 = 0x73;
+const LOAD: u8 = 0x74;
+const UNLOAD: u8 = 0x75;
 
 /// The most steps of pattern matching for one key of KEYS: some milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
@@ -57,7 +61,12 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
         [REMEMBER, 0, text @ ..] => store.sources.remember(text, Shelf::Sent),
         [REMEMBER, 2, text @ ..] if store.level >= 1 => store.sources.remember(text, Shelf::Used),
         [REMEMBER, _, text @ ..] => store.sources.remember(text, Shelf::Pinned),
-        [FORGET] => store.sources = Sources::default(),
+        [FORGET] => store.sources.forget_scripts(),
+        [LOAD, library @ ..] if store.level >= 1 => {
+            _ = Library::decode(library).map(|it| store.sources.libraries.insert(it))
+        }
+        [UNLOAD] if store.level >= 1 => store.sources.libraries = Libraries::default(),
+        [UNLOAD, name @ ..] if store.level >= 1 => _ = store.sources.libraries.remove(name),
         [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);
@@ -214,6 +223,15 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn forget_sources(&mut self) {
         self.record(Bytes::from_static(&[FORGET]), &mut Vec::new());
+    }
+
+    pub(crate) fn load(&mut self, library: &[u8]) {
+        self.record([&[LOAD], library].concat().into(), &mut Vec::new());
+    }
+
+    /// Removes a library, or all.
+    pub(crate) fn unload(&mut self, name: Option<&[u8]>) {
+        self.record([&[UNLOAD], name.unwrap_or_default()].concat().into(), &mut Vec::new());
     }
 
     /// The Unix time of the entry. It stands still while a script runs.

@@ -160,7 +160,7 @@ impl StateMachine for KvStore {
     }
 
     fn digest(&self) -> u128 {
-        self.digest_of_keys().wrapping_add(self.sources.digest)
+        self.digest_of_keys().wrapping_add(self.sources.digest())
     }
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {

@@ -27,6 +27,7 @@
 //! hyperloglog/, geo/   counters within strings; places within sorted sets
 //! strings/, hashes/, lists/, sets/, sorted_sets/, streams/      the commands of each type
 //! collections/         what the last five share: listings, scans, scores, random ranks
+//! dump/                keys outside a store, and Redis's format for them
 //! encoding/            opcodes, arguments and costs
 //! store/               databases, values, collections, deadlines, events, the digest and snapshots
 //! reply, number, limits
@@ -57,6 +58,8 @@
 
 mod blocking;
 mod collections;
+#[doc(hidden)]
+pub mod dump;
 mod effects;
 mod encoding;
 mod generic;
@@ -100,7 +103,7 @@ pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;
 pub use selection::parse_in;
-pub(crate) use store::{Classes, Sha, Shelf, sha_of};
+pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, sha_of};
 pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,
     StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,

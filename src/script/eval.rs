@@ -7,15 +7,17 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::calls::Calls;
-use super::{Abort, Interpreter, MAX_TEXT, Script, flags, messages};
+use super::{Abort, Interpreter, MAX_TEXT, Script, flags, functions, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
 use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, sha_of};
 
+/// The replica answers SCRIPT KILL itself while a long script runs.
+pub(super) const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 
 /// Why a command has no reply yet.
-enum Failure {
+pub(super) enum Failure {
     Error(String),
     Aborted(Abort),
 }
@@ -45,6 +47,12 @@ pub(super) fn command(
         [_, subcommand, rest @ ..] if is("script") => {
             script(interpreter, &mut calls.draft, subcommand, rest, out)
         }
+        [_, name, count, rest @ ..] if is("fcall") || is("fcall_ro") => {
+            functions::call(interpreter, calls, is("fcall_ro"), ([name, count], rest), out)
+        }
+        [_, subcommand, rest @ ..] if is("function") && calls.draft.level() >= 1 => {
+            functions::command(interpreter, &mut calls.draft, subcommand, rest, out)
+        }
         [_, subcommand, rest @ ..] if is("pubsub") => {
             calls.inspect(subcommand, rest, out).map_err(Failure::Aborted)
         }
@@ -60,7 +68,7 @@ pub(super) fn command(
     Ok(())
 }
 
-fn split_keys<'a>(count: &[u8], rest: &'a [Bytes]) -> Result<(&'a [Bytes], &'a [Bytes]), Failure> {
+pub(super) fn split_keys<'a>(count: &[u8], rest: &'a [Bytes]) -> Result<(&'a [Bytes], &'a [Bytes]), Failure> {
     let count = usize::try_from(parse_integer(count).ok_or(CommandError::NotInteger)?)
         .or(Err("ERR Number of keys can't be negative"))?;
     Ok(rest.split_at_checked(count).ok_or("ERR Number of keys can't be greater than number of args")?)
@@ -93,19 +101,29 @@ impl Eval<'_> {
             None | Some(_) => {}
         }
         let (flags, body) = flags::split(known.as_ref().unwrap_or(self.script))?;
-        if flags.are_declared && !flags.no_writes {
-            if self.only_reads {
-                return Err("ERR Can not execute a script with write flag using *_ro command.".into());
-            }
-            if !flags.allow_oom && !calls.draft.has_room() {
-                return Err(OOM.into());
-            }
-        }
-        (calls.may_write, calls.may_grow) = (!self.only_reads && !flags.no_writes, flags.are_declared);
+        permit(calls, flags, self.only_reads)?;
         interpreter
             .run(Script { sha: &sha, body }, self.keys, self.arguments, calls, out)
             .map_err(Failure::Aborted)
     }
+}
+
+/// Sets what a script may do, or refuses it for what it has declared.
+pub(super) fn permit(calls: &mut Calls<'_>, flags: flags::Flags, only_reads: bool) -> Result<(), Failure> {
+    if flags.are_declared && !flags.no_writes {
+        if only_reads {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+        }
+        if !flags.allow_oom && !calls.draft.has_room() {
+            return Err(OOM.into());
+        }
+    }
+    (calls.may_write, calls.may_grow) = (!only_reads && !flags.no_writes, flags.are_declared);
+    Ok(())
+}
+
+pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
+    mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async")
 }
 
 /// Whether a use of a text has to save it from eviction. Most uses need not, and write nothing about it.
@@ -132,7 +150,6 @@ fn script(
     rest: &[Bytes],
     out: &mut Vec<u8>,
 ) -> Result<(), Failure> {
-    let is_mode = |mode: &Bytes| mode.eq_ignore_ascii_case(b"sync") || mode.eq_ignore_ascii_case(b"async");
     match (&subcommand.to_ascii_lowercase()[..], rest) {
         (b"load", [text]) => {
             let sha = sha_of(text);
@@ -163,13 +180,12 @@ fn script(
                 write::integer(out, place.is_some_and(|place| place != (Shelf::Used, true)).into());
             }
         }
-        (b"flush", [] | [_]) if rest.iter().all(is_mode) => {
+        (b"flush", [] | [_]) if rest.iter().all(is_flush_mode) => {
             draft.forget_sources();
             write::simple(out, "OK");
         }
         (b"flush", _) => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
-        // The replica answers this itself while a long script runs.
-        (b"kill", []) => return Err("NOTBUSY No scripts in execution right now.".into()),
+        (b"kill", []) => return Err(NOT_BUSY.into()),
         (name, _) => {
             return Err(format!(
                 "ERR wrong number of arguments for 'script|{}' command",

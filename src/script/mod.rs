@@ -1,4 +1,4 @@
-//! Runs the scripts and messages of the key-value store: EVAL, SCRIPT, PUBLISH and PUBSUB.
+//! Runs the scripts and messages of the key-value store: EVAL, SCRIPT, FCALL, FUNCTION, PUBLISH and PUBSUB.
 //!
 //! ```text
 //!  gateway ─► node ─► replica ─► Engine ─► Interpreter ─► Host ─► a fork of the store
@@ -13,6 +13,7 @@
 mod calls;
 mod eval;
 mod flags;
+mod functions;
 mod messages;
 mod place;
 #[cfg(test)]
@@ -28,6 +29,7 @@ use crate::kv::{self, Draft, Effects, KvStore, scripted};
 use crate::pubsub::Audience;
 use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
 use calls::Calls;
+pub use functions::library_name;
 use place::{Apart, Place};
 
 /// The longest text of a script, in bytes.
@@ -62,6 +64,26 @@ impl Script<'_> {
         eval::hex(self.sha)
     }
 }
+
+/// A function that a library has registered.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Function {
+    /// The name for FCALL.
+    pub name: Vec<u8>,
+    /// A text for FUNCTION LIST.
+    pub description: Option<Vec<u8>>,
+    /// A bit for each of [`FLAGS`](Self::FLAGS), the lowest for the first.
+    pub flags: u8,
+}
+
+impl Function {
+    /// What a function may declare. Only the first two have an effect.
+    pub const FLAGS: [&str; 5] =
+        ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+}
+
+const NO_FUNCTIONS: &str = "ERR the interpreter of this server has no functions";
 
 /// Why a script was ended. Nothing of it is done then, and nothing of its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -115,6 +137,35 @@ pub trait Interpreter: Send {
         host: &mut dyn Host,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort>;
+
+    /// Runs the text of a library, and returns the functions that it registers, or the text of its error.
+    ///
+    /// # Errors
+    ///
+    /// A limit was reached.
+    fn load(&mut self, library: Script<'_>) -> Result<Result<Vec<Function>, alloc::string::String>, Abort> {
+        let _ = library;
+        Ok(Err(NO_FUNCTIONS.into()))
+    }
+
+    /// Like [`run`](Self::run), for a function of a library that another node may have loaded.
+    ///
+    /// # Errors
+    ///
+    /// A limit was reached.
+    fn call(
+        &mut self,
+        library: Script<'_>,
+        function: &[u8],
+        keys: &[Bytes],
+        arguments: &[Bytes],
+        host: &mut dyn Host,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Abort> {
+        let _ = (library, function, keys, arguments, host);
+        write::error(out, NO_FUNCTIONS);
+        Ok(())
+    }
 }
 
 /// What a running script can do.
@@ -243,7 +294,8 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
     fn kill(&self, query: &Bytes) -> Option<Kill> {
         let (_, words) = scripted::words(&scripted::unrestrict(query).1, u64::MAX)?;
         let [name, subcommand] = &words[..] else { return None };
-        let is_kill = name.eq_ignore_ascii_case(b"script") && subcommand.eq_ignore_ascii_case(b"kill");
+        let is_kill = (name.eq_ignore_ascii_case(b"script") || name.eq_ignore_ascii_case(b"function"))
+            && subcommand.eq_ignore_ascii_case(b"kill");
         (is_kill && matches!(self.place, Place::Step)).then(|| Kill {
             reply: Bytes::from_static(b"+OK\r\n"),
             error: Bytes::from_static(KILLED),

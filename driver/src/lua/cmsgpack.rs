@@ -1,4 +1,4 @@
-//! `cmsgpack`: `pack` and `unpack`, for MessagePack.
+//! `cmsgpack`: `pack`, and `unpack` with its relatives, for MessagePack.
 
 use mlua::{Lua, MultiValue, Result, String, Table, Value};
 use rmp::{Marker, decode, encode};
@@ -27,7 +27,22 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     lua.create_table_from([
         ("pack", lua.create_function(pack_all)?),
         ("unpack", lua.create_function(unpack_all)?),
+        ("unpack_limit", lua.create_function(unpack_some)?),
+        ("unpack_one", lua.create_function(|lua, (bytes, from)| unpack_some(lua, (bytes, 1, from)))?),
     ])
+}
+
+/// The offset of the remaining bytes or -1, and at most `most` values.
+fn unpack_some(lua: &Lua, (bytes, most, from): (String, usize, Option<usize>)) -> Result<MultiValue> {
+    let (bytes, mut values) = (bytes.as_bytes(), MultiValue::new());
+    let Some(mut rest) = bytes.get(from.unwrap_or(0)..) else {
+        return fail("Start offset greater than input length");
+    };
+    while !rest.is_empty() && values.len() < most.min(MAX_RESULTS) {
+        values.push_back(unpack(lua, &mut rest, 0)?);
+    }
+    values.push_front(Value::Number(if rest.is_empty() { -1.0 } else { (bytes.len() - rest.len()) as f64 }));
+    Ok(values)
 }
 
 fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {

@@ -4,6 +4,7 @@
 //!  vm           compiles and runs             sandbox.lua   what scripts see, and cannot change
 //!  redis        redis.call and its relatives  values        replies as Lua values, and back
 //!  budget       ends a script                 strings       find, match and gsub, over `pattern`
+//!  libraries.lua                              what FUNCTION LOAD sees
 //!  bit, cjson, cmsgpack, structs              the other libraries of Redis
 //! ```
 //!
@@ -29,7 +30,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate::codec::resp::write;
 use quorate::replica::StopFlag;
-use quorate::script::{Abort, Host, Interpreter, Script};
+use quorate::script::{Abort, Function, Host, Interpreter, Script};
 
 use vm::Vm;
 
@@ -112,6 +113,25 @@ impl Interpreter for Lua {
         host: &mut dyn Host,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
-        with_vm(out, |vm, out| redis::serving(host, || vm.run(script, keys, arguments, out))).map(drop)
+        with_vm(out, |vm, out| redis::serving(host, || vm.run(script, None, keys, arguments, out))).map(drop)
+    }
+
+    fn load(&mut self, library: Script<'_>) -> Result<Result<Vec<Function>, String>, Abort> {
+        let mut loaded = Err("ERR the interpreter failed".into());
+        with_vm(&mut Vec::new(), |vm, _| vm.load(library).map(|it| loaded = it).map(|()| true))?;
+        Ok(loaded)
+    }
+
+    fn call(
+        &mut self,
+        library: Script<'_>,
+        function: &[u8],
+        keys: &[Bytes],
+        arguments: &[Bytes],
+        host: &mut dyn Host,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Abort> {
+        with_vm(out, |vm, out| redis::serving(host, || vm.run(library, Some(function), keys, arguments, out)))
+            .map(drop)
     }
 }

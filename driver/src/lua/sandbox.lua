@@ -1,5 +1,5 @@
 -- What scripts see. All users share one VM, so nothing that a script can reach may keep a change.
--- Returns the functions that compile and run a script.
+-- Returns the functions that compile a script, run it, and load it as a library.
 
 local native = ...
 local check, line, text_of = native.check, native.line, native.text_of
@@ -28,9 +28,10 @@ end
 local frozen = {}
 local function freeze(library)
   local function refuse() error(READ_ONLY, 2) end
-  local proxy = setmetatable({}, { __index = library, __newindex = refuse, __metatable = false })
+  local meta = { __index = library, __newindex = refuse, __metatable = false }
+  local proxy = setmetatable({}, meta)
   frozen[proxy] = library
-  return proxy
+  return proxy, meta
 end
 
 local function writable(t)
@@ -214,20 +215,26 @@ end
 
 local globals = {
   _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo, getmetatable = getmetatable,
-  ipairs = ipairs, next = next, pairs = pairs, rawequal = rawequal, select = select,
-  setmetatable = setmetatable, tonumber = tonumber, tostring = tostring, type = type,
+  ipairs = ipairs, rawequal = rawequal, select = select, tonumber = tonumber, tostring = tostring, type = type,
   coroutine = freeze(coroutine), math = freeze(math), string = freeze(string), table = freeze(table),
   redis = freeze(redis),
 }
 for _, name in ipairs({ 'bit', 'cjson', 'cmsgpack', 'struct' }) do
   globals[name] = freeze(copy(native[name], {}, bounded))
 end
-local environment = freeze(globals)
+local environment, visible = freeze(globals)
 globals._G, globals.server = environment, globals.redis
 getmetatable('').__metatable = freeze({ __index = globals.string })
 
 function globals.pcall(...) return caught(pcall(...)) end
 function globals.xpcall(f, handler) return handled(handler, pcall(f)) end
+function globals.setmetatable(t, meta) return setmetatable(writable(t), meta) end
+-- The iterator must not hand out the table behind a frozen one.
+function globals.next(t, key) return next(frozen[t] or t, key) end
+function globals.pairs(t)
+  if frozen[t] then return globals.next, t end
+  return pairs(t)
+end
 function globals.rawget(t, key) return rawget(frozen[t] or t, key) end
 function globals.rawset(t, key, value) return rawset(writable(t), key, value) end
 
@@ -267,17 +274,31 @@ function globals.load(reader)
   return compile(table.concat(pieces), '=(load)')
 end
 
-setmetatable(globals, {
-  __index = function(_, name)
-    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-  end,
-})
+local function strict(names)
+  return setmetatable(names, {
+    __index = function(_, name)
+      error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+    end,
+  })
+end
+strict(globals)
 
-return compile, function(script, keys, arguments)
+local function run_with(names, script)
+  visible.__index = names
+  return xpcall(script, describe)
+end
+
+local function run(script, keys, arguments, is_function)
   if needs_seed then
     randomseed(native.seed())
     needs_seed = false
   end
+  if is_function then
+    globals.KEYS, globals.ARGV = nil, nil
+    return run_with(globals, function() return (script(keys, arguments)) end)
+  end
   globals.KEYS, globals.ARGV = keys, arguments
-  return xpcall(script, describe)
+  return run_with(globals, script)
 end
+
+return compile, run, native.libraries(redis, freeze, strict, run_with, native.flag_names)

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use mlua::{Function, Lua, LuaOptions, RegistryKey, Result, StdLib, Value};
+use mlua::{Function, Lua, LuaOptions, RegistryKey, Result, StdLib, Table, Value};
 use quorate::codec::resp::write;
-use quorate::script::{Abort, Script};
+use quorate::script::{self, Abort, Script};
 
 use super::{bit, budget, cause, cjson, cmsgpack, redis, strings, structs, values};
 
@@ -15,6 +15,9 @@ const MAX_KEPT: usize = 16 << 20;
 
 pub(super) struct Vm {
     scripts: BTreeMap<[u8; 20], RegistryKey>,
+    /// What each library has registered.
+    libraries: BTreeMap<[u8; 20], RegistryKey>,
+    load: Function,
     compile: Function,
     run: Function,
     lua: Lua,
@@ -37,13 +40,18 @@ impl Vm {
         native.set("note_string", lua.create_function(budget::note_string)?)?;
         native.set("text_of", lua.create_function(text_of)?)?;
         native.set("seed", lua.create_function(|_, ()| Ok(crate::os::process::random_u128()? as i32))?)?;
-        let (compile, run) = lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(native)?;
+        native.set(
+            "libraries",
+            lua.load(include_str!("libraries.lua")).set_name("=sandbox").into_function()?,
+        )?;
+        native.set("flag_names", script::Function::FLAGS)?;
+        let (compile, run, load) = lua.load(include_str!("sandbox.lua")).set_name("=sandbox").call(native)?;
         budget::set_hook(&lua, false)?;
-        Ok(Box::new(Self { scripts: BTreeMap::new(), compile, run, lua }))
+        Ok(Box::new(Self { scripts: BTreeMap::new(), libraries: BTreeMap::new(), load, compile, run, lua }))
     }
 
     pub(super) fn is_bloated(&self) -> bool {
-        self.scripts.len() > MAX_SCRIPTS || self.lua.used_memory() > MAX_KEPT
+        self.scripts.len() + self.libraries.len() > MAX_SCRIPTS || self.lua.used_memory() > MAX_KEPT
     }
 
     /// Runs Lua code. The limit is off otherwise, because mlua then protects each of its operations.
@@ -70,15 +78,77 @@ impl Vm {
         Ok(function)
     }
 
-    /// Appends the reply of a script. Returns whether it could be compiled.
+    /// Runs a library. Returns what it has registered, or the text of its error.
+    fn register(&mut self, library: Script<'_>) -> Result<std::result::Result<Table, String>> {
+        let text = self.lua.create_string(library.body)?;
+        let chunk = match self
+            .limited(|| self.compile.call::<(Option<Function>, Value)>((text, "@user_function")))?
+        {
+            (Some(chunk), _) => chunk,
+            (None, error) => return Ok(Err(format!("ERR Error compiling function: {}", lossy(&error)))),
+        };
+        match self.limited(|| self.load.call(chunk))? {
+            (true, Value::Table(registered)) => {
+                self.libraries.insert(*library.sha, self.lua.create_registry_value(&registered)?);
+                Ok(Ok(registered))
+            }
+            (false, Value::Table(failure)) => {
+                Ok(Err(format!("ERR Error registering functions: {}", lossy(&failure.raw_get(1)?))))
+            }
+            _ => budget::abort(Abort::Memory),
+        }
+    }
+
+    /// The functions of a library, or the text of its error.
+    pub(super) fn load(
+        &mut self,
+        library: Script<'_>,
+    ) -> Result<std::result::Result<Vec<script::Function>, String>> {
+        let mut bytes = 0;
+        let describe = |row: Result<Table>| {
+            let (row, mut function) = (row?, script::Function::default());
+            let text =
+                |at| row.raw_get(at).map(|it: Option<mlua::String>| it.map(|it| it.as_bytes().to_vec()));
+            (function.name, function.flags, function.description) =
+                (text(1)?.unwrap_or_default(), row.raw_get(2)?, text(3)?);
+            // In Lua, many functions can share one long description.
+            bytes += function.description.as_ref().map_or(0, Vec::len);
+            budget::check_with(bytes).map(|()| function)
+        };
+        match self.register(library)? {
+            Ok(registered) => registered.sequence_values().map(describe).collect::<Result<_>>().map(Ok),
+            Err(text) => Ok(Err(text)),
+        }
+    }
+
+    /// A function of a library, or `None` after the library's error was appended.
+    fn registered(
+        &mut self,
+        library: Script<'_>,
+        name: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<Option<Function>> {
+        let all = match self.libraries.get(library.sha) {
+            Some(known) => Some(self.lua.registry_value::<Table>(known)?),
+            None => self.register(library)?.inspect_err(|text| write::error(out, text)).ok(),
+        };
+        all.map(|all| all.raw_get(self.lua.create_string(name)?)).transpose()
+    }
+
+    /// Appends the reply of a script, or of the function `name` of a library. Returns whether it could be compiled.
     pub(super) fn run(
         &mut self,
         script: Script<'_>,
+        name: Option<&[u8]>,
         keys: &[Bytes],
         arguments: &[Bytes],
         out: &mut Vec<u8>,
     ) -> Result<bool> {
-        let Some(function) = self.compiled(script, out)? else { return Ok(false) };
+        let found = match name {
+            Some(name) => self.registered(script, name, out)?,
+            None => self.compiled(script, out)?,
+        };
+        let Some(function) = found else { return Ok(false) };
         budget::relax(&self.lua)?;
         let list = |words: &[Bytes]| {
             let table = self.lua.create_table_with_capacity(words.len(), 0)?;
@@ -91,7 +161,7 @@ impl Vm {
             }
             Result::Ok(table)
         };
-        let call = (function, list(keys)?, list(arguments)?);
+        let call = (function, list(keys)?, list(arguments)?, name.is_some());
         match self.limited(|| self.run.call(call))? {
             (true, value) => values::to_reply(&value, out)?,
             (false, Value::Table(failure)) => {
@@ -99,8 +169,9 @@ impl Vm {
                 let unknown = if script.body.trim_ascii_end().contains(&b'\n') { "?" } else { "1" };
                 let (text, line): (mlua::String, Option<String>) = (failure.raw_get(1)?, failure.raw_get(2)?);
                 let place = format!(
-                    " script: {}, on @user_script:{}.",
-                    script.name(),
+                    " script: {}, on @user_{}:{}.",
+                    name.map_or_else(|| script.name(), |name| name.escape_ascii().to_string()),
+                    name.map_or("script", |_| "function"),
                     line.as_deref().unwrap_or(unknown)
                 );
                 write::error_bytes(out, &[values::error_line(&text.as_bytes()), place.as_bytes()]);
@@ -112,10 +183,14 @@ impl Vm {
     }
 }
 
+fn lossy(text: &Value) -> String {
+    text.as_string().map(mlua::String::to_string_lossy).unwrap_or_default()
+}
+
 /// The line at which the script is.
 fn line(lua: &Lua) -> Option<usize> {
     let of = |frame: &mlua::Debug<'_>| {
-        frame.current_line().filter(|_| frame.source().source.as_deref() == Some("@user_script"))
+        frame.current_line().filter(|_| frame.source().source.is_some_and(|it| it.starts_with("@user_")))
     };
     (1..16).map_while(|level| lua.inspect_stack(level, of)).flatten().next()
 }

@@ -1,4 +1,5 @@
-//! EVAL and SCRIPT. The gateway only encodes their words: the runner in [`script`](crate::script) answers them.
+//! EVAL, SCRIPT, FCALL and FUNCTION. The gateway only encodes their words: the runner in [`script`](crate::script)
+//! answers them.
 
 use bytes::{Bytes, BytesMut};
 
@@ -30,6 +31,37 @@ pub(super) const SCRIPT: CommandInfo = describe("script", -2, &[], "", "The text
             .packed_by(writes),
         help("script|help").also_in(Categories::SCRIPTING),
     ]);
+
+const BY_NAME: &str = "function numkeys:int [key...] [arg...]";
+
+pub(super) const FCALL: CommandInfo = eval("fcall", BY_NAME, "Runs a function as one atomic command.")
+    .since(Group::Scripting, "7.0.0")
+    .from_level(1);
+pub(super) const FCALL_RO: CommandInfo =
+    eval_ro("fcall_ro", BY_NAME, "Runs a function that only reads.").from_level(1);
+
+#[rustfmt::skip]
+pub(super) const FUNCTION: CommandInfo = describe("function", -2, &[], "", "Libraries of functions.")
+    .since(Group::Scripting, "7.0.0").from_level(1).containing(&[
+    changes(row("function|delete", 3, &["write", "noscript"], "library-name", "Remove a library.")),
+    shows(row("function|dump", 2, &["noscript"], "", "Return all libraries, for FUNCTION RESTORE.")),
+    changes(row("function|flush", -2, &["write", "noscript"], "[ASYNC|SYNC]", "Remove all libraries.")),
+    shows(row("function|kill", 2, &["noscript", "allow_busy"], "", "End the long script that is running.")),
+    shows(row("function|list", -2, &["noscript"], "[LIBRARYNAME pattern] [WITHCODE]", "Describe the libraries.")),
+    changes(row("function|load", -3, &["write", "denyoom", "noscript"], "[REPLACE] function-code", "Add a library.")),
+    changes(row("function|restore", -3, &["write", "denyoom", "noscript"], "payload [FLUSH|APPEND|REPLACE]",
+        "Add the libraries of a FUNCTION DUMP.")),
+    shows(row("function|stats", 2, &["noscript", "allow_busy"], "", "Count libraries and functions.")),
+    help("function|help").also_in(Categories::SCRIPTING),
+]);
+
+const fn changes(row: CommandInfo) -> CommandInfo {
+    row.also_in(Categories::of("write")).packed_by(writes).from_level(1)
+}
+
+const fn shows(row: CommandInfo) -> CommandInfo {
+    row.packed_by(reads).from_level(1)
+}
 
 const fn row(
     name: &'static str,

@@ -2,6 +2,7 @@
 
 mod object;
 mod pattern;
+mod payload;
 mod sort;
 mod sorting;
 
@@ -9,4 +10,4 @@ pub(super) use object::subcommand;
 
 use super::encoding::Family;
 
-pub(super) const FAMILIES: &[Family] = &[object::FAMILY, sort::FAMILY];
+pub(super) const FAMILIES: &[Family] = &[object::FAMILY, payload::FAMILY, sort::FAMILY];

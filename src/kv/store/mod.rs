@@ -13,6 +13,7 @@ mod deadlines;
 mod events;
 mod eviction;
 mod hasher;
+mod libraries;
 mod record;
 mod removal;
 mod snapshot;
@@ -40,6 +41,7 @@ use events::Events;
 pub(super) use eviction::NOMINATION;
 use eviction::{Eviction, Recency};
 pub(super) use hasher::{KeyHasher, Placed};
+pub(crate) use libraries::{Libraries, Library};
 pub(super) use removal::Garbage;
 pub use snapshot::{
     Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredConsumer, StoredElement, StoredGroup,

@@ -5,7 +5,7 @@
 //! that makes up ever new texts takes nothing from one that has loaded its scripts before, or keeps using them.
 //!
 //! ```text
-//! snapshot = (turn u64 · length u32 · text)*        (little-endian; the turn also names the shelf)
+//! snapshot = (turn u64 · length u32 · text)*        (little-endian; the turn also names the shelf, or marks a library)
 //! ```
 
 use alloc::vec::Vec;
@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use bytes::{Buf, BufMut, Bytes};
 use sha1::{Digest, Sha1};
 
+use super::libraries::{Libraries, Library};
 use crate::checksum;
 use crate::cow_map::CowMap;
 
@@ -23,12 +24,15 @@ pub(crate) type Sha = [u8; 20];
 const MAX_SENT: usize = 500;
 
 /// The most bytes of each shelf.
-pub(super) const MAX_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 16 << 20;
 
 /// What a text counts besides its length.
 const PER_TEXT: usize = 128;
 
-pub(super) const SHELVES: usize = 3;
+const SHELVES: usize = 3;
+pub(super) const MAX_ENCODED: usize = SHELVES * MAX_BYTES + Libraries::MAX_BYTES;
+/// In place of a turn, before an encoded [`Library`].
+const LIBRARY: u64 = FIRST_USED - 1;
 
 /// Turns from here on are those of [`Shelf::Used`]. They count bytes, and the lower ones count texts.
 const FIRST_USED: u64 = 1 << 63;
@@ -67,10 +71,19 @@ pub(crate) struct Sources {
     turns: [CowMap<u64, Sha>; SHELVES],
     /// The counted size of each shelf.
     bytes: [usize; SHELVES],
-    pub(in crate::kv) digest: u128,
+    digest: u128,
+    pub(crate) libraries: Libraries,
 }
 
 impl Sources {
+    pub(in crate::kv) fn digest(&self) -> u128 {
+        self.digest.wrapping_add(self.libraries.digest)
+    }
+
+    pub(in crate::kv) fn forget_scripts(&mut self) {
+        *self = Self { libraries: self.libraries.clone(), ..Self::default() };
+    }
+
     pub(crate) fn get(&self, sha: &Sha) -> Option<&Bytes> {
         self.texts.get(sha).map(|(_, text)| text)
     }
@@ -132,7 +145,8 @@ impl Sources {
 
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        for (_, (turn, text)) in self.texts.iter() {
+        let libraries = self.libraries.iter().map(|library| (&LIBRARY, &library.encoded));
+        for (turn, text) in self.texts.iter().map(|(_, (turn, text))| (turn, text)).chain(libraries) {
             out.put_u64_le(*turn);
             out.put_u32_le(text.len() as u32);
             out.put_slice(text);
@@ -144,7 +158,10 @@ impl Sources {
         let mut sources = Self::default();
         while !bytes.is_empty() {
             let (turn, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u32_le().ok()?);
-            sources.insert(turn, bytes.split_off(..len as usize)?);
+            match bytes.split_off(..len as usize)? {
+                library if turn == LIBRARY => sources.libraries.insert(Library::decode(library)?)?,
+                text => sources.insert(turn, text),
+            }
         }
         Some(sources)
     }

@@ -83,6 +83,13 @@ impl DbMut<'_> {
         self.store.events.notify(self.index, class, event, key);
     }
 
+    /// For a command that has one event for many changes.
+    pub(crate) fn without_events(&mut self, change: impl FnOnce(&mut Self)) {
+        let events = mem::take(&mut self.store.events);
+        change(self);
+        self.store.events = events;
+    }
+
     /// Creates `key`, or replaces its value of any type. A `deadline` of 0 is never.
     pub(crate) fn put(&mut self, key: &[u8], value: Value<'_>, deadline: Millis) {
         if self.store.events.are_on() {

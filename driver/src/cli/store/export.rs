@@ -14,7 +14,7 @@ use crate::flags::{Choice, Usage};
 const HELP: &str = "\
 usage: quorate export SNAPSHOT --format rdb|json FILE [--field-deadlines redis|valkey|drop]
 
-Writes the keys of a backup ('quorate snapshot save') with their values and deadlines: as an RDB file
+Writes the keys and functions of a backup ('quorate snapshot save'), with deadlines: as an RDB file
 that redis-server loads, or as one JSON object per line. Users and sessions are left out. SNAPSHOT and
 FILE may be - for standard input and output.
 
@@ -66,9 +66,9 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     let (mut keys, mut dropped) = (0_u64, 0);
     let mut each = |write: dump::Visit<'_>| {
         with_file(from, |file| {
-            dump::scan(file, &mut |key| {
-                keys += 1;
-                dump::show(key, write);
+            dump::scan(file, &mut |entry| {
+                keys += u64::from(!matches!(entry.value, Value::Library(_)));
+                write(entry);
             })
         })
     };

@@ -66,7 +66,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         "bench" => bench::run(parser),
         "import" => import::run(parser),
         "export" => export::run(parser),
-        "snapshot" => super::snapshot::run::<KvStore>(parser, |file| dump::scan(file, &mut |_| {})),
+        "snapshot" => super::snapshot::run::<KvStore>(parser, dump::inspect),
         "completions" => manual::completions(parser),
         "help" if matches!(parser.next(), Ok(Some(lexopt::Arg::Long("man")))) => {
             print(manual::page());

@@ -51,7 +51,7 @@ pub struct KvRestorer {
     version: u32,
     level: u64,
     eviction: Eviction,
-    sources: Option<Sources>,
+    pub(super) sources: Option<Sources>,
     databases: Vec<Growing>,
     /// The one that the next record belongs to.
     current: usize,
@@ -118,7 +118,7 @@ impl KvRestorer {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
             Awaits::ExtrasLength => match u32::from_le_bytes(array(part)?) as usize {
-                len if (1..=sources::SHELVES * sources::MAX_BYTES + Eviction::MAX_ENCODED).contains(&len) => {
+                len if (1..=sources::MAX_ENCODED + Eviction::MAX_ENCODED).contains(&len) => {
                     Awaits::Extras(len)
                 }
                 _ => return Err(RestoreError::Malformed("the length of the scripts")),
@@ -132,7 +132,7 @@ impl KvRestorer {
             Awaits::Record(_) => self.take_record(part)?,
             Awaits::Leaf(_) => self.take_leaf(part)?,
             Awaits::Digest => {
-                let scripts = self.sources.as_ref().map_or(0, |it| it.digest);
+                let scripts = self.sources.as_ref().map_or(0, Sources::digest);
                 let digest = Database::digest_of(self.databases.iter().map(|it| &it.database));
                 if u128::from_le_bytes(array(part)?) != digest.wrapping_add(scripts) {
                     return Err(RestoreError::Malformed("the digest is not that of the records"));

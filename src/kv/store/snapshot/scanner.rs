@@ -5,10 +5,10 @@ use core::fmt;
 use super::{KvRestorer, StoredStream};
 use crate::kv::store::KvStore;
 use crate::kv::store::collection::{Collection, Kind, StreamRef};
-use crate::kv::store::database::DbIndex;
+use crate::kv::store::database::{Db, DbIndex};
 use crate::kv::store::deadlines::Time;
 use crate::kv::store::record::Record;
-use crate::kv::store::value::Value;
+use crate::kv::store::value::{Entry, Value};
 use crate::replica::{ReplicaRestorer, RestoreError, Restorer, Summary};
 use crate::time::Millis;
 
@@ -174,7 +174,18 @@ impl<'a> StoredElement<'a> {
     }
 }
 
+impl<'a> Db<'a> {
+    pub(crate) fn stored(self, entry: Entry<'a>) -> StoredKey<'a> {
+        StoredKey { database: self.index(), record: entry.0, time: self.time() }
+    }
+}
+
 impl KvStore {
+    /// The texts of its libraries of functions.
+    pub fn libraries(&self) -> impl Iterator<Item = &[u8]> {
+        self.sources.libraries.iter().map(|library| &library.text[..])
+    }
+
     /// The strings of database 0 that have not expired, in no particular order.
     /// [`stored_keys`](Self::stored_keys) has all types and databases.
     pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
@@ -209,6 +220,12 @@ impl<F: FnMut(StoredKey<'_>)> KeyScanner<F> {
     /// Adds the next bytes, as [`Restorer::push`] does.
     pub fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
         self.pass.push(chunk, &mut self.visit)
+    }
+
+    /// The texts of the libraries of functions. They precede all keys.
+    pub fn libraries(&mut self) -> alloc::vec::Vec<bytes::Bytes> {
+        let sources = self.pass.restorer.state_mut().sources.iter();
+        sources.flat_map(|it| it.libraries.iter()).map(|library| library.text.clone()).collect()
     }
 
     /// What was read, or an error if bytes are missing.

@@ -1,8 +1,11 @@
-//! Fuzz targets: arbitrary bytes as an RDB file, and as an AOF.
+//! Fuzz targets: arbitrary bytes as an RDB file, as the payload of RESTORE, and as an AOF.
 
 use std::io::{BufReader, Cursor, Read};
 
-use quorate::codec::resp::write;
+use bytes::Bytes;
+use quorate::codec::resp::{self, write};
+use quorate::kv::{self, Call, KvStore};
+use quorate::replica::{Context, Restorer, StateMachine, View};
 use quorate::time::Millis;
 
 use super::aof::{self, Replay};
@@ -31,6 +34,7 @@ enum Owned {
     String(Vec<u8>),
     Collection(Collection),
     Stream(Stream),
+    Library(Vec<u8>),
     Other(String),
 }
 
@@ -44,6 +48,7 @@ impl Key {
             Value::Stream(all) => {
                 all.flaw.map_or_else(|| Owned::Stream(all.clone()), |it| Owned::Other(it.into()))
             }
+            Value::Library(text) => Owned::Library(text.into()),
             Value::Other(kind) => Owned::Other(kind.into()),
         };
         Self { db, key: key.into(), expires_at, value }
@@ -55,6 +60,7 @@ impl Key {
             Owned::String(bytes) => Value::String(bytes),
             Owned::Collection(all) => Value::Collection(all),
             Owned::Stream(all) => Value::Stream(all),
+            Owned::Library(text) => Value::Library(text),
             Owned::Other(_) => return None,
         };
         Some(Entry { db: self.db, key: &self.key, expires_at: self.expires_at, value })
@@ -65,7 +71,7 @@ impl Key {
 fn size(entry: Entry<'_>) -> usize {
     entry.key.len()
         + match entry.value {
-            Value::String(bytes) => bytes.len(),
+            Value::String(bytes) | Value::Library(bytes) => bytes.len(),
             Value::Collection(all) => all.iter().map(|it| (it.name.len() + it.value.len()).max(1)).sum(),
             // Its entries may share the names of their fields.
             Value::Stream(all) => all.len(),
@@ -111,10 +117,44 @@ pub fn rdb(data: &[u8]) {
     }
 }
 
+/// Gives `data` a checksum, and RESTORE that as its payload.
+///
+/// # Panics
+/// If the store panics, changes although it refuses the payload, makes a snapshot that it cannot read, or does not
+/// restore its own DUMP of the key.
+pub fn restore(data: &[u8]) {
+    let run = |store: &mut KvStore, words: &[&[u8]]| {
+        let mut reply = Vec::new();
+        match kv::parse(&words.iter().copied().map(Bytes::copy_from_slice).collect::<Vec<_>>()) {
+            Ok(Call::Write(it) | Call::Read(it)) => store.apply(Context::at(1, NOW), &it, &mut reply),
+            Err(error) => error.reply(&mut reply),
+        }
+        resp::Value::parse(&reply.into()).expect("one reply")
+    };
+    let store = &mut KvStore::empty(1);
+    store.raised(KvStore::LEVEL);
+    store.correct_unix_time(0);
+    run(store, &[b"SET", b"k", b"old"]);
+    let (before, payload) = (store.digest(), [data, &rdb::CRC.checksum(data).to_le_bytes()].concat());
+    if run(store, &[b"RESTORE", b"k", b"0", &payload, b"REPLACE"]).error_code().is_some() {
+        return assert_eq!(store.digest(), before, "a refused payload changes the store");
+    }
+    run(store, &[b"XINFO", b"STREAM", b"k", b"FULL"]);
+    if let resp::Value::Bulk(own) = run(store, &[b"DUMP", b"k"])
+        && own.len() <= MOST_BYTES
+    {
+        run(store, &[b"RESTORE", b"copy", b"0", &own]);
+        assert_eq!(run(store, &[b"DUMP", b"copy"]).text().map(Bytes::len), Some(own.len()), "a copy differs");
+    }
+    let (mut view, mut snapshot, mut restorer) = (store.view(), Vec::new(), KvStore::restorer());
+    while view.read(1 << 20, &mut snapshot) {}
+    assert_eq!(restorer.push(&snapshot).and(restorer.finish()).map(|it| it.digest()), Ok(store.digest()));
+}
+
 /// The keys up to the end or the error.
 fn read_rdb(from: &mut dyn Read) -> (Vec<Key>, Result<(), String>) {
     let mut keys = Vec::new();
-    let result = rdb::read(from, &mut |entry| keys.push(Key::of(entry)));
+    let result = super::read_rdb(from, &mut |entry| keys.push(Key::of(entry)));
     (keys, result.map_err(|error| error.to_string()))
 }
 
@@ -208,6 +248,7 @@ fn rewrite(keys: &[Key]) -> Vec<u8> {
             Value::Collection(_) | Value::Stream(_) => {
                 value.pieces(0).for_each(|piece| piece.commands(key, add))
             }
+            Value::Library(text) => add(&[b"FUNCTION", b"LOAD", text]),
             Value::Other(_) => {}
         }
         if let Some(at) = expires_at {

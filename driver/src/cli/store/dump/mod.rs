@@ -1,11 +1,8 @@
 //! Files with keys: Redis's RDB and AOF, JSON, and backups. The first bytes tell which it is.
 
 mod aof;
-mod collection;
 pub(crate) mod fuzz;
 pub(super) mod json;
-pub(super) mod rdb;
-mod stream;
 #[cfg(test)]
 mod tests;
 
@@ -13,58 +10,17 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read, Seek};
 use std::path::Path;
 
-use quorate::kv::{KeyScanner, KeyType, StoredKey};
+use quorate::kv::KeyScanner;
 use quorate::time::Millis;
 
-pub(super) use self::collection::{Collection, Element, Kind, Piece};
-use self::stream::Stream;
 use crate::cli::snapshot::{Contents, refused_state, verify};
 use crate::os::text;
+pub(super) use quorate::kv::dump::{
+    Collection, Element, Entry, Kind, Piece, Stream, Value, Visit, rdb, show, stream,
+};
 
 /// The databases of a cluster.
 pub(super) const DATABASES: u64 = 16;
-
-/// A key of a dump.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Entry<'a> {
-    pub(super) db: u64,
-    pub(super) key: &'a [u8],
-    pub(super) expires_at: Option<Millis>,
-    pub(super) value: Value<'a>,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Value<'a> {
-    String(&'a [u8]),
-    Collection(&'a Collection),
-    Stream(&'a Stream),
-    /// What Quorate cannot keep, in the plural.
-    Other(&'a str),
-}
-
-impl<'a> Value<'a> {
-    /// What builds a collection or a stream, without the fields that have expired at `now`.
-    pub(super) fn pieces(self, now: Millis) -> Box<dyn Iterator<Item = Piece<'a>> + 'a> {
-        match self {
-            Self::Collection(all) => Box::new(all.pieces(now)),
-            Self::Stream(all) => Box::new(all.pieces()),
-            Self::String(_) | Self::Other(_) => Box::new(std::iter::empty()),
-        }
-    }
-
-    /// Why it cannot be imported, in the plural.
-    pub(super) const fn flaw(self) -> Option<&'a str> {
-        match self {
-            Self::String(value) if value.len() > quorate::kv::MAX_VALUE => Some("values longer than 8 MiB"),
-            Self::String(_) => None,
-            Self::Collection(all) => all.flaw,
-            Self::Stream(all) => all.flaw,
-            Self::Other(kind) => Some(kind),
-        }
-    }
-}
-
-pub(super) type Visit<'a> = &'a mut dyn FnMut(Entry<'_>);
 
 /// Bytes that can be read more than once.
 pub(super) trait Source: BufRead + Seek {}
@@ -107,7 +63,7 @@ impl Dump {
 
     /// An AOF may begin with an RDB.
     fn of_rdb(mut source: Box<dyn Source>, now: Millis) -> io::Result<Self> {
-        rdb::read(&mut source, &mut |_| {})?;
+        read_rdb(&mut source, &mut |_| {})?;
         let rest = all(source.by_ref().take(41))?;
         // `redis-cli --rdb -` cannot remove the mark that ends the transfer.
         if rest.is_empty() || (rest.len() == 40 && rest.iter().all(u8::is_ascii_hexdigit)) {
@@ -123,10 +79,8 @@ impl Dump {
     /// Shows all keys. An error may come after some of them.
     pub(super) fn each(&mut self, visit: Visit<'_>) -> io::Result<()> {
         match self {
-            Self::Rdb(source) => source.rewind().and_then(|()| rdb::read(source, visit)),
-            Self::Backup(source) => {
-                source.rewind().and_then(|()| scan(source, &mut |key| show(key, visit))).map(drop)
-            }
+            Self::Rdb(source) => source.rewind().and_then(|()| read_rdb(source, visit)),
+            Self::Backup(source) => source.rewind().and_then(|()| scan(source, visit)),
             Self::Json(text) => json::read(text, visit),
             Self::Aof(replay) => {
                 replay.each(visit);
@@ -141,35 +95,28 @@ fn all(mut from: impl Read) -> io::Result<Vec<u8>> {
     from.read_to_end(&mut bytes).map(|_| bytes)
 }
 
-/// Verifies a backup of the key-value store in little memory, and shows its keys.
-pub(super) fn scan(file: &mut dyn Read, visit: &mut dyn FnMut(StoredKey<'_>)) -> io::Result<Contents> {
-    let mut scanner = KeyScanner::new(visit);
+/// Reads an RDB file up to its checksum, and no further.
+pub(super) fn read_rdb(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
+    let mut failure = None;
+    let read = rdb::read(&mut |bytes| from.read_exact(bytes).map_err(|it| failure = Some(it)).is_ok(), visit);
+    read.map_err(|why| {
+        failure.filter(|it| it.kind() != io::ErrorKind::UnexpectedEof).unwrap_or(io::Error::other(why))
+    })
+}
+
+/// Verifies a backup of the key-value store in little memory.
+pub(super) fn inspect(file: &mut dyn Read) -> io::Result<Contents> {
+    let mut scanner = KeyScanner::new(|_| {});
     let meta = verify(file, |bytes| scanner.push(bytes))?;
     Ok(Contents { meta, summary: scanner.finish().map_err(refused_state)? })
 }
 
-/// Shows a key of a store as an entry.
-pub(super) fn show(key: StoredKey<'_>, visit: Visit<'_>) {
-    let mut show = |value: Value<'_>| {
-        visit(Entry { db: key.database().into(), key: key.name(), expires_at: key.expires_at(), value })
-    };
-    if let Some(stream) = key.stream() {
-        return show(Value::Stream(&Stream::of(stream)));
-    }
-    let mut all = Collection::new(match key.key_type() {
-        KeyType::List => Kind::List,
-        KeyType::Set => Kind::Set,
-        KeyType::SortedSet => Kind::SortedSet,
-        KeyType::Hash => Kind::Hash,
-        _ => return show(key.string().map_or(Value::Other("keys of a newer type"), Value::String)),
-    });
-    for it in key.elements() {
-        all.push(Element {
-            name: it.name(),
-            value: it.value(),
-            score: it.score(),
-            expires_at: it.expires_at(),
-        });
-    }
-    show(Value::Collection(&all));
+/// The same, and shows its keys and libraries.
+pub(super) fn scan(file: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
+    let mut scanner = KeyScanner::new(|key| show(key, visit));
+    verify(file, |bytes| scanner.push(bytes))?;
+    let libraries = scanner.libraries();
+    scanner.finish().map_err(refused_state)?;
+    libraries.iter().for_each(|text| visit(Entry::library(text)));
+    Ok(())
 }

@@ -24,7 +24,7 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
         let mut line = Vec::new();
         let out = &mut |bytes: &[u8]| line.extend_from_slice(bytes);
         match entry.value {
-            Value::String(_) | Value::Stream(_) => json::write(entry, out),
+            Value::String(_) | Value::Stream(_) | Value::Library(_) => json::write(entry, out),
             Value::Collection(all) => {
                 json::write(Entry { value: Value::Collection(&fuzz::sorted(all)), ..entry }, out)
             }

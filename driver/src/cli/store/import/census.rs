@@ -15,6 +15,7 @@ pub(super) struct Census {
     strings_only: bool,
     now: Millis,
     pub(super) keys: u64,
+    pub(super) libraries: u64,
     /// What they count for `maxmemory`.
     pub(super) bytes: u64,
     pub(super) expired: u64,
@@ -36,6 +37,8 @@ impl Census {
         let flaw = match value {
             _ if expires_at.is_some_and(|at| at <= self.now) => return Ok(None),
             Value::Collection(all) if all.alive(self.now).next().is_none() => return Ok(None),
+            Value::Library(_) if self.strings_only => Some("function libraries"),
+            Value::Library(_) => value.flaw(),
             _ if self.only_db.map_or(db >= DATABASES, |only| db != only) => {
                 return Err(format!("keys in database {db}"));
             }
@@ -57,6 +60,7 @@ impl Census {
                     Value::String(string) => (string, None),
                     Value::Collection(all) => (&[][..], Some(all.counted(self.now))),
                     Value::Stream(all) => (&[][..], Some(all.counted())),
+                    Value::Library(_) => return self.libraries += 1,
                     Value::Other(_) => return,
                 };
                 self.keys += 1;

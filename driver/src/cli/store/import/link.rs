@@ -43,7 +43,7 @@ pub(super) struct Link<'a> {
 
 impl<'a> Link<'a> {
     pub(super) fn new(target: &'a ConnectFlags, census: &Census) -> Result<Self, Failure> {
-        let checks_level = census.has_collections || census.has_other_databases;
+        let checks_level = census.has_collections || census.has_other_databases || census.libraries > 0;
         Ok(Self { nodes: Nodes::new(target)?, connection: None, needed: census.bytes, checks_level })
     }
 

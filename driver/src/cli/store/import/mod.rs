@@ -28,7 +28,7 @@ or directory, JSON as 'quorate export' writes it, a backup, or - for standard in
 checked before anything is written. An import can be repeated.
 
   --existing replace|keep  what happens to keys that the cluster has (replace)
-  --partial                leave out what cannot come in: arrays, functions, long values and the like
+  --partial                leave out what cannot come in: arrays, modules, long values and the like
   --strings-only           take only the strings of one database, and leave out all else
   --db N                   take only this database of the dump, into database 0 (all; 0 with --strings-only)
   --dry-run                only check the dump, and say what it contains
@@ -62,6 +62,9 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
             return Err(Usage(format!("{name} has {left_out}, {why}; nothing was written")).into());
         }
         say(format_args!("left out: {left_out}"));
+    }
+    if census.libraries > 0 {
+        say(format_args!("{} libraries of functions come with the keys", census.libraries));
     }
     if census.expired > 0 {
         say(format_args!("left out: {} keys that have expired", census.expired));

@@ -88,6 +88,7 @@ impl<'a> Sender<'a> {
                     [None, _] => {}
                 }
             }
+            Value::Library(text) => return self.load(text),
             Value::Other(_) => return Ok(()),
         }
         *keys += 1;
@@ -96,6 +97,16 @@ impl<'a> Sender<'a> {
         }
         let full = (mem::take(batch), mem::take(keys));
         self.flush(db, full)
+    }
+
+    fn load(&mut self, library: &[u8]) -> Result<(), Failure> {
+        let name = quorate::script::library_name(library).map_err(Failure::not_done)?;
+        if self.existing == Existing::Keep
+            && self.link.ask(0, &[b"FUNCTION", b"LIST", b"LIBRARYNAME", &name])? != Reply::Array(Vec::new())
+        {
+            return Ok(());
+        }
+        self.link.ask(0, &[b"FUNCTION", b"LOAD", b"REPLACE", library]).map(drop)
     }
 
     fn flush(&mut self, db: u64, (batch, keys): (Batch, u64)) -> Result<(), Failure> {

@@ -81,7 +81,7 @@ impl Replay {
     fn read(&mut self, file: &mut dyn BufRead) -> io::Result<()> {
         if rdb::begins(file.fill_buf()?) {
             let mut refused = None;
-            rdb::read(file, &mut |entry| refused = self.insert(entry).err().or(refused.take()))?;
+            super::read_rdb(file, &mut |entry| refused = self.insert(entry).err().or(refused.take()))?;
             refused.map_or(Ok(()), |why| {
                 Err(io::Error::other(format!("a key cannot come in ({why}); {TAKE_AN_RDB}")))
             })?;

@@ -26,8 +26,8 @@ const CREATING: &str = "arset armset arinsert arring";
 const HARMLESS: &str = "xcfgset xidmprecord ardel ardelrange arseek pfcount ping publish spublish script";
 
 /// Commands for collections that Quorate lacks, or whose result would be drawn anew. Servers write SPOP as
-/// SREM, GEOADD as ZADD, and a blocking pop as a plain one.
-const UNREPEATABLE: &str = "spop geoadd georadius georadiusbymember geosearchstore xackdel xdelex xnack";
+/// SREM, and a blocking pop as a plain one.
+const UNREPEATABLE: &str = "spop xackdel xdelex xnack";
 
 /// While commands run, it is 1970: as in Redis, nothing expires before all have. Log time is 1,
 /// because at 0 a lifetime cannot end at once.
@@ -40,6 +40,8 @@ type Done<T = ()> = Result<T, String>;
 pub(crate) struct Replay {
     /// A store for each sixteen databases.
     stores: BTreeMap<u64, KvStore>,
+    /// The texts of libraries, by name.
+    libraries: BTreeMap<Bytes, Vec<u8>>,
     pub(super) selected: u64,
     has_markers: bool,
     pub(super) in_transaction: bool,
@@ -57,6 +59,7 @@ impl Replay {
     }
 
     pub(crate) fn each(&self, visit: Visit<'_>) {
+        self.libraries.values().for_each(|text| visit(Entry::library(text)));
         for (n, store) in &self.stores {
             for key in store.stored_keys() {
                 let marked = key.string().and_then(|it| str::from_utf8(it.strip_prefix(MARKER)?).ok());
@@ -72,6 +75,7 @@ impl Replay {
         self.selected = db;
         match value {
             Value::String(value) => drop(self.call(&[b"SET", key, value])?),
+            Value::Library(text) => self.load(text)?,
             Value::Other(kind) => self.mark(key, kind, false)?,
             Value::Collection(_) | Value::Stream(_) => {
                 let mut is_whole = value.flaw().is_none() && self.call(&[b"DEL", key]).is_ok();
@@ -93,7 +97,7 @@ impl Replay {
             ("select", _) => self.selected = number(argument(words, 1)?).ok_or("it names no database")?,
             ("multi" | "exec", _) => self.in_transaction = name == "multi",
             ("flushall", _) => self.stores.clear(),
-            ("function", _) => self.mark(b"FUNCTION \xff", "function libraries", false)?,
+            ("function", _) => self.function(words)?,
             ("restore" | "restore-asking", _) => self.restore(words)?,
             ("swapdb", _) => {
                 let selected = std::mem::take(&mut self.selected);
@@ -126,14 +130,32 @@ impl Replay {
         Ok(())
     }
 
+    fn load(&mut self, text: &[u8]) -> Done {
+        quorate::script::library_name(text).map(|name| drop(self.libraries.insert(name, text.into())))
+    }
+
+    fn function(&mut self, words: &[Bytes]) -> Done {
+        let subcommand = argument(words, 1)?.to_ascii_lowercase();
+        if subcommand == b"flush" || has_option(words, 3, "flush") {
+            self.libraries.clear();
+        }
+        match &subcommand[..] {
+            b"load" => self.load(argument(words, words.len() - 1)?),
+            b"delete" => argument(words, 2).map(|name| drop(self.libraries.remove(name))),
+            b"restore" => open(argument(words, 2)?)?.libraries()?.iter().try_for_each(|text| self.load(text)),
+            _ => Ok(()),
+        }
+    }
+
     /// `RESTORE key ttl payload [REPLACE] [ABSTTL] …`
     fn restore(&mut self, words: &[Bytes]) -> Done {
         let (key, ttl, payload) = (argument(words, 1)?, argument(words, 2)?, argument(words, 3)?);
         let (db, mut done) = (self.selected, Ok(()));
-        rdb::read_payload(payload, &mut |value| {
-            done = self.insert(Entry { db, key, expires_at: None, value })
-        })
-        .map_err(|why| format!("its value {why}"))?;
+        open(payload)?
+            .value(&mut { rdb::Room::UNLIMITED }, &mut |value| {
+                done = self.insert(Entry { db, key, expires_at: None, value })
+            })
+            .map_err(|why| format!("its value {why}"))?;
         if ttl != "0" {
             let name = if has_option(words, 4, "absttl") { "PEXPIREAT" } else { "PEXPIRE" };
             self.call(&[name.as_bytes(), key, ttl])?;
@@ -173,7 +195,7 @@ impl Replay {
             // These replace any type, and may keep its deadline.
             ("set", _) if !has_option(words, 3, "nx") => return Ok(()),
             ("copy" | "renamenx", _) => 1,
-            ("move", _) | (_, Group::String | Group::Bitmap) => 0,
+            ("move", _) | (_, Group::String | Group::Bitmap | Group::HyperLogLog) => 0,
             _ => return Ok(()),
         };
         let selected = self.selected;
@@ -220,7 +242,10 @@ fn time_of(words: &[Bytes]) -> Context {
 
 fn is_for_collections(info: &CommandInfo) -> bool {
     info.name == "sort"
-        || matches!(info.group, Group::List | Group::Set | Group::SortedSet | Group::Hash | Group::Stream)
+        || matches!(
+            info.group,
+            Group::List | Group::Set | Group::SortedSet | Group::Hash | Group::Stream | Group::Geo
+        )
 }
 
 /// The database that MOVE or COPY names.
@@ -230,6 +255,10 @@ fn target(name: &str, words: &[Bytes]) -> Option<u64> {
         "copy" => number(&words.windows(2).skip(3).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"))?[1]),
         _ => None,
     }
+}
+
+fn open(payload: &[u8]) -> Done<rdb::Payload<'_>> {
+    rdb::Payload::open(payload).ok_or_else(|| "its value is damaged: its checksum is wrong".into())
 }
 
 fn argument(words: &[Bytes], at: usize) -> Done<&Bytes> {

@@ -8,7 +8,7 @@
 //! "hash":[["field","value"],["expiring","value",1797633801000]]
 //! ```
 //!
-//! `streams` has the form of `stream`.
+//! `streams` has the form of `stream`. A library of functions is `{"library":"#!lua name=…"}`, without a key.
 
 mod streams;
 
@@ -25,7 +25,7 @@ const FORM: &str =
     r#"it is no RDB or AOF, and JSON needs one object per line, such as {"key":"a","value":"b"}"#;
 
 const FIELDS: &str =
-    "key, value, key_base64, value_base64, expires_at_ms, db, list, set, zset, hash and stream";
+    "key, value, key_base64, value_base64, expires_at_ms, db, list, set, zset, hash, stream and library";
 
 /// Dates before 1973 are probably seconds. Their keys would vanish as expired.
 const EARLIEST: u64 = 100_000_000_000;
@@ -61,6 +61,7 @@ pub(crate) fn write(Entry { db, key, expires_at, value }: Entry<'_>, out: &mut d
             put(format!(r#"{{{db}{},"stream":"#, field("key", key)));
             streams::write(all, &mut put);
         }
+        Value::Library(text) => put(format!("{{{}", field("library", text))),
         // A backup has none.
         Value::Other(_) => return,
     }
@@ -107,13 +108,14 @@ impl<'a> Line<'a> {
             return Err(FORM.into());
         }
         let (mut db, mut key, mut string, mut collection, mut expires_at) = (None, None, None, None, None);
-        let mut stream = None;
+        let (mut stream, mut library) = (None, None);
         while let JsonEvent::ObjectKey(name) = self.next()? {
             let (name, event) = (name.to_ascii_lowercase(), self.next()?);
             let is_repeated = match &*name {
                 "db" => db.replace(number(&event).ok_or("db must be a whole number, such as 1")?).is_some(),
                 "key" | "key_base64" => key.replace(bytes(&name, event)?).is_some(),
                 "value" | "value_base64" => string.replace(bytes(&name, event)?).is_some(),
+                "library" | "library_base64" => library.replace(bytes(&name, event)?).is_some(),
                 "expires_at_ms" => expires_at.replace(date(event)?).is_some(),
                 "stream" => {
                     let wrong = || format!("stream is wrong; it must look like {}", streams::EXAMPLE);
@@ -131,7 +133,13 @@ impl<'a> Line<'a> {
             }
         }
         self.next()?;
-        let key = key.ok_or("key is missing")?;
+        let key = match (key, library) {
+            (None, Some(text)) => {
+                return quorate::script::library_name(&text).map(|_| visit(Entry::library(&text)));
+            }
+            (Some(_), Some(_)) => return Err("a library has no key".into()),
+            (key, None) => key.ok_or("key is missing")?,
+        };
         let value = match (&string, &collection, &stream) {
             (Some(string), None, None) => Value::String(string),
             (None, Some(all), None) => Value::Collection(all),

@@ -1,10 +1,15 @@
 //! A collection of a dump, and the commands of bounded size that build it.
 
-use std::borrow::Cow;
-use std::iter;
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec;
+use alloc::vec::Vec;
 
-use quorate::kv::MAX_VALUE;
-use quorate::time::Millis;
+use alloc::borrow::Cow;
+use core::iter;
+
+use crate::kv::MAX_VALUE;
+use crate::time::Millis;
 
 /// The most elements of one piece, and its most bytes unless it has only one element.
 const PIECE_ELEMENTS: usize = 4096;
@@ -17,7 +22,7 @@ const MAX_ELEMENT: usize = 15 << 20;
 const LAST_DEADLINE: Millis = (1 << 46) - 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     List,
     Set,
     SortedSet,
@@ -25,7 +30,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const fn plural(self) -> &'static str {
+    pub const fn plural(self) -> &'static str {
         match self {
             Self::List => "lists",
             Self::Set => "sets",
@@ -37,36 +42,36 @@ impl Kind {
 
 /// An element of a list, a member or a field. The parts that its type lacks are empty or 0.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
-pub(crate) struct Element<'a> {
-    pub(crate) name: &'a [u8],
-    pub(crate) value: &'a [u8],
-    pub(crate) score: f64,
-    pub(crate) expires_at: Option<Millis>,
+pub struct Element<'a> {
+    pub name: &'a [u8],
+    pub value: &'a [u8],
+    pub score: f64,
+    pub expires_at: Option<Millis>,
 }
 
 impl<'a> Element<'a> {
-    pub(crate) fn named(name: &'a [u8]) -> Self {
+    pub fn named(name: &'a [u8]) -> Self {
         Self { name, ..Self::default() }
     }
 }
 
 /// Elements in the order of the dump. Each takes 16 bytes besides its own.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Collection {
-    pub(crate) kind: Kind,
+pub struct Collection {
+    pub kind: Kind,
     bytes: Vec<u8>,
     /// The lengths of name and value, and the bits of the score or the deadline. 0 is no deadline.
     heads: Vec<(u32, u32, u64)>,
     /// Why it cannot be imported, in the plural.
-    pub(crate) flaw: Option<&'static str>,
+    pub flaw: Option<&'static str>,
 }
 
 impl Collection {
-    pub(crate) const fn new(kind: Kind) -> Self {
+    pub const fn new(kind: Kind) -> Self {
         Self { kind, bytes: Vec::new(), heads: Vec::new(), flaw: None }
     }
 
-    pub(crate) fn push(&mut self, Element { name, value, score, expires_at }: Element<'_>) {
+    pub fn push(&mut self, Element { name, value, score, expires_at }: Element<'_>) {
         if name.len().max(value.len()) > MAX_VALUE || name.len() + value.len() > MAX_ELEMENT {
             self.flaw = Some("collections with an element longer than 8 MiB");
         } else if expires_at > Some(LAST_DEADLINE) {
@@ -79,15 +84,15 @@ impl Collection {
         }
     }
 
-    pub(crate) const fn len(&self) -> usize {
+    pub const fn len(&self) -> usize {
         self.heads.len()
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.heads.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = Element<'_>> {
+    pub fn iter(&self) -> impl Iterator<Item = Element<'_>> {
         let mut rest = &self.bytes[..];
         self.heads.iter().map(move |&(name_len, value_len, number)| {
             let mut take = |len| rest.split_off(..len as usize).unwrap_or_default();
@@ -101,17 +106,17 @@ impl Collection {
     }
 
     /// The elements that have not expired at `now`.
-    pub(crate) fn alive(&self, now: Millis) -> impl Iterator<Item = Element<'_>> {
+    pub fn alive(&self, now: Millis) -> impl Iterator<Item = Element<'_>> {
         self.iter().filter(move |element| element.expires_at.is_none_or(|at| at > now))
     }
 
     /// What they count for `maxmemory`, at least. Scores, indexes and the nodes of a tree add to it.
-    pub(crate) fn counted(&self, now: Millis) -> u64 {
+    pub fn counted(&self, now: Millis) -> u64 {
         self.alive(now).map(|element| (1 + element.name.len() + element.value.len()) as u64).sum()
     }
 
     /// The same elements, in pieces that each fit one transaction.
-    pub(crate) fn pieces(&self, now: Millis) -> impl Iterator<Item = Piece<'_>> {
+    pub fn pieces(&self, now: Millis) -> impl Iterator<Item = Piece<'_>> {
         let mut rest = self.alive(now).peekable();
         iter::from_fn(move || {
             let size = |element: &Element<'_>| element.name.len() + element.value.len();
@@ -131,7 +136,7 @@ impl Collection {
 /// The words of a command before its key, and those behind it.
 pub(super) type Command<'a> = (&'static str, Vec<Cow<'a, [u8]>>);
 
-pub(crate) enum Piece<'a> {
+pub enum Piece<'a> {
     /// Consecutive elements of a collection.
     Elements(Kind, Vec<Element<'a>>),
     /// A part of a stream.
@@ -140,7 +145,7 @@ pub(crate) enum Piece<'a> {
 
 impl Piece<'_> {
     /// Shows the commands that add the elements to `key`.
-    pub(crate) fn commands(&self, key: &[u8], run: &mut dyn FnMut(&[&[u8]])) {
+    pub fn commands(&self, key: &[u8], run: &mut dyn FnMut(&[&[u8]])) {
         let (kind, elements) = match self {
             Self::Elements(kind, elements) => (*kind, elements),
             Self::Commands(all) => {
@@ -182,6 +187,8 @@ impl Piece<'_> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::String;
+
     use super::*;
 
     #[test]

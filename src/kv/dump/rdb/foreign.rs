@@ -1,7 +1,6 @@
 //! What Quorate cannot keep. The reader must know its layout to find the next key.
 
-use std::io;
-
+use super::Result;
 use super::input::Reader;
 
 /// What the formats of other types are made of.
@@ -27,13 +26,12 @@ pub(super) fn layout(code: u8) -> Option<(&'static str, &'static [Part])> {
     Some(match code {
         7 => ("values of modules", &[Number, Fields]),
         28 => ("arrays", &[Array]),
-        super::FUNCTION => ("function libraries", &[]),
         _ => return None,
     })
 }
 
 impl Reader<'_> {
-    pub(super) fn pass(&mut self, parts: &[Part]) -> io::Result<()> {
+    pub(super) fn pass(&mut self, parts: &[Part]) -> Result<()> {
         parts.iter().try_for_each(|part| match *part {
             Part::Number => self.number().map(drop),
             Part::Text => self.text().map(drop),
@@ -55,7 +53,7 @@ impl Reader<'_> {
     }
 
     /// A count, the position of the next insertion if there is one, and elements with an index and a tag.
-    fn pass_array(&mut self) -> io::Result<()> {
+    fn pass_array(&mut self) -> Result<()> {
         let count = self.number()?;
         if self.number()? == 1 {
             self.number()?;

@@ -1,14 +1,16 @@
 //! The encodings of strings and collections.
 
-use std::io;
+use alloc::format;
+use alloc::vec::Vec;
 
-use quorate::time::Millis;
+use crate::time::Millis;
 
 use super::Dialect;
+use super::Result;
 use super::foreign::{self, Part};
 use super::input::Reader;
 use super::packed::{self, Packing};
-use crate::cli::store::dump::{Collection, Element, Kind, Value};
+use crate::kv::dump::{Collection, Element, Kind, Value};
 
 /// The types that an export has. All others are compact forms of these.
 pub(super) const STRING: u8 = 0;
@@ -56,14 +58,12 @@ pub(super) enum Form {
 }
 
 impl Reader<'_> {
-    pub(super) fn layout(&self, code: u8, dialect: Dialect, version: u32) -> io::Result<Layout> {
+    pub(super) fn layout(&self, code: u8, dialect: Dialect, version: u32) -> Result<Layout> {
         use Form::{DeadlinesBefore, Packed, PackedDeadlines, Plain};
         use Kind::{Hash, List, Set, SortedSet};
         let unknown = || {
             let at = self.offset;
-            io::Error::other(format!(
-                "is damaged, or too new (RDB {version}): type {code} at byte {at} is unknown"
-            ))
+            format!("is damaged, or too new (RDB {version}): type {code} at byte {at} is unknown")
         };
         let (kind, form) = match code {
             STRING => return Ok(Layout::String),
@@ -97,7 +97,7 @@ impl Reader<'_> {
     }
 
     /// Reads a value, and shows it. Like Redis, it skips a collection without elements.
-    pub(super) fn value(&mut self, layout: Layout, visit: &mut dyn FnMut(Value<'_>)) -> io::Result<()> {
+    pub(super) fn value(&mut self, layout: Layout, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
         match layout {
             Layout::String => visit(Value::String(&self.text()?)),
             Layout::Stream(code) => visit(Value::Stream(&self.stream(code)?)),
@@ -113,7 +113,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn elements(&mut self, form: Form, all: &mut Collection) -> io::Result<()> {
+    fn elements(&mut self, form: Form, all: &mut Collection) -> Result<()> {
         let base = match form {
             Form::DeadlinesBefore { has_base: true } | Form::PackedDeadlines { has_base: true } => {
                 u64::from_le_bytes(self.array()?).saturating_sub(1)
@@ -135,7 +135,7 @@ impl Reader<'_> {
         }
     }
 
-    fn element(&mut self, form: Form, base: Millis, all: &mut Collection) -> io::Result<()> {
+    fn element(&mut self, form: Form, base: Millis, all: &mut Collection) -> Result<()> {
         let before = if matches!(form, Form::DeadlinesBefore { .. }) { self.number()? } else { 0 };
         let name = self.text()?;
         let value = if all.kind == Kind::Hash { self.text()? } else { Vec::new() };
@@ -148,7 +148,7 @@ impl Reader<'_> {
         Ok(())
     }
 
-    fn score(&mut self, form: Form) -> io::Result<f64> {
+    fn score(&mut self, form: Form) -> Result<f64> {
         let score = match form {
             Form::BinaryScores => Some(f64::from_le_bytes(self.array()?)).filter(|score| !score.is_nan()),
             _ => match self.array()? {
@@ -161,8 +161,8 @@ impl Reader<'_> {
         score.ok_or_else(|| self.damaged("a score is not a number"))
     }
 
-    fn packed(&mut self, packing: Packing, has_deadlines: bool, all: &mut Collection) -> io::Result<()> {
-        packed::read(packing, &self.text()?, has_deadlines, all)
+    fn packed(&mut self, packing: Packing, has_deadlines: bool, all: &mut Collection) -> Result<()> {
+        packed::read(packing, &self.text()?, has_deadlines, self.room, all)
             .ok_or_else(|| self.damaged("the elements of a collection are wrong"))
     }
 }

@@ -9,10 +9,13 @@
 //!
 //! Every function returns `None` for damaged bytes.
 
-use std::borrow::Cow;
-use std::str::FromStr;
+use alloc::string::ToString;
 
-use crate::cli::store::dump::{Collection, Element, Kind};
+use alloc::borrow::Cow;
+use core::str::FromStr;
+
+use super::Room;
+use crate::kv::dump::{Collection, Element, Kind};
 
 const END: u8 = 0xff;
 
@@ -30,8 +33,14 @@ pub(super) enum Packing {
 type Word<'a> = Cow<'a, [u8]>;
 
 /// Adds the elements of `bytes` to `all`.
-pub(super) fn read(packing: Packing, bytes: &[u8], has_deadlines: bool, all: &mut Collection) -> Option<()> {
-    let mut words = Words::open(packing, bytes)?;
+pub(super) fn read(
+    packing: Packing,
+    bytes: &[u8],
+    has_deadlines: bool,
+    room: &mut Room,
+    all: &mut Collection,
+) -> Option<()> {
+    let mut words = Words::open(packing, bytes, room)?;
     while !words.rest.is_empty() {
         let name = words.next()?;
         let value = if all.kind == Kind::Hash { words.next()? } else { Word::default() };
@@ -57,6 +66,7 @@ pub(super) fn parsed<T: FromStr>(text: &[u8]) -> Option<T> {
 
 pub(super) struct Words<'a> {
     packing: Packing,
+    pub(super) room: &'a mut Room,
     /// Without the byte that ends them.
     rest: &'a [u8],
     count: usize,
@@ -67,8 +77,8 @@ pub(super) struct Words<'a> {
 }
 
 impl<'a> Words<'a> {
-    pub(super) fn open(packing: Packing, bytes: &'a [u8]) -> Option<Self> {
-        let mut words = Self { packing, rest: bytes, count: 0, announced: None, width: 0 };
+    pub(super) fn open(packing: Packing, bytes: &'a [u8], room: &'a mut Room) -> Option<Self> {
+        let mut words = Self { packing, room, rest: bytes, count: 0, announced: None, width: 0 };
         words.announced = match packing {
             Packing::Ziplist | Packing::Listpack => {
                 words.unsigned(4).filter(|len| *len == bytes.len())?;
@@ -88,6 +98,7 @@ impl<'a> Words<'a> {
 
     pub(super) fn next(&mut self) -> Option<Word<'a>> {
         self.count += 1;
+        self.room.spend(Room::ELEMENT)?;
         match self.packing {
             Packing::Ziplist => self.of_ziplist(),
             Packing::Listpack => self.of_listpack(),

@@ -1,36 +1,57 @@
 //! The numbers and texts that an RDB file is made of, and its checksum.
 
-use std::io::{self, ErrorKind, Read};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
 
 use crc::{CRC_64_REDIS, Crc, Digest, Table};
 
-pub(super) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+use super::{Result, Source};
+
+pub static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+
+/// How much a reader may still make of its bytes. Compression lets a few of them stand for many.
+pub struct Room(pub Option<u64>);
+
+impl Room {
+    pub const UNLIMITED: Self = Self(Some(u64::MAX));
+    /// What an element counts besides its bytes.
+    pub const ELEMENT: u64 = 64;
+
+    pub(super) fn spend(&mut self, bytes: u64) -> Option<()> {
+        self.0 = self.0?.checked_sub(bytes);
+        self.0.map(drop)
+    }
+}
 
 pub(super) struct Reader<'a> {
-    from: &'a mut dyn Read,
+    from: Source<'a>,
+    pub(super) room: &'a mut Room,
     crc: Digest<'static, u64, Table<16>>,
     pub(super) offset: u64,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(from: &'a mut dyn Read) -> Self {
-        Self { from, crc: CRC.digest(), offset: 0 }
+    pub(super) fn new(from: Source<'a>, room: &'a mut Room) -> Self {
+        Self { from, room, crc: CRC.digest(), offset: 0 }
     }
 
     /// 0 stands for `rdbchecksum no`.
-    pub(super) fn checksum(&mut self) -> io::Result<()> {
+    pub(super) fn checksum(&mut self) -> Result<()> {
         let expected = [self.crc.clone().finalize(), 0];
         let is_right = expected.contains(&u64::from_le_bytes(self.array()?));
-        if is_right { Ok(()) } else { Err(io::Error::other("is damaged: its checksum is wrong")) }
+        if is_right { Ok(()) } else { Err("is damaged: its checksum is wrong".into()) }
     }
 
-    pub(super) fn text(&mut self) -> io::Result<Vec<u8>> {
+    pub(super) fn text(&mut self) -> Result<Vec<u8>> {
+        self.spend(Room::ELEMENT)?;
         let integer = match self.array::<1>()?[0] {
             0xc0 => i8::from_le_bytes(self.array()?).into(),
             0xc1 => i16::from_le_bytes(self.array()?).into(),
             0xc2 => i32::from_le_bytes(self.array()?),
             0xc3 => {
                 let (packed, len) = (self.number()?, self.number()?);
+                self.spend(len)?;
                 return unpack(&self.bytes(packed)?, len)
                     .ok_or_else(|| self.damaged("a compressed value is wrong"));
             }
@@ -39,11 +60,11 @@ impl<'a> Reader<'a> {
         Ok(integer.to_string().into())
     }
 
-    pub(super) fn number(&mut self) -> io::Result<u64> {
+    pub(super) fn number(&mut self) -> Result<u64> {
         self.array().and_then(|[first]| self.number_after(first))
     }
 
-    fn number_after(&mut self, first: u8) -> io::Result<u64> {
+    fn number_after(&mut self, first: u8) -> Result<u64> {
         match first {
             0..0x40 => Ok(first.into()),
             0x40..0x80 => self.array().map(|[low]| u16::from_be_bytes([first & 0x3f, low]).into()),
@@ -54,7 +75,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Memory grows with what is really there, whatever `len` claims.
-    pub(super) fn bytes(&mut self, len: u64) -> io::Result<Vec<u8>> {
+    pub(super) fn bytes(&mut self, len: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while (bytes.len() as u64) < len {
             let start = bytes.len();
@@ -64,25 +85,26 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
-    pub(super) fn array<const N: usize>(&mut self) -> io::Result<[u8; N]> {
+    pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         let mut bytes = [0; N];
         self.fill(&mut bytes).map(|()| bytes)
     }
 
-    fn fill(&mut self, bytes: &mut [u8]) -> io::Result<()> {
-        self.from.read_exact(bytes).map_err(|error| match error.kind() {
-            ErrorKind::UnexpectedEof => {
-                io::Error::other(format!("is cut short or damaged after byte {}", self.offset))
-            }
-            _ => error,
-        })?;
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<()> {
+        if !(self.from)(bytes) {
+            return Err(format!("is cut short or damaged after byte {}", self.offset));
+        }
         self.crc.update(bytes);
         self.offset += bytes.len() as u64;
         Ok(())
     }
 
-    pub(super) fn damaged(&self, why: &str) -> io::Error {
-        io::Error::other(format!("is damaged before byte {}: {why}", self.offset))
+    fn spend(&mut self, bytes: u64) -> Result<()> {
+        self.room.spend(bytes).ok_or_else(|| self.damaged("a value is too long"))
+    }
+
+    pub(super) fn damaged(&self, why: &str) -> String {
+        format!("is damaged before byte {}: {why}", self.offset)
     }
 }
 

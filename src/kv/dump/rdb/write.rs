@@ -1,5 +1,7 @@
 //! Writes an RDB file in the oldest and plainest encodings. A server converts them when it loads the file.
 
+use alloc::format;
+
 use crc::{Digest, Table};
 
 use super::input::CRC;
@@ -7,22 +9,38 @@ use super::streams::STREAM;
 use super::values::{
     HASH, INFINITY, LIST, MINUS_INFINITY, REDIS_EXPIRING_HASH, SET, SORTED_SET, STRING, VALKEY_EXPIRING_HASH,
 };
-use super::{Dialect, END, EXPIRY_MS, SELECT};
-use crate::cli::store::dump::{Collection, Entry, Kind, Value};
+use super::{Dialect, END, EXPIRY_MS, FUNCTION, SELECT};
+use crate::kv::dump::{Collection, Entry, Kind, Value};
 
-pub(crate) struct Writer<'a> {
+pub struct Writer<'a> {
     out: &'a mut dyn FnMut(&[u8]),
     crc: Digest<'static, u64, Table<16>>,
     dialect: Option<Dialect>,
-    db: u64,
+    /// `None` in a payload, which has no databases, keys or deadlines.
+    db: Option<u64>,
+}
+
+/// A [`Payload`](super::Payload) of one value, or of libraries. It names the oldest version that has them.
+pub fn write_payload(values: &[Value<'_>]) -> alloc::vec::Vec<u8> {
+    let version = |value: &Value<'_>| match value {
+        Value::Collection(all) if all.iter().any(|field| field.expires_at.is_some()) => 12_u16,
+        Value::Stream(_) | Value::Library(_) => 10,
+        Value::String(_) | Value::Collection(_) | Value::Other(_) => 6,
+    };
+    let mut payload = alloc::vec::Vec::new();
+    let out = &mut |bytes: &[u8]| payload.extend_from_slice(bytes);
+    let mut writer = Writer { out, crc: CRC.digest(), dialect: Some(Dialect::Redis), db: None };
+    values.iter().for_each(|&value| writer.add(Entry { db: 0, key: b"", expires_at: None, value }));
+    writer.end_with(&values.first().map_or(10, version).to_le_bytes());
+    payload
 }
 
 impl<'a> Writer<'a> {
     /// Without a dialect it writes version 6, which every Redis since 2.6 and every Valkey loads. That version
     /// has no deadlines of fields. A dialect has them, for Redis 7.4 or for Valkey 9 and their successors.
     /// Servers know the type of a stream whatever the version, from Redis 7.0 on.
-    pub(crate) fn begin(dialect: Option<Dialect>, out: &'a mut dyn FnMut(&[u8])) -> Self {
-        let mut writer = Self { out, crc: CRC.digest(), dialect, db: 0 };
+    pub fn begin(dialect: Option<Dialect>, out: &'a mut dyn FnMut(&[u8])) -> Self {
+        let mut writer = Self { out, crc: CRC.digest(), dialect, db: Some(0) };
         writer.put(match dialect {
             None => b"REDIS0006",
             Some(Dialect::Redis) => b"REDIS0012",
@@ -32,7 +50,7 @@ impl<'a> Writer<'a> {
         writer
     }
 
-    pub(crate) fn add(&mut self, entry: Entry<'_>) {
+    pub fn add(&mut self, entry: Entry<'_>) {
         match entry.value {
             Value::String(value) => {
                 self.head(entry, STRING);
@@ -43,19 +61,27 @@ impl<'a> Writer<'a> {
                 self.head(entry, STREAM);
                 self.stream(all);
             }
+            Value::Library(text) => {
+                self.put(&[FUNCTION]);
+                self.text(text);
+            }
             // A backup has none.
             Value::Other(_) => {}
         }
     }
 
-    pub(crate) fn end(mut self) {
-        self.put(&[END]);
+    pub fn end(self) {
+        self.end_with(&[END]);
+    }
+
+    fn end_with(mut self, last: &[u8]) {
+        self.put(last);
         (self.out)(&self.crc.finalize().to_le_bytes());
     }
 
     fn head(&mut self, Entry { db, key, expires_at, .. }: Entry<'_>, code: u8) {
-        if db != self.db {
-            self.db = db;
+        let Some(selected) = &mut self.db else { return self.put(&[code]) };
+        if core::mem::replace(selected, db) != db {
             self.put(&[SELECT]);
             self.number(db);
         }

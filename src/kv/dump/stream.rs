@@ -1,11 +1,16 @@
 //! A stream of a dump, and the commands that build it.
 
-use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::iter;
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec;
+use alloc::vec::Vec;
 
-use quorate::kv::{MAX_KEY, MAX_VALUE, StoredConsumer, StoredGroup, StoredStream, StreamId};
-use quorate::time::Millis;
+use alloc::borrow::Cow;
+use alloc::collections::BTreeSet;
+use core::iter;
+
+use crate::kv::{MAX_KEY, MAX_VALUE, StoredConsumer, StoredGroup, StoredStream, StreamId};
+use crate::time::Millis;
 
 use super::collection::{Command, PIECE_BYTES};
 use super::{Collection, Element, Kind, Piece};
@@ -17,37 +22,43 @@ const PIECE_COMMANDS: usize = 1024;
 const PER_WORD: usize = 16;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stream {
+pub struct Stream {
     /// Each entry with the number of its words: fields and values, in turns.
     ids: Vec<(StreamId, usize)>,
     words: Collection,
-    pub(crate) last: StreamId,
-    pub(crate) max_deleted: StreamId,
-    pub(crate) added: u64,
-    pub(crate) groups: Vec<Group>,
+    pub last: StreamId,
+    pub max_deleted: StreamId,
+    pub added: u64,
+    pub groups: Vec<Group>,
     /// Why it cannot be imported, in the plural.
-    pub(crate) flaw: Option<&'static str>,
+    pub flaw: Option<&'static str>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Group {
-    pub(crate) name: Vec<u8>,
-    pub(crate) last: StreamId,
-    pub(crate) read: Option<u64>,
-    pub(crate) consumers: Vec<Consumer>,
+pub struct Group {
+    pub name: Vec<u8>,
+    pub last: StreamId,
+    pub read: Option<u64>,
+    pub consumers: Vec<Consumer>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Consumer {
-    pub(crate) name: Vec<u8>,
+pub struct Consumer {
+    pub name: Vec<u8>,
     /// No command sets it, so an import loses it.
-    pub(crate) seen_at: Millis,
+    pub seen_at: Millis,
     /// Each id with the time of its last delivery, and the number of deliveries.
-    pub(crate) pending: Vec<(StreamId, Millis, u64)>,
+    pub pending: Vec<(StreamId, Millis, u64)>,
+}
+
+impl Default for Stream {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl Stream {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let (words, last) = (Collection::new(Kind::List), StreamId::default());
         Self { ids: Vec::new(), words, last, max_deleted: last, added: 0, groups: Vec::new(), flaw: None }
     }
@@ -71,7 +82,7 @@ impl Stream {
         all
     }
 
-    pub(crate) fn push<'w>(&mut self, id: StreamId, words: impl Iterator<Item = &'w [u8]>) {
+    pub fn push<'w>(&mut self, id: StreamId, words: impl Iterator<Item = &'w [u8]>) {
         let (before, mut size) = (self.words.len(), 0);
         for word in words {
             size += word.len() + PER_WORD;
@@ -85,7 +96,7 @@ impl Stream {
     }
 
     /// Finds what a command would refuse, so that an import does not fail halfway.
-    pub(crate) fn checked(mut self) -> Self {
+    pub fn checked(mut self) -> Self {
         let ids = iter::once(StreamId::default()).chain(self.ids.iter().map(|it| it.0));
         let fits = |number: u64| i64::try_from(number).is_ok();
         let is_sound = ids.is_sorted_by(|one, other| one < other)
@@ -103,17 +114,18 @@ impl Stream {
         self
     }
 
-    pub(crate) const fn len(&self) -> usize {
+    #[expect(clippy::len_without_is_empty, reason = "a stream without entries still has its groups")]
+    pub const fn len(&self) -> usize {
         self.ids.len()
     }
 
-    pub(crate) fn entries(&self) -> impl Iterator<Item = (StreamId, Vec<&[u8]>)> {
+    pub fn entries(&self) -> impl Iterator<Item = (StreamId, Vec<&[u8]>)> {
         let mut words = self.words.iter().map(|it| it.name);
         self.ids.iter().map(move |&(id, len)| (id, words.by_ref().take(len).collect()))
     }
 
     /// What it counts for `maxmemory`, at least.
-    pub(crate) fn counted(&self) -> u64 {
+    pub fn counted(&self) -> u64 {
         self.words.iter().map(|it| it.name.len() as u64).sum()
     }
 
@@ -122,7 +134,7 @@ impl Stream {
     }
 
     /// The commands that build it, in pieces that each fit one transaction.
-    pub(crate) fn pieces(&self) -> impl Iterator<Item = Piece<'_>> {
+    pub fn pieces(&self) -> impl Iterator<Item = Piece<'_>> {
         let mut rest = self.commands().peekable();
         iter::from_fn(move || {
             let size = |(_, words): &Command<'_>| words.iter().map(|it| it.len() + PER_WORD).sum::<usize>();
@@ -186,6 +198,6 @@ impl Group {
 }
 
 /// The words of a text.
-fn text<'a>(line: impl ToString) -> std::vec::IntoIter<Cow<'a, [u8]>> {
+fn text<'a>(line: impl ToString) -> vec::IntoIter<Cow<'a, [u8]>> {
     line.to_string().split(' ').map(|word| word.as_bytes().to_vec().into()).collect::<Vec<_>>().into_iter()
 }

@@ -8,16 +8,19 @@
 //! Type 19 adds counters to type 15, 21 a second time of each consumer, 26 the ids of producers, and 27
 //! pending entries without a consumer.
 
-use std::collections::BTreeMap;
-use std::io;
+use alloc::vec;
+use alloc::vec::Vec;
 
-use quorate::kv::StreamId;
+use alloc::collections::BTreeMap;
 
+use crate::kv::StreamId;
+
+use super::Result;
 use super::foreign::Part;
 use super::input::Reader;
 use super::packed::{Packing, Words, parsed};
 use super::write::Writer;
-use crate::cli::store::dump::stream::{Consumer, Group, Stream};
+use crate::kv::dump::stream::{Consumer, Group, Stream};
 
 /// The type of an export. Redis loads it from 7.0 on.
 pub(super) const STREAM: u8 = 19;
@@ -42,8 +45,8 @@ fn bytes_of(id: StreamId) -> [u8; 16] {
 }
 
 /// Adds the entries of a node. `None` if it is damaged.
-fn read_node(base: &[u8], listpack: &[u8], all: &mut Stream) -> Option<()> {
-    let (base, words) = (id_of(base.try_into().ok()?), &mut Words::open(Packing::Listpack, listpack)?);
+fn read_node(base: &[u8], listpack: &[u8], room: &mut super::Room, all: &mut Stream) -> Option<()> {
+    let (base, words) = (id_of(base.try_into().ok()?), &mut Words::open(Packing::Listpack, listpack, room)?);
     let number = |words: &mut Words<'_>| parsed::<i64>(&words.next()?);
     let count = number(words)?.checked_add(number(words)?)?;
     let names: Vec<_> = (0..number(words)?).map(|_| words.next()).collect::<Option<_>>()?;
@@ -56,7 +59,10 @@ fn read_node(base: &[u8], listpack: &[u8], all: &mut Stream) -> Option<()> {
         let own: Vec<_> = (0..len).map(|_| words.next()).collect::<Option<_>>()?;
         number(words)?;
         let id = StreamId { ms: base.ms.wrapping_add_signed(ms), seq: base.seq.wrapping_add_signed(seq) };
-        repeated += if has_names { 0 } else { shared };
+        if !has_names {
+            repeated = shared.saturating_add(repeated);
+            words.room.spend(shared as u64)?;
+        }
         match flags & DELETED {
             0 if repeated > MOST_REPEATED => all.flaw = Some("streams with very long names of fields"),
             0 if has_names => all.push(id, own.iter().map(|it| &**it)),
@@ -68,11 +74,11 @@ fn read_node(base: &[u8], listpack: &[u8], all: &mut Stream) -> Option<()> {
 }
 
 impl Reader<'_> {
-    pub(super) fn stream(&mut self, code: u8) -> io::Result<Stream> {
+    pub(super) fn stream(&mut self, code: u8) -> Result<Stream> {
         use Part::{Many, Number, Text};
         let mut all = Stream::new();
         for _ in 0..self.number()? {
-            read_node(&self.text()?, &self.text()?, &mut all)
+            read_node(&self.text()?, &self.text()?, self.room, &mut all)
                 .ok_or_else(|| self.damaged("a stream's node is wrong"))?;
         }
         (all.added, all.last) = (self.number()?, self.id()?);
@@ -92,11 +98,11 @@ impl Reader<'_> {
         Ok(all.checked())
     }
 
-    fn id(&mut self) -> io::Result<StreamId> {
+    fn id(&mut self) -> Result<StreamId> {
         Ok(StreamId { ms: self.number()?, seq: self.number()? })
     }
 
-    fn group(&mut self, code: u8, flaw: &mut Option<&'static str>) -> io::Result<Group> {
+    fn group(&mut self, code: u8, flaw: &mut Option<&'static str>) -> Result<Group> {
         let mut group = Group { name: self.text()?, last: self.id()?, ..Group::default() };
         if code >= STREAM {
             group.read = Some(self.number()?).filter(|read| *read != u64::MAX);
@@ -186,7 +192,7 @@ impl Listpack {
 /// The entries of each node.
 fn nodes(all: &Stream) -> impl Iterator<Item = Vec<(StreamId, Vec<&[u8]>)>> {
     let mut entries = all.entries();
-    std::iter::from_fn(move || {
+    core::iter::from_fn(move || {
         let (mut node, mut bytes) = (Vec::new(), 0);
         while node.len() < NODE_ENTRIES
             && bytes < NODE_BYTES

@@ -19,12 +19,19 @@ mod streams;
 mod values;
 mod write;
 
-use std::io::{self, Read};
+use alloc::string::String;
+use alloc::vec::Vec;
 
 use self::foreign::Part;
 use self::input::Reader;
-pub(crate) use self::write::Writer;
+pub use self::input::{CRC, Room};
+pub use self::write::{Writer, write_payload};
 use super::{Entry, Value, Visit};
+
+/// An error says what is wrong with the bytes, such as "is cut short".
+type Result<T> = core::result::Result<T, String>;
+/// Fills a buffer with the next bytes. Returns whether there were enough.
+pub type Source<'a> = &'a mut dyn FnMut(&mut [u8]) -> bool;
 
 /// The first byte of a record. Lower ones are types of values.
 const KEY_META: u8 = 243;
@@ -48,18 +55,19 @@ const VALKEY_9: u32 = 80;
 
 /// Whose numbers the types have. The two also store the deadlines of fields in different ways.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub enum Dialect {
     Redis,
     Valkey,
 }
 
-pub(super) fn begins(first: &[u8]) -> bool {
+pub fn begins(first: &[u8]) -> bool {
     first.starts_with(b"REDIS") || first.starts_with(b"VALKEY")
 }
 
 /// Reads a dump up to its checksum, and no further. It needs memory for one key.
-pub(super) fn read(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
-    let mut reader = Reader::new(from);
+pub fn read(from: Source<'_>, visit: Visit<'_>) -> Result<()> {
+    let mut room = Room::UNLIMITED;
+    let mut reader = Reader::new(from, &mut room);
     let [first, .., a, b, c] = reader.array::<9>()?;
     let dialect = if first == b'V' { Dialect::Valkey } else { Dialect::Redis };
     let version: u32 =
@@ -68,6 +76,7 @@ pub(super) fn read(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
     loop {
         match reader.array::<1>()?[0] {
             END => return if version >= WITH_CHECKSUM { reader.checksum() } else { Ok(()) },
+            FUNCTION => visit(Entry::library(&reader.text()?)),
             SELECT => db = reader.number()?,
             EXPIRY => expires_at = Some(u64::from(u32::from_le_bytes(reader.array()?)) * 1000),
             EXPIRY_MS => expires_at = Some(i64::from_le_bytes(reader.array()?).try_into().unwrap_or(0)),
@@ -87,17 +96,49 @@ pub(super) fn read(from: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
     }
 }
 
-/// Reads what DUMP returns and RESTORE takes: a type, a value, a version and a checksum.
-pub(super) fn read_payload(mut payload: &[u8], visit: &mut dyn FnMut(Value<'_>)) -> io::Result<()> {
-    let version = payload.last_chunk::<10>().map_or(0, |end| u16::from_le_bytes([end[0], end[1]])).into();
-    let dialect = if version >= VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
-    let mut reader = Reader::new(&mut payload);
-    let [mut code] = reader.array()?;
-    if (code, dialect) == (KEY_META, Dialect::Redis) {
-        reader.pass(foreign::KEY_META)?;
-        [code] = reader.array()?;
+/// What DUMP returns and RESTORE takes: a type and a value. FUNCTION DUMP has libraries instead.
+#[derive(Clone, Copy)]
+pub struct Payload<'a> {
+    body: &'a [u8],
+    version: u32,
+}
+
+impl<'a> Payload<'a> {
+    /// `None` unless the bytes end with a version and their checksum.
+    pub fn open(bytes: &'a [u8]) -> Option<Self> {
+        let (checked, _) =
+            bytes.split_last_chunk().filter(|(it, sum)| CRC.checksum(it).to_le_bytes() == **sum)?;
+        checked.split_last_chunk().map(|(body, it)| Self { body, version: u16::from_le_bytes(*it).into() })
     }
-    let layout = reader.layout(code, dialect, version)?;
-    reader.value(layout, visit)?;
-    reader.array::<2>().and_then(|_| reader.checksum())
+
+    fn source(mut self) -> impl FnMut(&mut [u8]) -> bool {
+        move |to| self.body.split_off(..to.len()).map(|bytes| to.copy_from_slice(bytes)).is_some()
+    }
+
+    /// The texts of its libraries, up to 16 MiB.
+    pub fn libraries(self) -> Result<Vec<Vec<u8>>> {
+        let (source, room) = (&mut self.source(), &mut Room(Some(16 << 20)));
+        let (mut reader, mut all) = (Reader::new(source, room), Vec::new());
+        while let Ok([code]) = reader.array() {
+            if code != FUNCTION {
+                return Err(reader.damaged("it has something else than libraries"));
+            }
+            all.push(reader.text()?);
+        }
+        Ok(all)
+    }
+
+    /// Shows its value, unless that is an empty collection.
+    pub fn value(self, room: &mut Room, visit: &mut dyn FnMut(Value<'_>)) -> Result<()> {
+        let (source, version) = (&mut self.source(), self.version);
+        let dialect = if version >= VALKEY_9 { Dialect::Valkey } else { Dialect::Redis };
+        let mut reader = Reader::new(source, room);
+        let [mut code] = reader.array()?;
+        if (code, dialect) == (KEY_META, Dialect::Redis) {
+            reader.pass(foreign::KEY_META)?;
+            [code] = reader.array()?;
+        }
+        let layout = reader.layout(code, dialect, version)?;
+        reader.value(layout, visit)
+    }
 }

@@ -1,0 +1,92 @@
+//! Keys outside a store, and Redis's RDB format for them.
+//!
+//! DUMP and RESTORE share this with the imports and exports of the driver. It is public only for that crate, and may
+//! change in any release.
+
+mod collection;
+pub mod rdb;
+pub mod stream;
+
+use alloc::boxed::Box;
+
+pub use self::collection::{Collection, Element, Kind, Piece};
+pub use self::stream::Stream;
+use super::store::{KeyType, StoredKey};
+use crate::time::Millis;
+
+/// A key of a dump.
+#[derive(Debug, Clone, Copy)]
+pub struct Entry<'a> {
+    pub db: u64,
+    pub key: &'a [u8],
+    pub expires_at: Option<Millis>,
+    pub value: Value<'a>,
+}
+
+impl<'a> Entry<'a> {
+    pub const fn library(text: &'a [u8]) -> Self {
+        Self { db: 0, key: b"", expires_at: None, value: Value::Library(text) }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Value<'a> {
+    String(&'a [u8]),
+    Collection(&'a Collection),
+    Stream(&'a Stream),
+    /// The text of a library of functions. It has no key and no database.
+    Library(&'a [u8]),
+    /// What Quorate cannot keep, in the plural.
+    Other(&'a str),
+}
+
+impl<'a> Value<'a> {
+    /// What builds a collection or a stream, without the fields that have expired at `now`.
+    pub fn pieces(self, now: Millis) -> Box<dyn Iterator<Item = Piece<'a>> + 'a> {
+        match self {
+            Self::Collection(all) => Box::new(all.pieces(now)),
+            Self::Stream(all) => Box::new(all.pieces()),
+            Self::String(_) | Self::Library(_) | Self::Other(_) => Box::new(core::iter::empty()),
+        }
+    }
+
+    /// Why it cannot be imported, in the plural.
+    pub const fn flaw(self) -> Option<&'a str> {
+        match self {
+            Self::String(value) if value.len() > crate::kv::MAX_VALUE => Some("values longer than 8 MiB"),
+            Self::Library(text) if text.len() > 1 << 20 => Some("function libraries longer than 1 MiB"),
+            Self::String(_) | Self::Library(_) => None,
+            Self::Collection(all) => all.flaw,
+            Self::Stream(all) => all.flaw,
+            Self::Other(kind) => Some(kind),
+        }
+    }
+}
+
+pub type Visit<'a> = &'a mut dyn FnMut(Entry<'_>);
+
+/// Shows a key of a store as an entry.
+pub fn show(key: StoredKey<'_>, visit: Visit<'_>) {
+    let mut show = |value: Value<'_>| {
+        visit(Entry { db: key.database().into(), key: key.name(), expires_at: key.expires_at(), value })
+    };
+    if let Some(stream) = key.stream() {
+        return show(Value::Stream(&Stream::of(stream)));
+    }
+    let mut all = Collection::new(match key.key_type() {
+        KeyType::List => Kind::List,
+        KeyType::Set => Kind::Set,
+        KeyType::SortedSet => Kind::SortedSet,
+        KeyType::Hash => Kind::Hash,
+        _ => return show(key.string().map_or(Value::Other("keys of a newer type"), Value::String)),
+    });
+    for it in key.elements() {
+        all.push(Element {
+            name: it.name(),
+            value: it.value(),
+            score: it.score(),
+            expires_at: it.expires_at(),
+        });
+    }
+    show(Value::Collection(&all));
+}

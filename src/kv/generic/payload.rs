@@ -1,0 +1,260 @@
+//! DUMP and RESTORE: one value in the form of Redis.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use crate::command::CommandError::{self, Text};
+use crate::command::{Categories, CommandInfo, GROW, Group, KeyAccess, KeyPositions, READ, command};
+use crate::kv::collections::check_work;
+use crate::kv::dump::rdb::{Payload, Room, write_payload};
+use crate::kv::dump::{self, stream};
+use crate::kv::encoding::meter::{STORE, combining};
+use crate::kv::encoding::rest::Rest;
+use crate::kv::encoding::*;
+use crate::kv::limits::{MAX_ELEMENTS, MAX_REPLY, MAX_VALUE};
+use crate::kv::number::parse_i64;
+use crate::kv::reply;
+use crate::kv::store::{Classes, Db, DbMut, Element, Kind, Pending, StreamMut, Value};
+
+#[rustfmt::skip]
+const RESTORE: CommandInfo = command("restore", -4, GROW, KeyPositions::ONE, restore)
+    .with_arguments("key ttl:int serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds:int] [FREQ frequency:int]")
+    .using(KeyAccess::OW_UPDATE).also_in(Categories::DANGEROUS)
+    .docs(Group::Generic, "2.6.0", "Create a key from the result of DUMP")
+    .complexity("O(N log N) where N is the size of the value.").from_level(1);
+
+#[rustfmt::skip]
+const DUMP: CommandInfo = command("dump", 2, READ, KeyPositions::ONE, positional::<Dump>)
+    .with_arguments("key").docs(Group::Generic, "2.6.0", "Return a value in the form that RESTORE takes")
+    .complexity("O(N) where N is the size of the value.").from_level(1);
+
+pub(super) const FAMILY: Family = Family {
+    commands: &[DUMP, RESTORE],
+    operations: &[Row::read::<Dump>(), Row::growing::<Restore>()],
+    #[cfg(test)]
+    examples: &["dump k", "restore k 0 payload replace absttl freq 3"],
+};
+
+/// The most [`Room`] that a payload may take.
+const MAX_WEIGHT: u64 = MAX_ELEMENTS as u64 * Room::ELEMENT;
+const BAD_FORMAT: CommandError = Text("ERR Bad data format");
+
+struct Dump;
+
+impl Operation for Dump {
+    const OPCODE: u8 = 0xed;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "DUMP";
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
+        combining(meter.elements(key)) + 2 * meter.size(key).max(meter.len(key)) as u64
+    }
+}
+
+impl Read for Dump {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        let (start, Some(entry)) = (out.len(), db.get(key)) else {
+            reply::null(out);
+            return Ok(());
+        };
+        check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
+        // Its index is not dumped, and may be half of it.
+        if entry.value().size() > 3 * MAX_REPLY {
+            return Err(Text("ERR reply exceeds maximum allowed size"));
+        }
+        dump::show(db.stored(entry), &mut |it| reply::bulk(out, &write_payload(&[it.value])));
+        reply::check_length(out, start)
+    }
+}
+
+/// The length of a compressed payload says little about its work. So the client's node weighs it for the log.
+fn restore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    const TOO_LARGE: &str = "ERR the payload has more than 1000000 strings or 64 MB: use 'quorate import'";
+    let ((key, words), mut room) = (Parser::new(args).take()?, Room(Some(MAX_WEIGHT)));
+    // Errors are reported when it runs, because BUSYKEY comes first.
+    _ = args.get(3).and_then(|bytes| Payload::open(bytes)).map(|it| it.value(&mut room, &mut |_| {}));
+    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(Text(TOO_LARGE))?, words), space)
+}
+
+struct Restore;
+
+impl Operation for Restore {
+    const OPCODE: u8 = 0x5b;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "RESTORE";
+    /// The key, the weight of the payload, and the client's other words.
+    type Arguments<'a> = (Key<'a>, u64, Rest<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), weight, words): Self::Arguments<'a>) -> u64 {
+        let bytes = weight as usize + words.room();
+        meter.writes(key, bytes.min(MAX_VALUE));
+        meter.adds(key, (weight / Room::ELEMENT) as usize, bytes);
+        STORE + 4 * bytes as u64
+    }
+
+    fn is_valid((_, weight, _): Self::Arguments<'_>) -> bool {
+        weight <= MAX_WEIGHT
+    }
+
+    fn words((key, _, words): Self::Arguments<'_>) -> Words {
+        (key, words).words(Words::of(Self::NAME))
+    }
+}
+
+impl Write for Restore {
+    const PROLONGS: bool = false;
+
+    fn run(
+        db: &mut DbMut<'_>,
+        (Key(key), weight, mut words): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        let (ttl, payload) = (words.word()?, words.word()?);
+        let ((replaces, unit), existed) = (options(words)?, db.get(key).is_some());
+        if existed && !replaces {
+            return Err(Text("BUSYKEY Target key name already exists."));
+        }
+        let deadline = match parse_i64(ttl).ok_or(CommandError::NotInteger)? {
+            ..0 => return Err(Text("ERR Invalid TTL value, must be >= 0")),
+            0 => 0,
+            _ => unit.parse(ttl, "restore", false)?.deadline(db, 0),
+        };
+        let payload = Payload::open(payload).ok_or(Text("ERR DUMP payload version or checksum are wrong"))?;
+        let mut done = Err(BAD_FORMAT);
+        db.without_events(|db| {
+            _ = payload.value(&mut Room(Some(weight)), &mut |value| done = put(db, key, value));
+            if done.is_ok() && deadline != 0 {
+                db.set_deadline(key, deadline);
+            }
+        });
+        done?;
+        if db.get(key).is_some() {
+            db.notify(Classes::NEW, "new", key);
+            db.notify(Classes::GENERIC, "restore", key);
+        } else if existed {
+            db.notify(Classes::GENERIC, "del", key);
+        }
+        reply::ok(out);
+        Ok(())
+    }
+}
+
+/// Whether a key is replaced, and the unit of its time. IDLETIME and FREQ are only checked.
+fn options(mut words: Rest<'_>) -> Result<(bool, TimeUnit), CommandError> {
+    let (mut replaces, mut unit, mut has_idle_time, mut has_frequency) =
+        (false, TimeUnit::Millis, false, false);
+    while words.len() > 0 {
+        if words.option("REPLACE", 0) {
+            replaces = true;
+        } else if words.option("ABSTTL", 0) {
+            unit = TimeUnit::UnixMillis;
+        } else if !has_frequency && words.option("IDLETIME", 1) {
+            words.natural("ERR Invalid IDLETIME value, must be >= 0")?;
+            has_idle_time = true;
+        } else if !has_idle_time && words.option("FREQ", 1) {
+            u8::try_from(words.integer()?)
+                .or(Err(Text("ERR Invalid FREQ value, must be >= 0 and <= 255")))?;
+            has_frequency = true;
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    Ok((replaces, unit))
+}
+
+/// Replaces a key, or fails without a change.
+fn put(db: &mut DbMut<'_>, key: &[u8], value: dump::Value<'_>) -> Replied {
+    if let Some(kind) = value.flaw() {
+        return Err(CommandError::Quoting(format!("ERR this server cannot keep {kind}").into()));
+    }
+    match value {
+        dump::Value::String(bytes) => db.put(key, Value::String(bytes), 0),
+        dump::Value::Collection(all) => put_collection(db, key, all)?,
+        dump::Value::Stream(all) => {
+            db.delete(key);
+            db.edit_stream(key, |stream| fill(stream, all))?;
+        }
+        dump::Value::Library(_) | dump::Value::Other(_) => return Err(BAD_FORMAT),
+    }
+    Ok(())
+}
+
+fn put_collection(db: &mut DbMut<'_>, key: &[u8], all: &dump::Collection) -> Replied {
+    let kind = match all.kind {
+        dump::Kind::List => Kind::List,
+        dump::Kind::Set => Kind::Set,
+        dump::Kind::SortedSet => Kind::SortedSet,
+        dump::Kind::Hash => Kind::Hash,
+    };
+    let mut names: Vec<_> = all.iter().take_while(|_| kind != Kind::List).map(|it| it.name).collect();
+    names.sort_unstable();
+    if !names.is_sorted_by(|one, other| one < other) {
+        return Err(BAD_FORMAT);
+    }
+    let now = db.as_read().unix_ms();
+    // The sum drops the sign of a zero.
+    let elements = all.alive(now).map(|it| Element { name: it.name, value: it.value, score: it.score + 0.0 });
+    db.store(key, db.build(kind, elements.collect()), "restore");
+    let expiring: Vec<_> =
+        all.alive(now).filter_map(|it| Some((it, db.deadline_at(it.expires_at?)))).collect();
+    if expiring.is_empty() {
+        return Ok(());
+    }
+    db.edit_hash(key, |hash| {
+        expiring.iter().for_each(|(it, deadline)| _ = hash.insert(it.name, it.value, *deadline))
+    })
+}
+
+fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream) {
+    for (id, words) in all.entries() {
+        stream.append(id, words.as_chunks().0.iter().map(|&[name, value]| (name, value)));
+    }
+    let mut head = stream.view().head();
+    (head.last, head.max_deleted, head.added) = (all.last, all.max_deleted, all.added);
+    stream.set_head(head);
+    for stream::Group { name, last, read, consumers } in &all.groups {
+        stream.create_group(name, *last, read.map(u64::cast_signed));
+        let Some(group) = stream.view().group(name) else { continue };
+        for consumer in consumers {
+            let owner = stream.see(group, &consumer.name, consumer.seen_at);
+            for &(id, delivered, deliveries) in &consumer.pending {
+                stream.assign(group, Pending { id, owner, delivered, deliveries });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::String;
+
+    use super::*;
+    use crate::kv::tests::Client;
+
+    /// The reply to a RESTORE of these bytes with a right checksum.
+    fn restore(client: &mut Client, body: &[u8]) -> String {
+        let mut payload = [body, &[9, 0]].concat();
+        payload.extend(crc::Crc::<u64>::new(&crc::CRC_64_REDIS).checksum(&payload).to_le_bytes());
+        let reply = client.run(&["restore".into(), "k".into(), "0".into(), payload.into(), "replace".into()]);
+        String::from_utf8(reply).unwrap()
+    }
+
+    #[test]
+    fn a_refused_payload_leaves_the_old_value() {
+        let mut client = Client::at_level(1);
+        assert_eq!(restore(&mut client, b"\x02\x02\x01a\x01b"), "+OK\r\n");
+        // A member twice, no member, a missing member, an unknown type.
+        for body in [&b"\x02\x02\x01a\x01a"[..], b"\x02\x00", b"\x02\x02\x01a", b"\x63"] {
+            assert_eq!(restore(&mut client, body), "-ERR Bad data format\r\n");
+        }
+        // Two compressed bytes that claim to be a gigabyte.
+        assert!(
+            restore(&mut client, b"\x00\xc3\x02\x80\x40\0\0\0\0a").starts_with("-ERR the payload has more")
+        );
+        let wrong = "-ERR DUMP payload version or checksum are wrong|";
+        client.check(&[("restore k 0 0123456789ab replace", wrong), ("scard k", ":2|")]);
+    }
+}
