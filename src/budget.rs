@@ -28,6 +28,8 @@ pub(crate) const MESSAGES_BEHIND: usize = 4 << 20;
 /// If the entries that it has already bring more than this, it closes its subscribers.
 pub(crate) const MESSAGES: usize = 64 << 20;
 
+/// The keys that clients cache. Beyond that, some are invalidated although they have not changed.
+pub(crate) const TRACKED: usize = 64 << 20;
 /// Long replies that are being read may keep this much old data, or as much as the state has.
 pub(crate) const LONG_REPLIES: u64 = 64 << 20;
 

@@ -6,6 +6,8 @@
 
 mod patterns;
 
+use alloc::vec::Vec;
+
 use bytes::Bytes;
 
 pub(crate) use self::patterns::{matches, next_candidate};
@@ -77,6 +79,25 @@ pub struct Delivery {
     pub topic: Topic,
     /// The message.
     pub message: Message,
+}
+
+/// What a connection tells its node besides requests and subscriptions. A driver only passes it on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Interest {
+    /// It is about to unsubscribe. It still gets earlier messages, but is not counted for later ones.
+    Leaving(Topic),
+    /// Its client caches values, and must hear when keys change.
+    Track {
+        /// It hears of all keys that begin with one of these.
+        prefixes: Vec<Bytes>,
+        /// Whether it need not hear of its own writes.
+        skips_own: bool,
+    },
+    /// It is about to read these keys, and hears of the next change of each.
+    Read(Vec<Bytes>),
+    /// Its client caches nothing any more.
+    Untrack,
 }
 
 /// The number of subscribers of each topic. Cloning takes constant time.

@@ -22,6 +22,7 @@ use crate::event_loop::{self, End, EventLoop, Setup};
 use crate::flags::Usage;
 use crate::handle::Handle;
 use crate::monitor::Notifier;
+use crate::net::unix::UnixSocket;
 use crate::os::process;
 use crate::os::signals::{StopSignal, Stopper};
 use crate::os::stderr::{Log, Stderr};
@@ -245,6 +246,7 @@ pub(crate) struct Prepared {
     client_listener: TcpListener,
     peer_listener: TcpListener,
     http_listener: Option<TcpListener>,
+    unix_socket: Option<UnixSocket>,
     checked: Checked,
 }
 
@@ -278,8 +280,14 @@ impl Prepared {
         let client_listener = bind("listen-client", site.listen_client)?;
         let peer_listener = bind("listen-peer", site.listen_peer)?;
         let http_listener = checked.http.map(|address| bind("listen-http", address)).transpose()?;
+        let unix_socket = settings.unixsocket.as_ref().map(|path| {
+            let failed =
+                |error| Usage::flag("unixsocket", format!("cannot listen on {}: {error}", path.display()));
+            UnixSocket::bind(path, settings.unixsocketperm, BACKLOG).map_err(failed)
+        });
+        let unix_socket = unix_socket.transpose()?;
         let disk = Disk::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
-        Ok(Self { site, disk, client_listener, peer_listener, http_listener, checked })
+        Ok(Self { site, disk, client_listener, peer_listener, http_listener, unix_socket, checked })
     }
 
     /// Makes the node, which begins to read its disk.
@@ -304,6 +312,7 @@ impl Prepared {
             stop,
         };
         let mut server = EventLoop::serving(setup, S::commands(), settings)?;
+        self.unix_socket.map_or(Ok(()), |socket| server.listen_also(socket)).map_err(ServerError::System)?;
         server.equip(settings.clone(), self.checked.tls, self.checked.users).map_err(ServerError::System)?;
         server.report(self.site.directory, self.http_listener, notifier).map_err(ServerError::System)?;
         Ok(server)

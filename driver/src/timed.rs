@@ -220,6 +220,14 @@ impl<S: StateMachine> StateMachine for Timed<S> {
         S::awaits(command, visit);
     }
 
+    fn keep_invalidated(&mut self, keeps: bool) {
+        self.state.keep_invalidated(keeps);
+    }
+
+    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
+        self.state.take_invalidated(visit);
+    }
+
     fn keep_changes(&mut self, keeps: bool) {
         self.state.keep_changes(keeps);
     }

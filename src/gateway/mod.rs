@@ -64,7 +64,9 @@ mod topology;
 
 pub use acl::{Access, UserFile, UserFileError};
 pub(crate) use caller::Caller;
-pub use connection::{Action, Actions, ClientMemory, Connection, Context, Event, Order, Push, Victims};
+pub use connection::{
+    Action, Actions, ClientMemory, Connection, Context, Event, Notice, Order, Push, Victims,
+};
 pub use process::{CommandStats, Process, SlowCommand, SlowLog, Totals};
 pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;

@@ -94,7 +94,7 @@ impl Reply {
         Self::of(|out| write::request(out, &items))
     }
 
-    fn bytes(&self) -> &[u8] {
+    pub(super) fn bytes(&self) -> &[u8] {
         match self {
             Self::Canonical(bytes) | Self::Encoded(bytes) => bytes,
             Self::Own(bytes) => bytes,

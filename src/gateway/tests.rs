@@ -132,6 +132,7 @@ impl Harness {
                 Action::ListClients => self.lists += 1,
                 Action::TakeSnapshot => self.snapshots += 1,
                 Action::Order { order, .. } => panic!("{order:?} needs a driver"),
+                Action::Observe(_) | Action::Tell { .. } => panic!("this driver does not relay"),
                 Action::Listen { .. } => listens += 1,
                 Action::Audit { line, is_routine } => self.audit.extend((!is_routine).then_some(line)),
                 Action::Close => self.closed = true,

@@ -179,7 +179,15 @@ impl StateMachine for KvStore {
             }
         }
         let (expired, evicted) = (self.expired, self.evicted);
-        Usage { bytes: Some(self.bytes()), hits, misses, expired, evicted, other_databases }
+        Usage {
+            bytes: Some(self.bytes()),
+            hits,
+            misses,
+            expired,
+            evicted,
+            other_databases,
+            scripts: self.sources.counts(),
+        }
     }
 
     fn limit_memory(&mut self, limit: MemoryLimit) {
@@ -225,6 +233,15 @@ impl StateMachine for KvStore {
 
     fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
         blocking::awaits(command, visit);
+    }
+
+    fn keep_invalidated(&mut self, keeps: bool) {
+        self.events.keep_invalidated(keeps);
+    }
+
+    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
+        let all = self.events.invalidated.iter_mut().flat_map(mem::take);
+        all.for_each(|(key, is_written)| visit(key, is_written));
     }
 
     fn keep_changes(&mut self, keeps: bool) {

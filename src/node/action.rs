@@ -76,6 +76,13 @@ pub enum Action<S: StateMachine> {
         /// The connection.
         connection: u64,
     },
+    /// Step `Event::Invalidate` on a connection, if it is still there.
+    Invalidate {
+        /// The connection.
+        connection: u64,
+        /// The keys that its client must drop from its cache. `None` for all.
+        keys: Option<alloc::vec::Vec<bytes::Bytes>>,
+    },
     /// The answer to `Event::Stop`: nothing is in progress.
     Stopped,
     /// The node does nothing from now on. End the process with the fault's exit code.

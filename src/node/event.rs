@@ -99,6 +99,15 @@ pub enum Event<S: StateMachine> {
         /// Whether it subscribes.
         listens: bool,
     },
+    /// What a connection has emitted as `Action::Observe`. Only after this does a node emit `Action::Invalidate`.
+    Observe {
+        /// The client's connection.
+        connection: u64,
+        /// What it wants to hear of.
+        interest: crate::pubsub::Interest,
+    },
+    /// A message for this node's own subscribers, which is in no log.
+    Announce(alloc::boxed::Box<crate::pubsub::Message>),
     /// A client's connection is gone. Its requests continue unless they are blocked, and their replies are dropped.
     ConnectionClosed {
         /// The connection.

@@ -76,6 +76,7 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod tracking;
 mod transfers;
 mod upgrade;
 
@@ -318,6 +319,8 @@ pub struct Node<S: StateMachine> {
     // Clients.
     requests: Requests,
     subscriptions: Subscriptions,
+    /// While any client caches values.
+    tracking: Option<Box<tracking::Tracking>>,
     /// The newest change of the catalog that the recovered log or a peer has named.
     awaited_amendment: Option<crate::raft::LogId>,
 
@@ -389,6 +392,7 @@ impl<S: StateMachine> Node<S> {
             packing: Packing::default(),
             requests: Requests::default(),
             subscriptions: Subscriptions::default(),
+            tracking: None,
             awaited_amendment: None,
             disk: DiskWork::default(),
             space: Space::new(),
@@ -445,6 +449,11 @@ impl<S: StateMachine> Node<S> {
         self.finish_batch(out);
     }
 
+    /// The leader, if this node knows one.
+    pub const fn leader(&self) -> Option<NodeId> {
+        self.leader
+    }
+
     /// Whether its phase is [`Phase::Recovering`].
     pub const fn is_recovering(&self) -> bool {
         matches!(self.phase, Phase::Recovering)
@@ -471,7 +480,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Each kind of memory that it counts, with its bytes and their budget.
     #[cfg(feature = "sim")]
-    pub(crate) fn budgets(&self) -> [(&'static str, usize, usize); 5] {
+    pub(crate) fn budgets(&self) -> [(&'static str, usize, usize); 6] {
         use crate::{budget, pubsub};
         let sessions =
             self.replica().filter(|it| it.version().has_session_budget()).map_or(0, Replica::session_bytes);
@@ -480,6 +489,7 @@ impl<S: StateMachine> Node<S> {
             ("queued commands", self.queued_bytes(), 2 * budget::QUEUED),
             ("blocked commands", self.replica().map_or(0, Replica::blocked_bytes), budget::BLOCKED),
             ("messages", self.subscriptions.undelivered.bytes(), budget::MESSAGES),
+            ("tracked keys", self.tracking.as_ref().map_or(0, |it| it.bytes), budget::TRACKED),
             ("topics", self.topic_bytes(), pubsub::MAX_TOPIC_BYTES + pubsub::MAX_NAME + pubsub::counted(b"")),
         ]
     }

@@ -56,7 +56,10 @@ impl<S: StateMachine> Node<S> {
                 self.drop_pieces(id(0)..=id(u64::MAX), out);
                 self.withdraw(id(0)..=id(u64::MAX), out);
                 self.subscriptions.forget(connection);
+                self.observe(connection, crate::pubsub::Interest::Untrack, out);
             }
+            Event::Observe { connection, interest } => self.observe(connection, interest, out),
+            Event::Announce(message) => self.deliver_all(alloc::vec![(u64::MAX, *message)], out),
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
             // A node has no state to save before it is a member.
@@ -165,9 +168,13 @@ impl<S: StateMachine> Node<S> {
         member.replica.set_log_space(space);
         member.replica.await_forwarded(awaited);
         let switches = member.replica.switches();
+        if self.tracking.is_some() {
+            member.replica.keep_invalidated(true);
+        }
         member.replica.continue_step(self.now, events, &mut outbox);
         // Before the replies: a barrier says that all earlier messages are delivered.
         self.take_messages(out);
+        let told = self.tracking.is_some().then(|| self.invalidations(switches));
         for action in outbox.drain() {
             // After a fault, only replies are performed.
             if self.fault.is_none()
@@ -177,6 +184,9 @@ impl<S: StateMachine> Node<S> {
             }
         }
         self.outbox = Some(outbox);
+        if let Some(told) = told {
+            self.invalidate(told, out);
+        }
         if awaited.is_some() && self.fault.is_none() {
             self.follow_log(switches, out);
         }

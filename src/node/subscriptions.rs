@@ -39,6 +39,8 @@ pub(super) struct Subscriptions {
     /// The bytes of the topics in `connections`.
     bytes: usize,
     topics: BTreeMap<u64, BTreeSet<Topic>>,
+    /// Those of `connections` that are about to unsubscribe.
+    uncounted: BTreeMap<Topic, BTreeSet<u64>>,
     /// Topics whose counts have not been reported to the peers.
     changed: BTreeSet<Topic>,
     reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
@@ -73,17 +75,39 @@ impl Subscriptions {
         self.recount(connection, topic, listens);
     }
 
+    /// The subscribers of a topic that PUBLISH counts at this node.
+    fn count(&self, topic: &Topic) -> u64 {
+        let all = self.connections[topic.scope as usize].get(&topic.name).map_or(0, |all| all.len());
+        (all - self.uncounted.get(topic).map_or(0, BTreeSet::len)) as u64
+    }
+
+    pub(super) fn uncount(&mut self, connection: u64, topic: Topic) {
+        if self.topics.get(&connection).is_some_and(|all| all.contains(&topic)) {
+            let before = self.count(&topic);
+            self.uncounted.entry(topic.clone()).or_default().insert(connection);
+            self.note_change(topic, before);
+        }
+    }
+
     fn recount(&mut self, connection: u64, topic: Topic, listens: bool) {
+        let before = self.count(&topic);
+        if self.uncounted.get_mut(&topic).is_some_and(|all| all.remove(&connection) && all.is_empty()) {
+            self.uncounted.remove(&topic);
+        }
         let all = &mut self.connections[topic.scope as usize];
         let mut shared =
             all.remove(&topic.name).inspect(|_| self.bytes -= counted(&topic.name)).unwrap_or_default();
-        let (before, connections) = (shared.len(), Arc::make_mut(&mut shared));
+        let connections = Arc::make_mut(&mut shared);
         _ = if listens { connections.insert(connection) } else { connections.remove(&connection) };
-        self.audience.recount(&topic, before as u64, shared.len() as u64);
         if !shared.is_empty() {
             self.bytes += counted(&topic.name);
             all.insert(topic.name.clone(), shared);
         }
+        self.note_change(topic, before);
+    }
+
+    fn note_change(&mut self, topic: Topic, before: u64) {
+        self.audience.recount(&topic, before, self.count(&topic));
         self.changed.insert(topic);
         self.has_work = true;
     }
@@ -151,7 +175,7 @@ impl Subscriptions {
 
     fn reports(&self, topics: impl IntoIterator<Item = Topic>) -> Vec<PeerMessage> {
         let count = |topic: Topic| {
-            let count = self.connections[topic.scope as usize].get(&topic.name).map_or(0, |all| all.len());
+            let count = self.count(&topic);
             (topic, count as u32)
         };
         let counts = topics.into_iter().map(count).collect();

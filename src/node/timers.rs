@@ -76,6 +76,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.resolve_duplicates(out);
         self.seek_leader(out);
+        self.check_freshness(out);
         self.expire_requests(out);
         self.unblock_silent_peers();
         if self.timers.take_housekeeping(now) {
@@ -115,6 +116,7 @@ impl<S: StateMachine> Node<S> {
             self.requests.expires_at(),
             self.stopping.and_then(Stopping::wake_at),
             self.duplicates.wake_at(),
+            self.tracking.as_ref().map(|it| it.wake_at.max(self.now.mono)),
             self.search.as_ref().map(Search::wake_at),
         ];
         let at = times.into_iter().flatten().min();

@@ -104,6 +104,8 @@ pub(super) struct Scripts<S> {
     audience: Audience,
     /// The messages of the entries that were applied since the embedder last took them.
     pub(super) messages: Vec<(LogIndex, Message)>,
+    /// The same for keys that clients may have cached, each with the request that has written it.
+    pub(super) invalidated: Option<Vec<(Option<Bytes>, Option<super::Tag>)>>,
     pub(super) queue: VecDeque<(Waiter, Request)>,
     queued_bytes: usize,
     space: LogSpace,
@@ -125,6 +127,7 @@ impl<S> Default for Scripts<S> {
             runner: None,
             audience: Audience::default(),
             messages: Vec::new(),
+            invalidated: None,
             queue: VecDeque::new(),
             queued_bytes: 0,
             space: LogSpace { bytes: u64::MAX, grows: false },
@@ -184,6 +187,16 @@ impl<S: StateMachine> Replica<S> {
     /// Whether it needs a step when the log's space changes.
     pub(crate) fn awaits_log_space(&self) -> bool {
         self.scripts.awaits_space
+    }
+
+    /// Call it before each step while clients cache values, because a snapshot may have replaced the state.
+    pub(crate) fn keep_invalidated(&mut self, keeps: bool) {
+        self.machine.state.keep_invalidated(keeps);
+        self.scripts.invalidated = keeps.then(Vec::new);
+    }
+
+    pub(crate) fn take_invalidated(&mut self) -> Vec<(Option<Bytes>, Option<super::Tag>)> {
+        self.scripts.invalidated.as_mut().map(mem::take).unwrap_or_default()
     }
 
     pub(crate) fn take_messages(&mut self) -> Vec<(LogIndex, Message)> {

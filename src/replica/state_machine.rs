@@ -56,6 +56,8 @@ pub struct Usage {
     pub evicted: u64,
     /// The sizes of the store's databases from 1 on. Database 0 has the rest of [`StateMachine::size`].
     pub(crate) other_databases: [StateSize; 15],
+    /// The numbers of the store's scripts, libraries and functions.
+    pub(crate) scripts: [usize; 3],
 }
 
 impl Usage {
@@ -64,6 +66,7 @@ impl Usage {
         Self {
             bytes: self.bytes,
             other_databases: self.other_databases,
+            scripts: self.scripts,
             hits: self.hits.saturating_add(earlier.hits),
             misses: self.misses.saturating_add(earlier.misses),
             expired: self.expired.saturating_add(earlier.expired),
@@ -332,6 +335,18 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Takes the messages of the last entry. Called after each one while somebody listens.
     fn take_published(&mut self) -> Vec<crate::pubsub::Message> {
         Vec::new()
+    }
+
+    /// With `true`, clients of this node cache values: keep the keys that change. It must change neither the state nor
+    /// replies.
+    fn keep_invalidated(&mut self, keeps: bool) {
+        let _ = keeps;
+    }
+
+    /// Visits the keys that the last entry has changed. `None` stands for all. The flag says that its command has
+    /// written the key, and no expiry or eviction.
+    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
+        let _ = visit;
     }
 
     /// Whether a [blocked](super::Request::Block) command or query has something to do, or would fail. `is_new`

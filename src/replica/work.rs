@@ -156,6 +156,11 @@ impl<S: StateMachine> Replica<S> {
                 Applied::Passed(tag) => self.replies.ended(tag, Outcome::Undetermined),
             }
         }
+        if let Some(all) = &mut self.scripts.invalidated {
+            self.machine
+                .state
+                .take_invalidated(&mut |key, is_written| all.push((key, own.filter(|_| is_written))));
+        }
         match (own, effect) {
             (Some(tag), Effect::Written) => self.replies.written(tag, start, out),
             (Some(tag), Effect::Outcome(outcome)) => self.replies.ended(tag, outcome),

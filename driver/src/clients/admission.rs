@@ -12,7 +12,7 @@ use quorate::replica::StateMachine;
 use quorate::time::{Micros, Now};
 
 use super::{Client, Clients, lingering_close};
-use crate::net::listener::Accepted;
+use crate::net::listener::{Accepted, LOCAL};
 use crate::net::read_size::ReadSize;
 use crate::os::clock::micros;
 use crate::os::stderr::LogLevel;
@@ -47,14 +47,16 @@ pub(crate) struct Refused {
 impl Clients {
     /// Accepts new connections. The caller logs an error as a warning.
     pub(crate) fn accept(&mut self, now: Now, process: &Process) -> io::Result<()> {
-        let Some(listener) = &mut self.listener else { return Ok(()) };
-        listener.turn(now.mono);
+        (0..self.listeners.len()).try_for_each(|at| self.accept_at(at, now, process))
+    }
+
+    fn accept_at(&mut self, at: usize, now: Now, process: &Process) -> io::Result<()> {
+        self.listeners[at].turn(now.mono);
         loop {
-            let Some(listener) = &mut self.listener else { return Ok(()) };
-            match listener.accept(now.mono) {
+            match self.listeners[at].accept(now.mono) {
                 Accepted::Enough => return Ok(()),
                 Accepted::Failed(error) => return Err(error),
-                Accepted::Stream(socket, from) if self.handshakes.port.accept.is_some() => {
+                Accepted::Stream(socket, from) if self.handshakes.port.accept.is_some() && from != LOCAL => {
                     let room = self.max_clients.saturating_sub(self.clients.len()) + TO_BE_REFUSED;
                     self.handshakes.accept(socket, from, room)?;
                 }
@@ -77,7 +79,9 @@ impl Clients {
     /// Changes what the port speaks. If it requires TLS, clients of plain text get their pending replies
     /// and are closed.
     pub(crate) fn enforce(&mut self, port: Port, is_protected: bool) {
-        for key in self.keys(|client| port.requires_tls && !client.stream.is_tls()) {
+        // A Unix socket has no IP address, and needs no TLS.
+        let is_plain = |client: &Client| !client.stream.is_tls() && client.stream.socket.local_addr().is_ok();
+        for key in self.keys(|client| port.requires_tls && is_plain(client)) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.ended = true;
             if !mem::replace(&mut client.in_touched, true) {
@@ -129,6 +133,7 @@ impl Clients {
             let mut connection = Connection::serving(key, &from.to_string(), now, settings, commands);
             connection.set_idle_timeout(self.timeout);
             connection.write_in_pieces();
+            connection.set_local_address(&stream.socket.local_addr().unwrap_or(LOCAL).to_string());
             if is_full {
                 connection.reserve_for_admins();
                 self.reserve.insert(key);
@@ -192,9 +197,7 @@ impl Clients {
         keepalive: Option<Duration>,
     ) {
         (self.max_clients, self.timeout) = (max_clients, timeout.map(micros));
-        if let Some(listener) = &mut self.listener {
-            listener.keepalive = keepalive;
-        }
+        self.listeners.iter_mut().for_each(|listener| listener.keepalive = keepalive);
         for key in self.keys(|_| true) {
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.connection.set_idle_timeout(self.timeout);

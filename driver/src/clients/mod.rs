@@ -15,7 +15,6 @@ use std::mem;
 
 use bytes::BytesMut;
 use mio::event::Event as Readiness;
-use mio::net::TcpListener;
 use mio::{Registry, Token};
 use quorate::gateway::{self, ClientMemory, Commands, Context, Order, Process};
 use quorate::node;
@@ -28,7 +27,7 @@ use self::denials::Denials;
 use self::lingering_close::Lingering;
 use self::memory::Uploads;
 use self::ring::Ring;
-use crate::net::listener::Listener;
+use crate::net::listener::{Listener, Socket};
 use crate::net::slots::Slots;
 use crate::net::work_list::WorkList;
 use crate::os::stderr::LogLevel;
@@ -56,7 +55,10 @@ pub(crate) struct Clients {
     commands: &'static Commands,
     max_clients: usize,
     first_token: usize,
-    listener: Option<Listener>,
+    /// The port, and perhaps a Unix socket. They share one token.
+    listeners: Vec<Listener>,
+    /// What connections have for each other: sender, receiver and notice.
+    notices: Vec<(u64, u64, gateway::Notice)>,
     handshakes: Handshakes,
     /// Whether clients of other machines need a certificate.
     is_protected: bool,
@@ -118,7 +120,8 @@ impl Clients {
             commands,
             max_clients,
             first_token,
-            listener: None,
+            listeners: Vec::new(),
+            notices: Vec::new(),
             handshakes,
             is_protected: false,
             clients: Slots::new(),
@@ -150,20 +153,18 @@ impl Clients {
         }
     }
 
-    pub(crate) fn listen(&mut self, socket: TcpListener, token: Token) -> io::Result<()> {
-        self.listener = Some(Listener::new(socket, &self.registry, token)?);
+    pub(crate) fn listen(&mut self, socket: Socket, token: Token) -> io::Result<()> {
+        self.listeners.push(Listener::new(socket, &self.registry, token)?);
         Ok(())
     }
 
     /// Stops accepting connections.
     pub(crate) fn close_listener(&mut self) {
-        self.listener = None;
+        self.listeners.clear();
     }
 
     pub(crate) fn listener_ready(&mut self) {
-        if let Some(listener) = &mut self.listener {
-            listener.set_ready();
-        }
+        self.listeners.iter_mut().for_each(Listener::set_ready);
     }
 
     /// Adds the figures about clients.
@@ -181,7 +182,7 @@ impl Clients {
     }
 
     pub(crate) fn has(&self, key: u64) -> bool {
-        self.clients.iter().any(|(other, _)| other == key)
+        self.clients.get(key).is_some()
     }
 
     pub(crate) fn has_orders(&self) -> bool {
@@ -210,12 +211,13 @@ impl Clients {
             || !self.dirty.is_empty()
             || !self.listing.is_empty()
             || self.has_orders()
-            || self.listener.as_ref().is_some_and(Listener::is_ready)
+            || !self.notices.is_empty()
+            || self.listeners.iter().any(Listener::is_ready)
     }
 
     /// The next time at which [`wake`](Self::wake) or the listener has work.
     pub(crate) fn wake_at(&self) -> Option<Micros> {
-        let pause = self.listener.as_ref().and_then(Listener::wake_at);
+        let pause = self.listeners.iter().filter_map(Listener::wake_at).min();
         self.timers.first().map(|(at, _)| *at).into_iter().chain(pause).chain(self.lingering.wake_at()).min()
     }
 
@@ -396,6 +398,25 @@ impl Clients {
         }
     }
 
+    pub(crate) fn has_notices(&self) -> bool {
+        !self.notices.is_empty()
+    }
+
+    /// Hands over what connections have for each other.
+    pub(crate) fn relay<S: StateMachine>(
+        &mut self,
+        now: Now,
+        context: &Context<'_>,
+        events: &mut Vec<node::Event<S>>,
+    ) {
+        for (from, to, notice) in mem::take(&mut self.notices) {
+            match self.clients.get(to) {
+                Some(_) => self.notify(now, to, gateway::Event::Notice(notice), context, events),
+                None => self.notify(now, from, gateway::Event::Missing(to), context, events),
+            }
+        }
+    }
+
     /// Finishes a turn's replies once for each connection, because a pipeline gets many of them.
     pub(crate) fn after_replies<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         let mut answered = self.answered.take();
@@ -460,6 +481,10 @@ impl Clients {
             gateway::Action::Listen { topic, listens } => {
                 events.push(node::Event::Listen { connection: key, topic, listens })
             }
+            gateway::Action::Observe(interest) => {
+                events.push(node::Event::Observe { connection: key, interest })
+            }
+            gateway::Action::Tell { to, notice } => self.notices.push((key, to, notice)),
             gateway::Action::Order { id, order } => self.orders.push((id, *order)),
             gateway::Action::Audit { line, is_routine: true } => {
                 self.handshakes.stderr().log(LogLevel::Debug, line)
@@ -552,7 +577,7 @@ fn command_len<S: StateMachine>(event: &node::Event<S>) -> usize {
                 request @ (Request::Read(_) | Request::Write(_) | Request::Once { .. } | Request::Signed(_)),
             ..
         } => quorate::codec::forward::payload(request).len(),
-        node::Event::Listen { .. } => LISTEN_BYTES,
+        node::Event::Listen { .. } | node::Event::Observe { .. } => LISTEN_BYTES,
         _ => 0,
     }
 }

@@ -1,6 +1,7 @@
-//! Serves one backup at a time, for SNAPSHOT. A thread reads it from a view of the state as the client asks
+//! Serves one backup at a time, for SNAPSHOT or SYNC. A thread reads it from a view of the state as the client asks
 //! for pieces, so it needs no disk, and nothing piles up.
 
+use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,6 +9,9 @@ use std::sync::mpsc::{Sender, channel};
 use std::thread;
 
 use quorate::codec::resp::write;
+use quorate::kv::KvStore;
+use quorate::kv::dump::rdb::{Dialect, Writer};
+use quorate::kv::dump::{Entry, show};
 use quorate::node::RequestId;
 use quorate::replica::View;
 use quorate::time::{Micros, Millis};
@@ -75,6 +79,45 @@ impl Backups {
         })?;
         self.open = Some(Open { id, reader, used: now, reads });
         Ok(id)
+    }
+
+    /// Replaces the open backup by an RDB file, framed as Redis frames one of unknown length.
+    pub(crate) fn open_dump(
+        &mut self,
+        now: Micros,
+        request: RequestId,
+        store: KvStore,
+        has_keys: bool,
+        mailbox: Mailbox,
+    ) -> io::Result<()> {
+        let ((reads, requests), mark) = (channel(), format!("{:040x}", random_u128()?));
+        thread::Builder::new().name("backup".into()).spawn(move || {
+            mailbox.post(Message::Piece(request, Vec::new()));
+            let (mut piece, is_read) = (format!("$EOF:{mark}\r\n").into_bytes(), Cell::new(true));
+            let post = |message| is_read.set(requests.recv().map(|_| mailbox.post(message)).is_ok());
+            let out = &mut |bytes: &[u8]| {
+                piece.extend_from_slice(bytes);
+                if piece.len() >= PIECE {
+                    post(Message::Piece(request, std::mem::take(&mut piece)));
+                }
+            };
+            let keys = || store.stored_keys().take_while(|_| has_keys && is_read.get());
+            let needs_dialect =
+                keys().flat_map(|key| key.elements()).any(|field| field.expires_at().is_some());
+            let mut writer = Writer::begin(needs_dialect.then_some(Dialect::Redis), out);
+            store.libraries().for_each(|text| writer.add(Entry::library(text)));
+            keys().for_each(|key| show(key, &mut |entry| writer.add(entry)));
+            writer.end();
+            post(Message::Reply(request, Ok([piece, mark.into()].concat())));
+        })?;
+        self.open = Some(Open { id: random_u128()? as u64, reader: request.connection, used: now, reads });
+        Ok(())
+    }
+
+    /// Asks for the next piece of that file. Returns `false` if it is gone.
+    pub(crate) fn read_dump(&mut self, now: Micros, request: RequestId) -> bool {
+        let id = self.open.as_ref().filter(|open| open.reader == request.connection).map(|open| open.id);
+        id.is_some_and(|id| self.read(now, request, id, 0, 0).is_ok())
     }
 
     /// Passes a read to the thread, which posts the reply.

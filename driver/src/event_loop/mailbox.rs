@@ -23,6 +23,8 @@ pub(crate) enum Message {
     /// New values, as CONFIG SET takes them.
     Settings(Vec<(&'static str, String)>),
     Reply(RequestId, Answer),
+    /// A part of a reply, but not its last.
+    Piece(RequestId, Vec<u8>),
     Script(Box<ScriptDone>),
 }
 

@@ -186,6 +186,10 @@ pub struct EventLoop<S: StateMachine> {
     started: Millis,
     /// The generation of the users that all connections have seen.
     users_seen: u64,
+    /// The last leader that this node has known.
+    last_leader: Option<NodeId>,
+    /// When the last poll ended.
+    busy_since: Micros,
     warned_of_default: bool,
     checked_memory_limit: bool,
     /// The deadline of a requested shutdown.
@@ -248,6 +252,7 @@ where
         let now = self.clock.mono();
         let time = if busy { 0 } else { self.sleep(now) };
         self.alarm.begin_poll(now);
+        self.process.busy_us += now.saturating_sub(self.busy_since);
         // Followers on the leader's machine would take the processors from it and from the client.
         let limit = if self.node.leads() { micros(self.settings.busy_poll) } else { 0 };
         let awaited = if self.node.has_requests() { Awaited::Progress } else { Awaited::Request };
@@ -282,6 +287,7 @@ where
         }
         // This time is for deadlines only. The step reads the clock again, after all input.
         let now = Now { mono: self.clock.mono(), ..self.now };
+        self.busy_since = now.mono;
         for result in [self.peers.accept(now.mono, &mut self.events), self.clients.accept(now, &self.process)]
         {
             if let Err(error) = result {
@@ -346,6 +352,10 @@ where
             self.check_memory_limit();
         }
         self.step_node();
+        if self.clients.has_notices() {
+            let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+            self.clients.relay(self.now, &context, &mut self.events);
+        }
         if self.clients.has_orders() {
             self.perform_orders();
         }
@@ -357,12 +367,19 @@ where
     fn step_node(&mut self) {
         if !self.events.is_empty() {
             if let Some(replica) = self.node.replica() {
-                replica.state().set_threshold(self.settings.slowlog_threshold);
+                // Half of a wait is enough to be its cause.
+                replica.state().set_threshold(self.settings.slowlog_threshold.map(|it| it / 2));
             }
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
             self.process.follow(&self.node);
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
+            if let Some(new) = self.node.leader()
+                && let Some(old) = self.last_leader.replace(new).filter(|old| *old != new)
+            {
+                let messages = self.process.switch_master(&self.node.status(), old, new);
+                self.events.extend(messages.into_iter().map(|message| Event::Announce(message.into())));
+            }
             // Before messages are delivered to a user who has just lost their channel.
             if self.process.access.generation() != self.users_seen && !self.node.audience().is_empty() {
                 self.review_users();
@@ -372,11 +389,11 @@ where
         }
     }
 
-    /// Adds the slow commands of the last step to the slow log.
+    /// Tells the slow log what has kept the state machine busy in the last step.
     fn note_slow(&mut self) {
         let slow = self.node.replica().map(|replica| replica.state().take_slow());
         for command in slow.unwrap_or_default() {
-            self.process.slow_log.add(self.clock.now().wall, command);
+            self.process.slow_log.note_work(self.clock.mono(), command);
         }
     }
 
@@ -419,6 +436,9 @@ where
                 }
                 Action::Dismiss { connection } => {
                     self.clients.notify(now, connection, gateway::Event::Kill, &context, events)
+                }
+                Action::Invalidate { connection, keys } => {
+                    self.clients.notify(now, connection, gateway::Event::Invalidate(keys), &context, events)
                 }
                 Action::WakeAt(at) => self.alarm.set(at),
                 Action::Discard(garbage) => self.jobs.discard(garbage),
@@ -533,6 +553,7 @@ fn count(
     if measured.is_none_or(|at| now.saturating_sub(at) >= MEMORY_AGE) {
         *measured = Some(now);
         process::measure(process);
+        process.command_stats.sample(now);
     }
 }
 

@@ -1,10 +1,12 @@
 //! Operators' commands that need the driver, and changes of settings and users.
 
+use std::any::Any;
 use std::cell::LazyCell;
 use std::{io, thread};
 
 use quorate::codec::resp::write;
 use quorate::gateway::{Context, Order};
+use quorate::kv::KvStore;
 use quorate::node::{Event, RequestId};
 use quorate::replica::{Outcome, StateMachine};
 
@@ -69,6 +71,16 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 self.backups.close(id);
                 OK.into()
             }
+            Order::Find(connection) => format!(":{}\r\n", u8::from(self.clients.has(connection))).into(),
+            Order::OpenDump { has_keys } => return self.open_dump(request, has_keys).map(|()| None),
+            Order::ReadDump => {
+                // An error would become a part of the file.
+                if !self.backups.read_dump(self.now.mono, request) {
+                    self.end_order(request, Outcome::Undetermined);
+                }
+                return Ok(None);
+            }
+            Order::Stop => self.stop.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?,
             _ => return Err("ERR the driver of this server does not support the command".into()),
         }))
     }
@@ -87,10 +99,23 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         thread::Builder::new().name("users".into()).spawn(load).map(drop).map_err(refused)
     }
 
-    fn open_backup(&mut self, connection: u64) -> Answer {
+    fn open_dump(&mut self, request: RequestId, has_keys: bool) -> Result<(), String> {
+        self.check_no_backup(request.connection)?;
+        let state = self.node.replica().map(|replica| &replica.state().state as &dyn Any);
+        let store = state.and_then(|it| it.downcast_ref::<KvStore>()?.fork_state());
+        let store = store.ok_or("TRYAGAIN this node has no data yet")?;
+        self.backups.open_dump(self.now.mono, request, store, has_keys, self.mailbox.clone()).map_err(refused)
+    }
+
+    fn check_no_backup(&self, connection: u64) -> Result<(), String> {
         if self.backups.reader().is_some_and(|reader| reader != connection && self.clients.has(reader)) {
             return Err("TRYAGAIN a backup is being read already".into());
         }
+        Ok(())
+    }
+
+    fn open_backup(&mut self, connection: u64) -> Answer {
+        self.check_no_backup(connection)?;
         let (backup, replica) =
             self.node.backup().zip(self.node.replica()).ok_or("TRYAGAIN this node has no data yet")?;
         let id =
@@ -114,8 +139,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             write::error(&mut error, &text);
             error
         });
+        self.end_order(request, Outcome::Reply(reply.into()));
+    }
+
+    fn end_order(&mut self, request: RequestId, outcome: Outcome) {
         let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
-        self.clients.reply(self.now, request, Outcome::Reply(reply.into()), &context, &mut self.events);
+        self.clients.reply(self.now, request, outcome, &context, &mut self.events);
         self.clients.after_replies(self.now, &mut self.events);
     }
 
@@ -138,6 +167,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 }
             },
             Message::Reply(request, answer) => return self.answer(request, answer),
+            Message::Piece(request, piece) => return self.end_order(request, Outcome::Piece(piece.into())),
             Message::Script(done) => return self.events.push(Event::ScriptDone(done)),
         }
         self.process.settings = self.settings.shown().into();
@@ -158,6 +188,9 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.clients.configure(max_clients, settings.timeout, settings.tcp_keepalive);
         self.clients.limit_memory(settings.maxmemory_clients);
         self.node.set_thrifty(settings.thrifty);
+        self.process
+            .slow_log
+            .time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::words);
         self.process.slow_log.set_max_len(settings.slowlog_max_len);
         self.process.settings = settings.shown().into();
         self.settings = settings;

@@ -23,6 +23,8 @@ use crate::disk::job_lane::JobLanes;
 use crate::disk::log_lane::LogLane;
 use crate::handle::Calls;
 use crate::monitor::{Http, Notifier, Probe};
+use crate::net::listener::Socket;
+use crate::net::unix::UnixSocket;
 use crate::os::clock::Clock;
 use crate::os::signals::StopSignal;
 use crate::os::stderr::Stderr;
@@ -156,10 +158,12 @@ where
             (TcpListener::from_std(setup.client_listener), TcpListener::from_std(setup.peer_listener));
         // Clients get LOADING errors during recovery. Peers cannot connect until it ends.
         let mut clients = clients;
-        clients.listen(listeners.0, CLIENT_LISTENER)?;
+        clients.listen(Socket::Tcp(listeners.0), CLIENT_LISTENER)?;
         let mut process = Process::default();
         process.command_stats = CommandStats::new(commands);
         (process.loading, process.takes_orders, process.delivers) = (true, true, true);
+        (process.relays, process.os) = (true, crate::os::process::system());
+        process.slow_log.time_clients(settings.slowlog_threshold.map(crate::os::clock::micros), S::words);
         process.can_do = node.can_do();
         process.pid = std::process::id();
         process.started = now.mono;
@@ -189,6 +193,8 @@ where
             notifier: Notifier::default(),
             started: now.wall,
             users_seen: 0,
+            last_leader: None,
+            busy_since: now.mono,
             warned_of_default: false,
             checked_memory_limit: false,
             commands,
@@ -208,6 +214,10 @@ where
         };
         this.perform();
         Ok(this)
+    }
+
+    pub(crate) fn listen_also(&mut self, socket: UnixSocket) -> io::Result<()> {
+        self.clients.listen(Socket::Unix(socket), CLIENT_LISTENER)
     }
 
     /// Applies the settings, TLS and the users. Call it before [`run`](Self::run).

@@ -2,7 +2,7 @@
 //! process has no free file descriptors.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use mio::net::{TcpListener, TcpStream};
@@ -19,6 +19,24 @@ const PAUSE: Micros = 100_000;
 /// A silent connection is probed by the kernel after this time, so that a vanished host is noticed.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(60);
 
+/// The address of every client of a Unix socket.
+pub(crate) const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+#[derive(Debug)]
+pub(crate) enum Socket {
+    Tcp(TcpListener),
+    Unix(super::unix::UnixSocket),
+}
+
+impl Socket {
+    fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        match self {
+            Self::Tcp(socket) => socket.accept(),
+            Self::Unix(socket) => Ok((socket.accept()?, LOCAL)),
+        }
+    }
+}
+
 /// The result of an accept.
 pub(crate) enum Accepted {
     /// A new connection.
@@ -32,7 +50,7 @@ pub(crate) enum Accepted {
 /// A listening socket.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    socket: TcpListener,
+    socket: Socket,
     /// More connections may wait.
     ready: bool,
     /// The end of the pause after a failed accept.
@@ -43,8 +61,11 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) fn new(mut socket: TcpListener, registry: &Registry, token: Token) -> io::Result<Self> {
-        registry.register(&mut socket, token, Interest::READABLE)?;
+    pub(crate) fn new(mut socket: Socket, registry: &Registry, token: Token) -> io::Result<Self> {
+        match &mut socket {
+            Socket::Tcp(it) => registry.register(it, token, Interest::READABLE)?,
+            Socket::Unix(it) => registry.register(&mut it.listener, token, Interest::READABLE)?,
+        }
         Ok(Self { socket, ready: true, paused_until: None, left: MAX_PER_TURN, keepalive: Some(KEEPALIVE) })
     }
 

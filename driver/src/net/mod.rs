@@ -3,4 +3,5 @@
 pub(crate) mod listener;
 pub(crate) mod read_size;
 pub(crate) mod slots;
+pub(crate) mod unix;
 pub(crate) mod work_list;

@@ -24,6 +24,12 @@ pub(crate) fn measure(process: &mut Process) {
     process.cpu_system_us = micros(12).unwrap_or(process.cpu_system_us);
 }
 
+/// The operating system, its release and the processor.
+pub(crate) fn system() -> String {
+    let names = rustix::system::uname();
+    [names.sysname(), names.release(), names.machine()].map(|name| name.to_string_lossy()).join(" ")
+}
+
 pub(crate) fn open_files() -> Option<usize> {
     fs::read_dir("/proc/self/fd").ok().map(Iterator::count)
 }

@@ -105,7 +105,8 @@ impl Peers {
     }
 
     pub(crate) fn listen(&mut self, socket: TcpListener, token: Token) -> io::Result<()> {
-        self.listener = Some(Listener::new(socket, &self.registry, token)?);
+        self.listener =
+            Some(Listener::new(crate::net::listener::Socket::Tcp(socket), &self.registry, token)?);
         Ok(())
     }
 

@@ -70,6 +70,12 @@ pub struct Settings {
     pub aclfile: Option<PathBuf>,
     /// Where to answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
     pub listen_http: Option<String>,
+    /// A Unix socket on which clients connect too, without TLS.
+    pub unixsocket: Option<PathBuf>,
+    /// The permission bits of that socket.
+    pub unixsocketperm: u32,
+    /// The names under which clients in Sentinel mode find the leader, separated by commas.
+    pub sentinel_names: String,
     /// Close a client that was idle for so long.
     pub timeout: Option<Duration>,
     /// The kernel probes a client's connection after so much silence, in whole seconds.
@@ -82,7 +88,7 @@ pub struct Settings {
     pub busy_poll: Duration,
     /// A script is aborted after so long, or after four fifths of the request timeout if that is less.
     pub script_timeout: Duration,
-    /// A command that takes so long enters SLOWLOG.
+    /// A command whose client waits so long enters SLOWLOG.
     pub slowlog_threshold: Option<Duration>,
     /// The most entries of SLOWLOG, up to 10,000.
     pub slowlog_max_len: usize,
@@ -114,6 +120,9 @@ impl Default for Settings {
             tls: TlsSettings::default(),
             aclfile: None,
             listen_http: None,
+            unixsocket: None,
+            unixsocketperm: 0o700,
+            sentinel_names: "mymaster".into(),
             timeout: None,
             tcp_keepalive: Some(crate::net::listener::KEEPALIVE),
             thrifty: false,

@@ -36,6 +36,7 @@ pub(super) enum Shown {
     Number(u64),
     Bytes(u64),
     Text(&'static str),
+    Own(String),
     Path(Option<std::path::PathBuf>),
 }
 
@@ -45,6 +46,7 @@ impl Shown {
         match self {
             Self::Number(number) | Self::Bytes(number) => number.to_string(),
             Self::Text(text) => (*text).into(),
+            Self::Own(text) => text.clone(),
             Self::Path(path) => path.as_ref().map_or_else(String::new, |path| path.display().to_string()),
         }
     }
@@ -149,6 +151,37 @@ pub(crate) const ROWS: &[Row] = &[
         |to, flag, value| set(&mut to.settings.listen_http, flags::text(flag, value).map(Some)),
         "address for /livez, /readyz and /metrics (off)",
     ),
+    setting(
+        "unixsocket",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.unixsocket, flags::file(flag, value).map(Some)),
+        |of| Shown::Path(of.unixsocket.clone()),
+        "a Unix socket on which clients connect too, without TLS",
+    ),
+    setting(
+        "unixsocketperm",
+        "MODE",
+        |to, flag, value| {
+            let mode = u32::from_str_radix(&flags::text(flag, value)?, 8).ok().filter(|mode| *mode <= 0o777);
+            set(&mut to.settings.unixsocketperm, mode.ok_or_else(|| Usage::flag(flag, "must be octal, such as 770")))
+        },
+        |of| Shown::Own(format!("{:o}", of.unixsocketperm)),
+        "who may connect to it, in octal",
+    ),
+    setting(
+        "sentinel-names",
+        "LIST",
+        |to, flag, value| {
+            let names = Some(flags::text(flag, value)?.replace(", ", ","));
+            let is_name = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_graphic());
+            let names = names.filter(|all| all.len() <= 1024 && all.split(',').all(is_name));
+            let wrong = || Usage::flag(flag, "takes names without spaces, such as mymaster,cache");
+            set(&mut to.settings.sentinel_names, names.ok_or_else(wrong))
+        },
+        |of| Shown::Own(of.sentinel_names.clone()),
+        "the names under which clients in Sentinel mode find the leader",
+    )
+    .by(Changes::Set),
     about(
         "insecure",
         "",
@@ -339,7 +372,7 @@ pub(crate) const ROWS: &[Row] = &[
             set(&mut to.settings.slowlog_threshold, Ok(micros.map(Duration::from_micros)))
         },
         |of| of.slowlog_threshold.map_or(Shown::Text("-1"), |time| Shown::Number(micros(time))),
-        "microseconds from which a command enters SLOWLOG; 0 for all, -1 for none",
+        "microseconds of a client's wait from which its command enters SLOWLOG; 0 for all, -1 for none",
     )
     .by(Changes::Set),
     setting(

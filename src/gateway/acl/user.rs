@@ -134,6 +134,11 @@ impl User {
         self.all_selectors().any(|selector| selector.allows_channel(topic.scope, &topic.name, &mut steps))
     }
 
+    pub(crate) fn may_read(&self, key: &[u8]) -> bool {
+        let mut steps = MATCHING_STEPS;
+        self.all_selectors().any(|selector| selector.allows_key(key, KeyAccess::RO_ACCESS.rights, &mut steps))
+    }
+
     /// Whether it may run any command of `@admin`.
     pub(crate) fn is_admin(&self, commands: &Commands) -> bool {
         commands.offered_with_subcommands().filter(|row| row.has(Flag::Admin)).any(|row| {

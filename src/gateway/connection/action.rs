@@ -52,6 +52,17 @@ pub enum Action {
         /// Whether it subscribes.
         listens: bool,
     },
+    /// Step `node::Event::Observe` for this connection. Only if [`Process::relays`](crate::gateway::Process::relays) is
+    /// set.
+    Observe(crate::pubsub::Interest),
+    /// Step `Event::Notice` on another connection, or else `Event::Missing` on this one. Only if
+    /// [`Process::relays`](crate::gateway::Process::relays) is set.
+    Tell {
+        /// The other connection.
+        to: u64,
+        /// For the event.
+        notice: super::Notice,
+    },
     /// Log a refused login or an administrative command. Only if
     /// [`Process::takes_orders`](crate::gateway::Process::takes_orders) is set.
     Audit {
@@ -95,6 +106,17 @@ pub enum Order {
     },
     /// SNAPSHOT CLOSE: release the backup with this id. `+OK`.
     CloseBackup(u64),
+    /// CLIENT TRACKING with REDIRECT: `:1` if there is a connection with this id, and `:0` otherwise.
+    Find(u64),
+    /// SYNC: begin an RDB file of the store. The outcome is an empty [`Piece`](crate::replica::Outcome::Piece).
+    OpenDump {
+        /// Whether it has the keys too, and not only the functions.
+        has_keys: bool,
+    },
+    /// The next bytes for that client as a `Piece`, or the last ones as a `Reply`.
+    ReadDump,
+    /// SHUTDOWN: stop the node cleanly. The reply is empty.
+    Stop,
 }
 
 /// The connections that CLIENT KILL names: those that match all of its filters.
@@ -135,13 +157,13 @@ impl Victims {
 
 impl Connection {
     /// Gives an order to the driver. No later command runs before its reply.
-    pub(super) fn order(&mut self, order: Order, step: &mut Step<'_>) {
+    pub(super) fn order(&mut self, order: Order, then: Continuation, step: &mut Step<'_>) {
         if !step.context.process.takes_orders {
             return self.answer_now(Reply::error(NO_DRIVER));
         }
         self.send_batch(step);
         let number = self.queue.wait(Kind::Read, self.protocol, self.current, 0, 0);
-        self.continuations.insert(number, Continuation::Resume);
+        self.continuations.insert(number, then);
         self.is_blocked = true;
         self.send_order(number, order, step);
     }

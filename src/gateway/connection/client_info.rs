@@ -18,6 +18,7 @@ const SHOWN: usize = 24;
 #[derive(Debug)]
 pub(crate) struct ClientInfo {
     pub(super) peer: String,
+    pub(super) local: String,
     pub(crate) name: Vec<u8>,
     pub(crate) library: Vec<u8>,
     pub(crate) library_version: Vec<u8>,
@@ -43,6 +44,7 @@ impl ClientInfo {
     pub(super) fn new(peer: &str, now: Now) -> Self {
         Self {
             peer: peer.into(),
+            local: String::new(),
             name: Vec::new(),
             library: Vec::new(),
             library_version: Vec::new(),
@@ -117,23 +119,37 @@ impl ClientType {
 }
 
 impl Connection {
+    /// The reply to CLIENT GETREDIR.
+    pub(in crate::gateway) fn redirect(&self) -> i64 {
+        self.tracking.as_ref().map_or(-1, |it| it.redirect.unwrap_or(0).cast_signed())
+    }
+
     /// Writes the fields of Redis in Redis's order. A field without a meaning here has the value of
     /// an idle Redis.
     pub(super) fn describe_line(&self, now: Now, out: &mut Vec<u8>) {
         let client = &self.client;
         let seconds = |since: Micros| now.mono.saturating_sub(since) / 1_000_000;
-        write::text(out, format_args!("id={} addr={} laddr= fd=-1 name=", self.id, client.peer));
+        write::text(
+            out,
+            format_args!("id={} addr={} laddr={} fd=-1 name=", self.id, client.peer, client.local),
+        );
         out.extend_from_slice(&client.name);
         let [sub, psub, ssub] = self.subscriptions();
-        let flags = if self.subscriber.is_some() {
-            "P"
-        } else if self.is_waiting() {
-            "b"
-        } else if self.reads_local {
-            "r"
-        } else {
-            "N"
-        };
+        let tracking = self.tracking.as_ref();
+        let flags = [
+            ('P', self.subscriber.is_some()),
+            ('O', self.is_monitor),
+            ('x', self.transaction.is_some()),
+            ('b', self.is_waiting() || matches!(self.held, Some(super::step::Held::Paused(..)))),
+            ('t', tracking.is_some()),
+            ('R', tracking.is_some_and(|it| it.is_broken)),
+            ('B', tracking.is_some_and(|it| !it.prefixes.is_empty())),
+            ('r', self.reads_local),
+            ('e', self.is_exempt),
+        ];
+        let mut flags: String =
+            flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
+        flags.extend(flags.is_empty().then_some('N'));
         write::text(
             out,
             format_args!(
@@ -158,7 +174,10 @@ impl Connection {
         }
         out.extend_from_slice(b" user=");
         out.extend_from_slice(self.login.name());
-        write::text(out, format_args!(" redir=-1 resp={} lib-name=", self.protocol.number()));
+        write::text(
+            out,
+            format_args!(" redir={} resp={} lib-name=", self.redirect(), self.protocol.number()),
+        );
         out.extend_from_slice(&client.library);
         out.extend_from_slice(b" lib-ver=");
         out.extend_from_slice(&client.library_version);

@@ -48,6 +48,9 @@ impl Connection {
             && info.level.max(self.client.database.level()) <= step.context.process.version.machine
             && self.transaction.is_none()
             && self.subscriber.is_none()
+            && self.tracking.is_none()
+            && self.current.marks == 0
+            && !step.context.process.is_watched(step.now.mono)
     }
 
     #[inline(never)]
@@ -63,6 +66,11 @@ impl Connection {
         }
         let (innermost, its_arguments) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
         let in_multi = |row: Row| row.server().map_or(InMulti::Queued, |command| command.in_multi);
+        let is_watched = step.context.process.is_watched(step.now.mono);
+        if is_watched && self.is_logged_in() && row.takes(arguments.len()) && self.pause(row, arguments, step)
+        {
+            return;
+        }
         if let Err(error) = self.admit(row, arguments, is_caught_up, step) {
             let ends = in_multi(innermost) == InMulti::Executes && self.commands.transactions.is_some();
             let reply = if ends { self.abort_transaction(&error) } else { Reply::error(&error) };
@@ -73,17 +81,39 @@ impl Connection {
             Err(error) if is_caught_up => return self.reject(error.into()),
             Ok(()) | Err(_) => return self.catch_up(arguments, step),
         }
-        let runs_now = in_multi(row) == InMulti::Runs || in_multi(innermost) == InMulti::Executes;
-        if self.transaction.is_some() && !runs_now {
+        let executes = in_multi(innermost) == InMulti::Executes;
+        if executes && !is_caught_up && self.transaction.as_ref().is_some_and(|it| it.subscribes()) {
+            return self.catch_up(arguments, step);
+        }
+        let is_queued = self.transaction.is_some() && in_multi(row) != InMulti::Runs && !executes;
+        if is_watched {
+            self.show_command(row, arguments, step);
+        }
+        self.track_reads(
+            innermost,
+            its_arguments,
+            self.transaction.is_some() && !executes && row.name != "discard",
+            step,
+        );
+        if is_queued {
             return self.enqueue(row, arguments, step);
         }
         match (self.respond(row, arguments, step), row) {
             (Ok(Response::Reply(reply)), _) | (Err(reply), Row::Server(_)) => self.answer_now(reply),
             (Err(error), Row::Data(_)) => self.reject(error),
+            // Joined with the next command, its reply might be part of one long reply.
+            (Ok(Response::Request(request @ NodeRequest { continuation: Continuation::Pass, .. })), _)
+                if self.is_skipped() =>
+            {
+                self.submit(request.then(Continuation::Resume), step);
+            }
             (Ok(Response::Request(request)), _) => self.submit(request, step),
-            (Ok(Response::Order(order)), _) => self.order(order, step),
+            (Ok(Response::Order(order)), _) => self.order(order, Continuation::Resume, step),
+            (Ok(Response::Redirect(to, tracking)), _) => {
+                self.order(super::Order::Find(to), Continuation::Redirect(tracking), step)
+            }
             (Ok(Response::ListClients(filter)), _) => self.list_clients(filter, step),
-            (Ok(Response::Wait), _) => self.held = Some(Held::Wait),
+            (Ok(Response::Wait(reply)), _) => self.held = Some(Held::Wait(reply)),
         }
     }
 

@@ -25,9 +25,14 @@ impl Connection {
             Continuation::Exec(assembly) => assembly.memory,
             _ => 0,
         };
-        let held = if let Some(Held::Request(request)) = &self.held { request.bytes } else { 0 };
+        let held = match &self.held {
+            Some(Held::Request(request)) => request.bytes,
+            Some(Held::Paused(_, _, words)) => words.iter().map(|word| word.len() + size_of::<Bytes>()).sum(),
+            _ => 0,
+        };
         self.input_bytes()
             + held
+            + self.tracking_memory()
             + self.queue.memory()
             + self.output.memory()
             + self.transaction.as_ref().map_or(0, |it| it.memory())

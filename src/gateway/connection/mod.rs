@@ -7,6 +7,8 @@
 //!  mixed         lets reads travel with the writes beside them
 //!  memory        counts what it holds, within one budget for all
 //!  pieces        takes a long reply from the node as the client reads
+//!  tracking      invalidates what its client caches             notice         what other connections tell it
+//!  watch         MONITOR, SLOWLOG and CLIENT PAUSE
 //!  continuation  commands of several requests: blocking, edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
@@ -19,12 +21,15 @@ mod dispatch;
 mod login;
 mod memory;
 mod mixed;
+mod notice;
 mod output;
 mod pieces;
 mod pipeline;
 mod queue;
 mod step;
+mod tracking;
 mod transaction;
+mod watch;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -37,7 +42,10 @@ pub(super) use client_info::{ClientType, Filter};
 pub(super) use edit::{Edit, too_many_rules};
 pub(super) use login::Login;
 pub use memory::ClientMemory;
+pub(super) use notice::Content;
+pub use notice::Notice;
 pub use subscriber::Push;
+pub(super) use tracking::Tracking;
 pub(super) use transaction::OnceNumbers;
 
 use super::process::Process;
@@ -74,6 +82,12 @@ pub enum Event {
     Clients(Vec<u8>),
     /// The time of [`Connection::wake_at`] has come.
     Wake,
+    /// The keys of `node::Action::Invalidate`.
+    Invalidate(Option<Vec<Bytes>>),
+    /// What another connection has sent with [`Action::Tell`].
+    Notice(Notice),
+    /// The connection that an [`Action::Tell`] of this one has named is gone.
+    Missing(u64),
     /// Run no more commands, and close after the pending replies.
     Kill,
     /// End the command that [waits](Connection::is_waiting), as CLIENT UNBLOCK does.
@@ -134,8 +148,10 @@ pub(super) enum Response {
     Order(Order),
     /// CLIENT LIST, for which the driver describes all connections.
     ListClients(Filter),
-    /// WAIT, which is answered after all earlier commands.
-    Wait,
+    /// WAIT or a relative, which is answered after all earlier commands.
+    Wait(fn(&Look<'_>) -> Reply),
+    /// CLIENT TRACKING, which begins if the driver has the connection with this id.
+    Redirect(u64, Box<Tracking>),
 }
 
 /// A request for the node.
@@ -192,8 +208,10 @@ pub(super) enum Continuation {
     List(Box<listing::Listing>),
     /// It belongs to a change of the catalog.
     Edit(Box<edit::Editing>),
-    /// It belongs to the barrier before a backup.
-    OpenBackup,
+    /// It belongs to the barrier before the driver opens a backup or a dump.
+    Open(Box<Order>),
+    /// It says whether the connection exists that is to get the invalidations.
+    Redirect(Box<Tracking>),
     /// It belongs to a barrier of SUBSCRIBE or UNSUBSCRIBE.
     Subscribe(Box<subscriber::Change>),
     /// It paces RESET, which has yet to end these subscriptions.
@@ -211,12 +229,13 @@ impl Continuation {
             Self::Resume
             | Self::Watch(_)
             | Self::Edit(_)
-            | Self::OpenBackup
+            | Self::Open(_)
+            | Self::Redirect(_)
             | Self::Subscribe(_)
             | Self::Leave(_)
             | Self::Block(_)
             | Self::CatchUp(_) => true,
-            Self::Exec(assembly) => assembly.selects.is_some(),
+            Self::Exec(assembly) => assembly.selects.is_some() || assembly.subscribes,
             Self::Pass | Self::List(_) => false,
         }
     }
@@ -289,6 +308,21 @@ pub struct Connection {
     counted: usize,
     /// Set by CLIENT NO-EVICT: it has none.
     pub(super) is_exempt: bool,
+    pub(super) tracking: Option<Box<Tracking>>,
+    reads: Option<Box<tracking::Reads>>,
+    timing: watch::Timing,
+    pub(super) is_monitor: bool,
+    replies: Replies,
+    /// What REPLCONF has asked of SYNC: only a file, and only its functions.
+    pub(super) wants_only: [bool; 2],
+}
+
+/// The mode of CLIENT REPLY.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replies {
+    On,
+    Off,
+    SkipNext,
 }
 
 impl Connection {
@@ -318,6 +352,11 @@ impl Connection {
     /// input is not worth reading.
     pub fn has_read_garbage(&self) -> bool {
         self.parser.has_found_garbage(&self.input)
+    }
+
+    /// Names the server's end of the socket, `host:port`, for CLIENT LIST.
+    pub fn set_local_address(&mut self, address: &str) {
+        self.client.local = address.into();
     }
 
     /// Changes [`Deadlines::idle`].

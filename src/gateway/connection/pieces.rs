@@ -9,7 +9,7 @@
 //! RESP cannot end a reply halfway with an error. If a piece is lost, the connection closes.
 
 use super::pipeline::Sent;
-use super::{Connection, Step};
+use super::{Connection, Continuation, Order, Step};
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 
@@ -21,6 +21,8 @@ const STALLED: Micros = 60_000_000;
 #[derive(Debug, Default)]
 pub(super) struct LongReplies {
     count: usize,
+    /// Whether it is the file of SYNC, whose pieces the driver has.
+    is_dump: bool,
     /// Whether a request for a piece of the first one is pending.
     is_asked: bool,
     /// The reads that were joined behind the last one. They are sent again after it, or their replies would
@@ -43,7 +45,8 @@ impl Connection {
         };
         let is_last = matches!(outcome, Outcome::Reply(_));
         let (Outcome::Piece(piece) | Outcome::Reply(piece)) = outcome else { return self.close(step) };
-        if self.output.add_piece(piece, protocol).is_err() {
+        let is_silent = self.queue.stamp(number).is_some_and(|stamp| stamp.marks & super::Stamp::SILENT != 0);
+        if !is_silent && self.output.add_piece(piece, protocol).is_err() {
             return self.close(step);
         }
         let Some(long) = &mut self.long else { return };
@@ -65,10 +68,12 @@ impl Connection {
         if self.queue.waiting(number).is_none() {
             return;
         }
+        let is_dump = matches!(self.continuations.get(&number), Some(Continuation::Open { .. }));
         self.on_reply(number, outcome, step.context.node);
         let rest = self.pipelines.remove(number).and_then(|sent| self.after_long_reply(sent, step));
         let long = self.long.get_or_insert_default();
         long.count += 1;
+        long.is_dump = is_dump;
         long.rest = long.rest.take().or(rest);
     }
 
@@ -91,7 +96,11 @@ impl Connection {
             self.send(rest, step);
         } else if let Some((number, long)) = self.wanted_piece().zip(self.long.as_mut()) {
             long.is_asked = true;
-            self.send_request(number, Request::NextPiece, step);
+            if long.is_dump {
+                self.send_order(number, Order::ReadDump, step)
+            } else {
+                self.send_request(number, Request::NextPiece, step)
+            }
         }
     }
 

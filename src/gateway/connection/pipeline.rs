@@ -211,6 +211,7 @@ impl Connection {
 
     /// Handles the outcome of a request, which may answer several commands.
     pub(super) fn on_outcome(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
+        self.time_outcome(number, step);
         if self.is_about_pieces(number, &outcome) {
             return self.on_piece(number, outcome, step);
         }

@@ -29,9 +29,18 @@ pub(super) struct Stamp {
     pub(super) parsed: Micros,
     /// Whether it was refused before it reached the node.
     pub(super) rejected: bool,
+    /// What is to be done with its reply, besides writing it.
+    pub(super) marks: u8,
 }
 
 impl Stamp {
+    /// CLIENT REPLY has switched its reply off.
+    pub(super) const SILENT: u8 = 1;
+    /// It reads keys that the client caches.
+    pub(super) const TRACKED: u8 = 2;
+    /// Its words wait for the slow log.
+    pub(super) const SAID: u8 = 4;
+
     /// Counts the command when its reply can be written.
     pub(super) fn count(&self, now: Micros, failed: bool, stats: &CommandStats) {
         match self.command {
@@ -87,6 +96,8 @@ pub(super) struct Queue {
     first: u64,
     pending: Pending,
     window: Window,
+    /// Pushes that wait for the end of the first reply, which is being written in pieces.
+    behind_pieces: alloc::vec::Vec<u8>,
     /// Bytes of replies that wait for an earlier one.
     reply_bytes: usize,
 }
@@ -247,10 +258,20 @@ impl Queue {
         matches!(place.reply, Some(Reply::InPieces)).then_some((self.first, place.protocol))
     }
 
+    #[inline]
+    pub(super) fn stamp(&mut self, number: u64) -> Option<&mut Stamp> {
+        self.places.get_mut(self.index(number)?).map(|place| &mut place.stamp)
+    }
+
+    pub(super) fn push_behind_pieces(&mut self, bytes: &[u8]) {
+        self.behind_pieces.extend_from_slice(bytes);
+        self.reply_bytes += bytes.len();
+    }
+
     /// The output has all pieces of the first reply.
     pub(super) fn end_pieces(&mut self) {
         if let Some(place) = self.places.front_mut() {
-            place.reply = Some(Reply::Encoded(Bytes::new()));
+            place.reply = Some(Reply::Encoded(Bytes::from(core::mem::take(&mut self.behind_pieces))));
         }
     }
 

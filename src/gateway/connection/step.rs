@@ -13,13 +13,13 @@ use super::login::Login;
 use super::output::Output;
 use super::pipeline::{self, Pipelines};
 use super::queue::{Queue, Stamp};
-use super::{Connection, Continuation, Event, Kind, NodeRequest, Step};
+use super::{Connection, Continuation, Event, Kind, NodeRequest, Replies, Step};
 use crate::codec::input::Input;
 use crate::codec::resp::{RequestParser, write};
 use crate::gateway::reply::{self, Protocol, Reply};
 use crate::gateway::settings::{Deadlines, Settings};
 use crate::gateway::table::Commands;
-use crate::gateway::topology::{self, Look};
+use crate::gateway::topology::Look;
 use crate::node::RequestId;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
@@ -49,8 +49,10 @@ pub(super) enum Phase {
 #[derive(Debug)]
 pub(super) enum Held {
     Request(NodeRequest),
-    /// WAIT.
-    Wait,
+    /// WAIT or a relative.
+    Wait(fn(&Look<'_>) -> Reply),
+    /// A command that CLIENT PAUSE holds until this time.
+    Paused(Micros, Stamp, Vec<Bytes>),
     /// A command that runs again, now that this node knows the cluster's level.
     Retry(Stamp, Vec<Bytes>),
 }
@@ -104,6 +106,12 @@ impl Connection {
             long: None,
             counted: 0,
             is_exempt: false,
+            tracking: None,
+            reads: None,
+            timing: Default::default(),
+            is_monitor: false,
+            replies: Replies::On,
+            wants_only: [false; 2],
         }
     }
 
@@ -116,6 +124,12 @@ impl Connection {
             Event::InputEnded => self.end_input(),
             Event::Reply { number, outcome } => self.on_outcome(number, outcome, step),
             Event::Clients(lines) => self.on_clients(&lines),
+            Event::Invalidate(keys) => self.invalidate(keys, step),
+            Event::Notice(notice) => self.on_notice(notice, step),
+            Event::Missing(gone) => {
+                step.context.process.watchers.remove_monitor(gone);
+                self.check_redirect(gone, step);
+            }
             Event::Wake if self.is_stalled(step.now) => self.close(step),
             Event::Wake => self.on_wake(step.now),
             // A long reply may take any time.
@@ -222,11 +236,29 @@ impl Connection {
         let mut arguments = mem::take(&mut self.arguments);
         self.has_sent_command = true;
         let command = arguments.first().and_then(|name| self.client.note_command(name, self.commands));
-        self.current = Stamp { command, parsed: step.now.mono, rejected: false };
+        self.current = Stamp { command, parsed: step.now.mono, rejected: false, marks: 0 };
+        if self.replies != Replies::On {
+            self.current.marks = Stamp::SILENT;
+            self.replies = if self.replies == Replies::Off { Replies::Off } else { Replies::On };
+        }
         self.run(&arguments, false, step);
         arguments.clear();
         arguments.shrink_to(ARGUMENTS_KEPT);
         self.arguments = arguments;
+    }
+
+    /// CLIENT REPLY, whose own reply is sent only for ON.
+    pub(in crate::gateway) fn set_replies(&mut self, mode: Replies) {
+        self.current.marks =
+            self.current.marks & !Stamp::SILENT | if mode == Replies::On { 0 } else { Stamp::SILENT };
+        if (self.replies, mode) != (Replies::Off, Replies::SkipNext) {
+            self.replies = mode;
+        }
+    }
+
+    /// Whether only the current command goes without a reply.
+    pub(super) fn is_skipped(&self) -> bool {
+        self.current.marks & Stamp::SILENT != 0 && self.replies == Replies::On
     }
 
     /// Sends a request to the node, or holds it back until earlier ones allow it.
@@ -305,8 +337,13 @@ impl Connection {
     fn release(&mut self, step: &mut Step<'_>) -> bool {
         match self.held.take() {
             Some(Held::Request(data)) => self.submit(data, step),
-            Some(Held::Wait) if self.queue.pending().is_empty() => {
-                self.answer_now(Reply::number(topology::durable_replicas(step.context.node)));
+            Some(Held::Wait(reply)) if self.queue.pending().is_empty() => {
+                self.answer_now(reply(step.context.node))
+            }
+            Some(Held::Paused(_, stamp, arguments)) => {
+                self.current = Stamp { parsed: step.now.mono, ..stamp };
+                self.client.note_activity(step.now);
+                self.run(&arguments, false, step);
             }
             Some(Held::Retry(stamp, arguments)) => {
                 self.current = stamp;
@@ -345,7 +382,8 @@ impl Connection {
         step.out.batch.add(number, data);
     }
 
-    pub(super) fn send_request(&self, number: u64, request: Request, step: &mut Step<'_>) {
+    pub(super) fn send_request(&mut self, number: u64, request: Request, step: &mut Step<'_>) {
+        self.time_request(number, &request, step);
         let id = RequestId { connection: self.id, number };
         step.out.push(Action::Request { id, epoch: self.epoch, request });
     }
@@ -430,11 +468,31 @@ impl Connection {
     }
 
     /// Moves the replies that are next in order to the output.
-    fn flush(&mut self, step: &Step<'_>) {
+    fn flush(&mut self, step: &mut Step<'_>) {
         while let Some((protocol, stamp, reply)) = self.queue.pop() {
             stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
-            self.output.add(reply, protocol);
+            if reply.is_error() {
+                step.context.process.command_stats.count_error(reply.bytes());
+            }
+            if stamp.marks == 0 {
+                self.output.add(reply, protocol)
+            } else {
+                self.add_marked(reply, protocol, stamp, step)
+            }
             self.answered = self.answered.wrapping_add(1);
+        }
+    }
+
+    #[cold]
+    fn add_marked(&mut self, reply: Reply, protocol: Protocol, stamp: Stamp, step: &mut Step<'_>) {
+        if stamp.marks & Stamp::SILENT == 0 || matches!(reply, Reply::Encoded(_)) {
+            self.output.add(reply, protocol);
+        }
+        if stamp.marks & Stamp::TRACKED != 0 {
+            self.end_tracked_read(step);
+        }
+        if stamp.marks & Stamp::SAID != 0 {
+            self.log_said(stamp, step);
         }
     }
 
@@ -467,6 +525,9 @@ impl Connection {
             Phase::Open if self.is_runnable() => return Some(0),
             Phase::Open => {}
         }
+        if let Some(Held::Paused(until, ..)) = self.held {
+            return Some(until);
+        }
         if !self.queue.pending().is_empty() {
             return self.blocking()?.due();
         }
@@ -485,7 +546,7 @@ impl Connection {
         let next = if self.parser.is_midway(&self.input) {
             stalled_command
         } else {
-            idle.filter(|_| self.subscriber.is_none())
+            idle.filter(|_| self.subscriber.is_none() && !self.is_monitor)
         };
         if self.has_sent_command { next } else { first.into_iter().chain(next).min() }
     }
@@ -493,7 +554,7 @@ impl Connection {
     fn on_wake(&mut self, now: Now) {
         let late =
             self.queue.pending().is_empty() && self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
-        if late && self.phase == Phase::Open {
+        if late && self.held.is_none() && self.phase == Phase::Open {
             self.current = Stamp::default();
             if self.login.is_in_reserve && self.login.user().is_none() {
                 let error = self.close_over_limit();

@@ -24,7 +24,7 @@ use bytes::{Bytes, BytesMut};
 use super::dispatch::takes_old_form;
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
 use crate::codec::resp::{Value, parse_integer, reply_length, write};
-use crate::command::{Call, CommandError, Needs};
+use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
 use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
 use crate::gateway::server::{InMulti, ServerCommand};
@@ -82,6 +82,8 @@ pub(crate) struct Assembly {
     protocol: Protocol,
     /// The database after the transaction, if that is another one.
     pub(super) selects: Option<Prefix>,
+    /// Whether the subscriptions of the connection were changed.
+    pub(super) subscribes: bool,
     /// The bytes of `parts`.
     pub(super) memory: usize,
 }
@@ -98,6 +100,14 @@ impl Transaction {
     /// The number of queued commands.
     pub(super) fn len(&self) -> usize {
         self.queued.len()
+    }
+
+    pub(super) fn writes(&self) -> bool {
+        self.queued.iter().any(|queued| matches!(queued, Queued::Call(Call::Write(_), _)))
+    }
+
+    pub(super) fn subscribes(&self) -> bool {
+        self.queued.iter().any(|queued| matches!(queued, Queued::Server(it, _) if it.info.has(Flag::Pubsub)))
     }
 
     /// Each command is kept as words, and encoded.
@@ -138,11 +148,14 @@ impl Assembly {
     fn interleave(&self, node: &[u8]) -> Reply {
         let head = node.iter().position(|byte| *byte == b'\n').map_or(node.len(), |at| at + 1);
         let mut rest = node.get(head..).unwrap_or_default();
-        Reply::of(|out| {
+        // A SUBSCRIBE has a confirmation for each channel, so the whole is not one value that could be converted.
+        let protocol = if self.subscribes { self.protocol } else { Protocol::Resp3 };
+        let whole = Reply::of(|out| {
             write::array(out, self.parts.len());
             for part in &self.parts {
                 match part {
-                    Some(reply) => reply.render(Protocol::Resp3, out),
+                    Some(Reply::Encoded(bytes)) => out.extend_from_slice(bytes),
+                    Some(reply) => reply.render(protocol, out),
                     None => {
                         let Some((first, after)) = split_reply(rest) else {
                             write::error(
@@ -151,12 +164,13 @@ impl Assembly {
                             );
                             continue;
                         };
-                        out.extend_from_slice(first);
+                        Reply::Own(first.into()).render(protocol, out);
                         rest = after;
                     }
                 }
             }
-        })
+        });
+        if self.subscribes { Reply::Encoded(Bytes::copy_from_slice(whole.bytes())) } else { whole }
     }
 }
 
@@ -312,6 +326,7 @@ impl Connection {
         if transaction.has_old_form && step.context.process.version.machine > 0 {
             return Err(self.abort_transaction("the cluster was upgraded since MULTI; send it again"));
         }
+        let subscribes = transaction.subscribes();
         let (database_before, mut has_stray_write) = (self.client.database, false);
         let (mut calls, mut parts, mut slot, mut reply_bytes) = (Vec::new(), Vec::new(), None, 0);
         for queued in transaction.queued {
@@ -338,7 +353,7 @@ impl Connection {
         self.has_missing_database |= has_stray_write;
         let selects = Some(self.client.database).filter(|database| *database != database_before);
         let memory = size_of_val(&parts[..]) + reply_bytes;
-        let assembly = Assembly { parts, protocol: self.protocol, selects, memory };
+        let assembly = Assembly { parts, protocol: self.protocol, selects, subscribes, memory };
         if calls.is_empty() && watched.is_empty() && once.is_none() {
             return Ok(Response::Reply(assembly.interleave(b"")));
         }
@@ -353,17 +368,19 @@ impl Connection {
         ))
     }
 
-    /// A SELECT within a transaction lasts only if the transaction has run.
+    /// A SELECT within a transaction lasts only if the transaction has run. Subscriptions cannot be taken back.
     #[cold]
     pub(super) fn select_after_exec(&mut self, event: &Event) {
         if let Event::Reply { number, outcome } = event
             && let Some(Continuation::Exec(assembly)) = self.continuations.get(number)
-            && let Some(database) = assembly.selects
         {
             match outcome {
-                Outcome::Reply(reply) if reply.starts_with(b"*") => self.client.database = database,
+                Outcome::Reply(reply) if reply.starts_with(b"*") => {
+                    self.client.database = assembly.selects.unwrap_or(self.client.database);
+                }
+                _ if assembly.subscribes => self.close_after_replies(),
                 // The client cannot know its database either.
-                Outcome::Undetermined => self.has_missing_database = true,
+                Outcome::Undetermined => self.has_missing_database |= assembly.selects.is_some(),
                 _ => {}
             }
         }
@@ -373,10 +390,13 @@ impl Connection {
     fn run_in_exec(&mut self, command: &ServerCommand, arguments: &[Bytes], step: &mut Step<'_>) -> Reply {
         match (command.handler)(self, arguments, step) {
             Ok(Response::Reply(reply)) | Err(reply) => reply,
-            Ok(Response::Wait) => Reply::number(topology::durable_replicas(step.context.node)),
-            Ok(Response::Request(_) | Response::Order(_) | Response::ListClients(_)) => {
-                Reply::error(NOT_IN_TRANSACTION)
+            Ok(Response::Wait(reply)) => reply(step.context.node),
+            Ok(Response::Request(NodeRequest { continuation: Continuation::Subscribe(change), .. })) => {
+                self.change_at_once(*change, step)
             }
+            Ok(
+                Response::Request(_) | Response::Order(_) | Response::ListClients(_) | Response::Redirect(..),
+            ) => Reply::error(NOT_IN_TRANSACTION),
         }
     }
 

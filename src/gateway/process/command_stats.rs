@@ -10,6 +10,9 @@ use alloc::vec::Vec;
 use core::cell::{Cell, OnceCell};
 use core::fmt::{self, Write};
 
+use alloc::collections::BTreeMap;
+use core::cell::RefCell;
+
 use crate::gateway::table::{CommandId, Commands};
 use crate::time::Micros;
 
@@ -42,7 +45,15 @@ pub struct CommandStats {
     commands: &'static Commands,
     /// In the order of [`CommandId`].
     all: Vec<Stats>,
+    /// The error replies, by their first word.
+    errors: RefCell<BTreeMap<Vec<u8>, u64>>,
+    /// The time and the total of the last sample, and the calls a second before it.
+    sample: (Micros, u64),
+    pub(in crate::gateway) per_second: u64,
 }
+
+/// Scripts can make up codes of errors. Further ones count as `ERR`.
+const MAX_CODES: usize = 128;
 
 #[derive(Debug, Clone, Default)]
 struct Stats {
@@ -90,7 +101,55 @@ fn add(to: &Cell<u64>, n: u64) {
 impl CommandStats {
     /// For these commands, and those of the gateway.
     pub fn new(commands: &'static Commands) -> Self {
-        Self { commands, all: alloc::vec![Stats::default(); commands.rows().count()] }
+        let all = alloc::vec![Stats::default(); commands.rows().count()];
+        Self { commands, all, errors: RefCell::default(), sample: (0, 0), per_second: 0 }
+    }
+
+    /// Updates `instantaneous_ops_per_sec`. Call it about once a second, with the monotonic clock.
+    pub fn sample(&mut self, now: Micros) {
+        let ((then, before), total) = (self.sample, self.total());
+        self.per_second =
+            total.saturating_sub(before).saturating_mul(1_000_000) / now.saturating_sub(then).max(1);
+        self.sample = (now, total);
+    }
+
+    #[cold]
+    pub(in crate::gateway) fn count_error(&self, reply: &[u8]) {
+        let code: Vec<u8> = reply
+            .iter()
+            .skip(1)
+            .take(32)
+            .copied()
+            .take_while(|it| it.is_ascii_alphanumeric() || *it == b'_')
+            .collect();
+        let mut errors = self.errors.borrow_mut();
+        let has_room = !code.is_empty() && (errors.len() < MAX_CODES || errors.contains_key(&code));
+        *errors.entry(if has_room { code } else { b"ERR".into() }).or_default() += 1;
+    }
+
+    pub(in crate::gateway) fn total_errors(&self) -> u64 {
+        self.errors.borrow().values().sum()
+    }
+
+    /// Writes the lines of the section `errorstats`.
+    pub(in crate::gateway) fn describe_errors(&self, to: &mut impl Write) -> fmt::Result {
+        let errors = self.errors.borrow();
+        errors
+            .iter()
+            .try_for_each(|(code, count)| write!(to, "errorstat_{}:count={count}\r\n", code.escape_ascii()))
+    }
+
+    /// For each command that was called: how many calls took at most each power of two of microseconds.
+    pub(in crate::gateway) fn histograms(&self) -> impl Iterator<Item = (&'static str, BTreeMap<u64, u64>)> {
+        self.each().filter(|(_, stats)| stats.calls.get() > 0).filter_map(|(name, stats)| {
+            let used =
+                stats.latencies.get()?.0.iter().map(Cell::get).enumerate().filter(|(_, calls)| *calls > 0);
+            let sums = used.scan(0, |sum, (bucket, calls)| {
+                *sum += calls;
+                Some((largest_of(bucket).next_power_of_two(), *sum))
+            });
+            Some((name, sums.collect()))
+        })
     }
 
     /// Counts a call that was answered `micros` after it was parsed.
@@ -116,6 +175,7 @@ impl CommandStats {
 
     /// Sets all counters to 0.
     pub(in crate::gateway) fn reset(&self) {
+        self.errors.take();
         for stats in &self.all {
             stats.before.set(stats.totals());
             for count in [&stats.calls, &stats.micros, &stats.rejected, &stats.failed] {

@@ -2,9 +2,12 @@
 
 mod command_stats;
 mod slow_log;
+mod waits;
+mod watchers;
 
 pub use command_stats::{CommandStats, Totals};
 pub use slow_log::{SlowCommand, SlowLog};
+pub(super) use waits::{Cause, Clocks};
 
 use super::acl::Access;
 use crate::node::Node;
@@ -55,7 +58,7 @@ pub struct Process {
     pub io_uring: bool,
     /// Whether the driver's last write to the log bypassed the page cache.
     pub direct_io: bool,
-    /// Commands that took the state machine long. The driver adds them.
+    /// The commands for which clients have waited long.
     pub slow_log: SlowLog,
     /// Statistics of the commands. Connections update them.
     pub command_stats: CommandStats,
@@ -68,6 +71,18 @@ pub struct Process {
     pub takes_orders: bool,
     /// Whether the driver performs [`Action::Listen`](super::Action::Listen), and delivers messages.
     pub delivers: bool,
+    /// Whether the driver performs [`Action::Observe`](super::Action::Observe) and
+    /// [`Action::Tell`](super::Action::Tell).
+    pub relays: bool,
+    pub(super) watchers: watchers::Watchers,
+    /// The connections that track keys, their keys, and their prefixes.
+    pub(super) tracked: [usize; 3],
+    /// The operating system, its release and the processor, as `uname` names them.
+    pub os: alloc::string::String,
+    /// How long the driver has worked and not waited for events, in microseconds.
+    pub busy_us: u64,
+    /// The counters of `INFO stats` at the last CONFIG RESETSTAT.
+    pub(super) reset_at: core::cell::Cell<[u64; 10]>,
     /// How many channels, patterns and shard channels have subscribers in the cluster.
     pub topics: [usize; 3],
     /// How much of [`MAX_TOPIC_BYTES`](crate::pubsub::MAX_TOPIC_BYTES) this node uses.
@@ -102,7 +117,7 @@ impl Process {
     #[inline]
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.is_disk_full());
-        self.topic_bytes = node.topic_bytes();
+        (self.topic_bytes, self.tracked) = (node.topic_bytes(), node.tracked());
         self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
@@ -115,6 +130,12 @@ impl Process {
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }
+    }
+
+    /// Whether anybody wants to see or to hold each command.
+    #[inline]
+    pub(super) fn is_watched(&self, now: Micros) -> bool {
+        self.watchers.are_active(now) || self.slow_log.takes_all()
     }
 
     /// Whether the cluster may have users or passwords that are not in force on this node.

@@ -1,8 +1,4 @@
-//! SLOWLOG: commands that took this node's state machine long.
-//!
-//! A node runs every write of the cluster's log, and the reads of its own clients. An entry
-//! therefore shows what ran, when and for how long, but not which client sent it. The driver
-//! measures the time, because this library has no clock.
+//! SLOWLOG: the commands for which clients of this node have waited long, and what they waited for.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,10 +6,17 @@ use core::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 
+use super::waits::{Cause, Clocks, History};
 use crate::codec::resp::write;
 use crate::gateway::reply::number;
 use crate::kv;
-use crate::time::{Micros, Millis};
+use crate::time::{Micros, Millis, Now};
+
+/// On an overloaded node every command is slow. So within this time, only a much slower one gets another entry.
+const SPACING: Micros = 1_000;
+
+/// Decodes a command of the state machine.
+type Words = fn(&[u8]) -> Vec<Bytes>;
 
 /// The most arguments of a command that are kept, and the most bytes of each. These are Redis's
 /// limits.
@@ -25,6 +28,8 @@ const MAX_WORD: usize = 128;
 pub struct SlowCommand {
     spent: Micros,
     words: Vec<Vec<u8>>,
+    /// The address and the name of its client.
+    client: [Vec<u8>; 2],
 }
 
 impl SlowCommand {
@@ -35,7 +40,11 @@ impl SlowCommand {
 
     /// Creates an entry for a command with these words that took `spent` microseconds.
     pub fn of(words: &[Bytes], spent: Micros) -> Self {
-        Self { spent, words: cut(words) }
+        Self { spent, words: cut(words), client: Default::default() }
+    }
+
+    pub(in crate::gateway) fn waited(self, spent: Micros, address: &str, name: &[u8]) -> Self {
+        Self { spent, client: [address.into(), name.into()], ..self }
     }
 }
 
@@ -72,6 +81,14 @@ pub struct SlowLog {
     entries: RefCell<VecDeque<SlowEntry>>,
     next: Cell<u64>,
     max_len: Option<usize>,
+    threshold: Option<Micros>,
+    words: Option<Words>,
+    /// When the last wait was entered, and its length.
+    last: Cell<(Micros, Micros)>,
+    /// The last commands that have kept the state machine busy, each with its end.
+    work: VecDeque<(Micros, SlowCommand)>,
+    /// By [`Cause`].
+    pub(in crate::gateway) histories: RefCell<[History; 4]>,
 }
 
 impl SlowLog {
@@ -88,6 +105,62 @@ impl SlowLog {
         entries.push_front(SlowEntry { id, wall, command });
         entries.truncate(self.max_len.unwrap_or(Self::MAX));
         self.next.set(id.wrapping_add(1));
+    }
+
+    /// Lets connections enter each command whose client has waited for `threshold` microseconds. By default they enter
+    /// none. `words` is [that of the state machine](crate::replica::StateMachine::words).
+    pub fn time_clients(&mut self, threshold: Option<Micros>, words: fn(&[u8]) -> Vec<Bytes>) {
+        (self.threshold, self.words) = (threshold, Some(words));
+    }
+
+    /// Notes that a command has kept the state machine busy until `now`, which explains its client's wait.
+    pub fn note_work(&mut self, now: Micros, command: SlowCommand) {
+        self.work.truncate(16);
+        self.work.push_front((now, command));
+    }
+
+    pub(in crate::gateway) fn takes_all(&self) -> bool {
+        self.threshold == Some(0)
+    }
+
+    pub(in crate::gateway) fn times_requests(&self) -> bool {
+        self.threshold > Some(0)
+    }
+
+    #[inline]
+    pub(in crate::gateway) fn takes(&self, now: Micros, waited: Micros) -> bool {
+        let (at, last) = self.last.get();
+        self.threshold.is_some_and(|least| waited >= least)
+            && (now.saturating_sub(at) >= SPACING || waited / 2 >= last)
+    }
+
+    pub(in crate::gateway) fn words(&self, packed: &[u8]) -> Vec<Bytes> {
+        self.words.map_or_else(Vec::new, |words| words(packed))
+    }
+
+    pub(in crate::gateway) fn cause(
+        &self,
+        words: &[Bytes],
+        may_write: bool,
+        waited: Micros,
+        [start, end]: [Clocks; 2],
+    ) -> Cause {
+        let meanwhile = self.work.iter().filter(|(at, it)| *at > start.at && it.spent >= waited / 3);
+        match meanwhile.map(|(_, it)| it.words == cut(words)).max() {
+            Some(true) => Cause::Command,
+            Some(false) => Cause::Queue,
+            None => start.blame(end, may_write, waited),
+        }
+    }
+
+    /// Clients expect six fields in an entry, so the cause stands behind the client's name.
+    pub(in crate::gateway) fn add_wait(&self, now: Now, cause: Cause, mut command: SlowCommand) {
+        let [_, name] = &mut command.client;
+        name.extend((!name.is_empty()).then_some(b' '));
+        write::text(name, format_args!("(waited for: {})", Cause::NAMES[cause as usize]));
+        self.histories.borrow_mut()[cause as usize].add(now.wall / 1000, command.spent / 1000);
+        self.last.set((now.mono, command.spent));
+        self.add(now.wall, command);
     }
 
     /// Keeps at most so many entries from now on.
@@ -117,9 +190,7 @@ impl SlowLog {
             }
             write::array(out, command.words.len());
             command.words.iter().for_each(|word| write::bulk(out, word));
-            // The client's address and its name.
-            write::bulk(out, b"");
-            write::bulk(out, b"");
+            command.client.iter().for_each(|field| write::bulk(out, field));
         }
     }
 }

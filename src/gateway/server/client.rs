@@ -1,18 +1,27 @@
-//! CLIENT: names, lists and closes connections.
+//! CLIENT: names, lists, pauses and closes connections. MONITOR shows their commands.
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{ADMIN, Answer, NO_SCRIPT, ServerCommand, answer, argument, container, help, ok, rest};
+use super::{
+    ADMIN, Answer, NO_SCRIPT, Requires, ServerCommand, answer, argument, container, help, ok, rest, timeout,
+    too_many_arguments, tracking,
+};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
-use crate::gateway::connection::{ClientType, Connection, Filter, Order, Response, Step, Victims};
-use crate::gateway::reply::Reply;
+use crate::gateway::connection::{
+    ClientType, Connection, Content, Filter, Order, Replies, Response, Step, Victims,
+};
+use crate::gateway::reply::{NO_DRIVER, Reply};
 
 #[rustfmt::skip]
 pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, "2.4.0", "Connections.", &[
+    row("client|caching", 3, NO_SCRIPT, "(YES|NO)", "Track the keys of the next command, or do not.")
+        .runs(tracking::caching),
     row("client|getname", 2, NO_SCRIPT, "", "Return the name of the current connection.").runs(getname),
+    row("client|getredir", 2, NO_SCRIPT, "", "Return the ID of the connection that gets the invalidations.")
+        .runs(|connection, _, _| answer(Reply::of(|out| write::integer(out, connection.redirect())))),
     row("client|id", 2, NO_SCRIPT, "", "Return the ID of the current connection.")
         .runs(|connection, _, _| answer(Reply::number(connection.id))),
     row("client|info", 2, NO_SCRIPT, "", "Return information about the current client connection.").runs(info),
@@ -22,15 +31,30 @@ pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, 
     row("client|no-evict", 3, ADMIN, "(ON|OFF)", "Exempt this connection from maxmemory-clients.")
         .runs(no_evict).routine(),
     row("client|no-touch", 3, NO_SCRIPT, "(ON|OFF)", "Accepted: all reads count for evictions.").runs(switch),
-    row("client|reply", 3, NO_SCRIPT, "ON", "Accepted: every command gets its reply.").runs(reply),
+    row("client|pause", -3, ADMIN, "timeout:int [WRITE|ALL]", "Hold the commands of this node's clients.")
+        .runs(pause),
+    row("client|reply", 3, NO_SCRIPT, "(ON|OFF|SKIP)", "Switch replies on or off.").runs(reply),
     row("client|setinfo", 4, NO_SCRIPT, "(LIB-NAME name|LIB-VER version)", "Name the client's library.")
         .runs(setinfo),
     row("client|setname", 3, NO_SCRIPT, "name", "Name the current connection.").runs(setname),
+    row("client|tracking", -3, NO_SCRIPT, TRACKING, "Send invalidations for the keys that the client caches.")
+        .runs(tracking::tracking).requiring(Requires::Scripts),
+    row("client|trackinginfo", 2, NO_SCRIPT, "", "Return the options of tracking.").runs(tracking::info),
     row("client|unblock", -3, ADMIN, "client-id:int [(TIMEOUT|ERROR)]", "End the wait of a blocked connection.")
         .runs(unblock).not_in_multi(),
+    row("client|unpause", 2, ADMIN, "", "End a pause.").runs(unpause),
     command::help("client|help").also_in(Categories::CONNECTION).runs(help),
 ]);
 
+pub(super) const MONITOR: ServerCommand =
+    describe("monitor", 1, ADMIN, "", "Shows the commands of this node's clients.")
+        .since(Group::Server, "1.0.0")
+        .runs(monitor)
+        .not_in_multi()
+        .unreserved();
+
+const TRACKING: &str =
+    "(ON|OFF) [REDIRECT client-id:int] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]";
 const KILL_FILTERS: &str = "(ip:port|(ID id:int|TYPE (NORMAL|MASTER|SLAVE|REPLICA|PUBSUB)|USER user|\
     ADDR ip:port|LADDR ip:port|SKIPME yes/no)...)";
 const LIST_FILTERS: &str = "[TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|ID id:int...]";
@@ -91,13 +115,49 @@ fn switch(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     }
 }
 
-fn reply(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
-    match &argument(arguments, 2).to_ascii_lowercase()[..] {
-        b"on" => ok(),
-        b"off" | b"skip" => {
-            Err(Reply::error("ERR this server answers every command: CLIENT REPLY takes only ON"))
-        }
-        _ => Err(CommandError::Syntax.into()),
+fn reply(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    connection.set_replies(match &argument(arguments, 2).to_ascii_lowercase()[..] {
+        b"on" => Replies::On,
+        b"off" => Replies::Off,
+        b"skip" => Replies::SkipNext,
+        _ => return Err(CommandError::Syntax.into()),
+    });
+    ok()
+}
+
+fn pause(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let holds_all = match rest(arguments, 3) {
+        [] => true,
+        [mode] if mode.eq_ignore_ascii_case(b"all") => true,
+        [mode] if mode.eq_ignore_ascii_case(b"write") => false,
+        [_] => return Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
+        _ => return Err(too_many_arguments(arguments)),
+    };
+    let (now, millis) = (step.now.mono, timeout(argument(arguments, 2))?);
+    if !step.context.process.relays {
+        return Err(Reply::error(NO_DRIVER));
+    }
+    step.context.process.watchers.pause(now, now.saturating_add(millis.saturating_mul(1000)), holds_all);
+    ok()
+}
+
+fn unpause(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    step.context.process.watchers.unpause().into_iter().for_each(|to| Content::Wake.tell(to, step));
+    ok()
+}
+
+fn monitor(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let process = step.context.process;
+    if !process.relays {
+        return Err(Reply::error(NO_DRIVER));
+    }
+    // This finds those that are gone.
+    process.watchers.monitors().into_iter().for_each(|to| Content::Wake.tell(to, step));
+    connection.is_monitor |= process.watchers.add_monitor(connection.id);
+    if connection.is_monitor {
+        ok()
+    } else {
+        Err(Reply::error("ERR a node has at most 32 monitors: close one"))
     }
 }
 
@@ -150,10 +210,7 @@ fn unblock(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer 
         [reason] if reason.eq_ignore_ascii_case(b"timeout") => false,
         [reason] if reason.eq_ignore_ascii_case(b"error") => true,
         [_] => return Err(Reply::error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
-        _ => {
-            let start = "ERR unknown subcommand or wrong number of arguments for '";
-            return Err(Reply::quoting(start, argument(arguments, 1), "'. Try CLIENT HELP."));
-        }
+        _ => return Err(too_many_arguments(arguments)),
     };
     let connection = parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)?.cast_unsigned();
     Ok(Response::Order(Order::Unblock { connection, is_error }))

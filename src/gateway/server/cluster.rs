@@ -16,12 +16,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{ANY_TIME_FAST, Answer, ServerCommand, answer, argument, container, help, ok};
+use super::{ANY_TIME_FAST, Answer, ServerCommand, answer, argument, container, help, ok, timeout};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, Group, describe};
 use crate::gateway::connection::{Connection, Response, Step};
 use crate::gateway::reply::{Reply, fields, number};
-use crate::gateway::topology::{leader, leads, split_address};
+use crate::gateway::topology::{durable_replicas, leader, leads, split_address};
 use crate::node::{Addresses, Phase, Status};
 use crate::raft::NodeId;
 use crate::slot;
@@ -78,6 +78,13 @@ pub(super) const WAIT: ServerCommand = describe("wait", 3, &["noscript"], "numre
     .also_in(Categories::CONNECTION)
     .runs(wait);
 
+pub(super) const WAITAOF: ServerCommand =
+    describe("waitaof", 4, &["noscript"], "numlocal:int numreplicas:int timeout:int", "")
+        .docs(Group::Generic, "7.2.0", "As WAIT: every acknowledged write is synced.")
+        .also_in(Categories::CONNECTION)
+        .runs(wait_for_disks)
+        .unreserved();
+
 fn text(text: &str) -> Answer {
     answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
 }
@@ -90,20 +97,29 @@ fn read_locally(connection: &mut Connection, reads_local: bool) -> Answer {
 /// WAIT never waits for replicas, because writes are safe without it.
 fn wait(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     parse_integer(argument(arguments, 1)).ok_or(CommandError::NotInteger)?;
-    match parse_integer(argument(arguments, 2)) {
-        None => Err(Reply::error("ERR timeout is not an integer or out of range")),
-        Some(..0) => Err(Reply::error("ERR timeout is negative")),
-        Some(_) => Ok(Response::Wait),
+    timeout(argument(arguments, 2))?;
+    Ok(Response::Wait(|node| Reply::number(durable_replicas(node))))
+}
+
+/// One disk of the majority counts as the local one.
+fn wait_for_disks(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    if !matches!(parse_integer(argument(arguments, 1)).ok_or(CommandError::NotInteger)?, 0 | 1) {
+        return Err(Reply::error("ERR value is out of range, value must between 0 and 1"));
     }
+    if parse_integer(argument(arguments, 2)).is_none_or(|replicas| replicas < 0) {
+        return Err(Reply::error("ERR value is out of range, must be positive"));
+    }
+    wait(connection, super::rest(arguments, 1), step)?;
+    Ok(Response::Wait(|node| Reply::Own(format!("*2\r\n:1\r\n:{}\r\n", durable_replicas(node)).into())))
 }
 
 /// The Redis name of a node: its id as 40 hexadecimal digits.
-fn name(id: NodeId) -> String {
+pub(super) fn name(id: NodeId) -> String {
     format!("{:040x}", id.0)
 }
 
 /// The node to show as the master.
-fn master(node: &Status) -> Option<NodeId> {
+pub(super) fn master(node: &Status) -> Option<NodeId> {
     node.raft.as_ref()?;
     let known = leader(node).filter(|&id| node.members.contains_key(&id) && is_online(node, id));
     Some(known.unwrap_or(node.id))
@@ -122,7 +138,7 @@ const NEAR: u64 = 10_000;
 
 /// Whether clients should use this member: it is connected and not far behind, as far as this node
 /// knows.
-fn serves(node: &Status, id: NodeId) -> bool {
+pub(super) fn serves(node: &Status, id: NodeId) -> bool {
     let is_near = |at: &u64| node.raft.as_ref().is_none_or(|raft| at.saturating_add(NEAR) >= raft.commit);
     is_online(node, id) && (id == node.id || !leads(node) || node.matched.get(&id).is_some_and(is_near))
 }
@@ -188,12 +204,12 @@ fn shards(node: &Status, out: &mut Vec<u8>) {
     }
 }
 
-fn is_online(node: &Status, id: NodeId) -> bool {
+pub(super) fn is_online(node: &Status, id: NodeId) -> bool {
     id == node.id || node.connected.contains(&id)
 }
 
 /// The log index that a member has reached, as far as this node knows.
-fn offset(node: &Status, id: NodeId) -> u64 {
+pub(super) fn offset(node: &Status, id: NodeId) -> u64 {
     match &node.raft {
         Some(raft) if id == node.id => raft.last.index,
         Some(_) => node.matched.get(&id).copied().unwrap_or_default(),

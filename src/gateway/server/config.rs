@@ -31,6 +31,23 @@ pub(super) const CONFIG: ServerCommand = container("config", Group::Server, "2.0
 
 const REQUIREPASS: &str = "requirepass";
 
+/// Settings that only tune the insides of Redis, with the nearest values. Set-up scripts change them and end at an error, so
+/// any value is accepted, and has no effect.
+#[rustfmt::skip]
+const TUNING: &[(&str, &str)] = &[
+    ("activedefrag", "no"), ("activerehashing", "yes"), ("dynamic-hz", "yes"), ("hz", "10"),
+    ("hash-max-listpack-entries", "512"), ("hash-max-listpack-value", "64"),
+    ("hash-max-ziplist-entries", "512"), ("hash-max-ziplist-value", "64"), ("hll-sparse-max-bytes", "3000"),
+    ("latency-monitor-threshold", "0"), ("lazyfree-lazy-eviction", "yes"), ("lazyfree-lazy-expire", "yes"),
+    ("lazyfree-lazy-server-del", "yes"), ("lazyfree-lazy-user-del", "yes"), ("lazyfree-lazy-user-flush", "yes"),
+    ("list-compress-depth", "0"), ("list-max-listpack-size", "-2"), ("list-max-ziplist-size", "-2"),
+    ("maxmemory-samples", "5"), ("rdbcompression", "no"), ("sanitize-dump-payload", "yes"),
+    ("set-max-intset-entries", "512"), ("stop-writes-on-bgsave-error", "no"),
+    ("stream-node-max-bytes", "4096"), ("stream-node-max-entries", "100"),
+    ("zset-max-listpack-entries", "128"), ("zset-max-listpack-value", "64"),
+    ("zset-max-ziplist-entries", "128"), ("zset-max-ziplist-value", "64"),
+];
+
 /// A name and its value.
 type Setting = (&'static str, String);
 
@@ -44,7 +61,9 @@ fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
 }
 
 fn resetstat(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
-    step.context.process.command_stats.reset();
+    let process = step.context.process;
+    process.command_stats.reset();
+    process.reset_at.set(super::info::counters(process).map(|(_, count)| count));
     ok()
 }
 
@@ -75,7 +94,7 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
         let is_in_force = value.eq_ignore_ascii_case(current.as_bytes());
         match cluster_edit(name, value, connection.commands.has_scripts(), process).map_err(failed)? {
             Some(edit) if !is_in_force || process.version.has_catalog() => edits.push(edit),
-            _ if is_in_force => {}
+            _ if is_in_force || TUNING.iter().any(|(known, _)| *known == name) => {}
             _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
                 own.push((name, String::from_utf8_lossy(value).into_owned()));
             }
@@ -178,7 +197,8 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         ("slowlog-max-len", SlowLog::MAX.to_string()),
         ("timeout", text("0")),
     ];
-    let mut all: Vec<_> = own.chain(redis).collect();
+    let mut all: Vec<_> =
+        own.chain(redis).chain(TUNING.iter().map(|&(name, value)| (name, text(value)))).collect();
     // Redis's name for one of them.
     let max_clients = all.iter().find(|(name, _)| *name == "max-clients").map(|(_, value)| value.clone());
     all.extend(max_clients.map(|value| ("maxclients", value)));

@@ -11,7 +11,7 @@ use super::{ANY_TIME_FAST, Answer, InMulti, ServerCommand, answer, argument, ok,
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{CommandError, Group, Needs, describe};
 use crate::gateway::acl::DEFAULT;
-use crate::gateway::connection::{Connection, Context, Step};
+use crate::gateway::connection::{Connection, Context, Replies, Step};
 use crate::gateway::reply::{LOADING, Protocol, Reply, fields, number};
 use crate::gateway::topology;
 use crate::kv::Prefix;
@@ -170,7 +170,10 @@ fn quit(connection: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer {
 /// Answers in RESP2. Sessions stay open, because they do not belong to a connection.
 fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     connection.forget_subscriptions(step);
-    connection.is_exempt = false;
+    connection.track(None, step);
+    connection.set_replies(Replies::On);
+    step.context.process.watchers.remove_monitor(connection.id);
+    (connection.is_exempt, connection.is_monitor) = (false, false);
     connection.log_out(step);
     connection.discard_transaction();
     connection.unwatch();

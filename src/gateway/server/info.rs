@@ -23,6 +23,16 @@ pub(super) const INFO: ServerCommand =
         .also_in(Categories::DANGEROUS)
         .runs(info);
 
+pub(super) const LOLWUT: ServerCommand =
+    describe("lolwut", -1, &["readonly", "fast"], "[VERSION version:int]", "Returns the version.")
+        .since(Group::Connection, "5.0.0")
+        .runs(|_, _, _| {
+            let text =
+                alloc::format!("Quorate {}, for Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
+            answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
+        })
+        .unreserved();
+
 /// The Redis version whose behaviour is followed. Clients choose their commands by it.
 pub(super) const REDIS_VERSION: &str = "7.4.0";
 
@@ -31,7 +41,7 @@ type Section = fn(&mut String, Now, &Context<'_>) -> core::fmt::Result;
 /// Sections that INFO shows only if they are named, or with `all` and `everything`.
 const NOT_BY_DEFAULT: [&str; 2] = ["commandstats", "latencystats"];
 
-const SECTIONS: [(&str, &str, Section); 12] = [
+const SECTIONS: [(&str, &str, Section); 13] = [
     ("server", "Server", server),
     ("clients", "Clients", clients),
     ("memory", "Memory", memory),
@@ -40,6 +50,7 @@ const SECTIONS: [(&str, &str, Section); 12] = [
     ("replication", "Replication", replication),
     ("cpu", "CPU", cpu),
     ("commandstats", "Commandstats", |to, _, context| context.process.command_stats.describe_counts(to)),
+    ("errorstats", "Errorstats", |to, _, context| context.process.command_stats.describe_errors(to)),
     ("latencystats", "Latencystats", |to, _, context| context.process.command_stats.describe_latencies(to)),
     ("cluster", "Cluster", cluster_section),
     ("keyspace", "Keyspace", keyspace),
@@ -70,7 +81,7 @@ fn info(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer 
 fn server(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Result {
     let uptime = now.mono.saturating_sub(context.process.started) / 1_000_000;
     write!(to, "redis_version:{REDIS_VERSION}\r\nquorate_version:{}\r\n", env!("CARGO_PKG_VERSION"))?;
-    write!(to, "redis_mode:cluster\r\narch_bits:{}\r\n", usize::BITS)?;
+    write!(to, "redis_mode:cluster\r\nos:{}\r\narch_bits:{}\r\n", context.process.os, usize::BITS)?;
     write!(to, "process_id:{}\r\nrun_id:{:040x}\r\n", context.process.pid, run_id(context))?;
     write!(
         to,
@@ -88,14 +99,15 @@ fn run_id(context: &Context<'_>) -> u128 {
     node ^ (u128::from(context.process.pid) << 32) ^ u128::from(context.process.started)
 }
 
-fn clients(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
+fn clients(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Result {
     let process = context.process;
     let connected = context.node.connected.len().saturating_sub(1);
     write!(to, "connected_clients:{}\r\ncluster_connections:{connected}\r\n", process.clients)?;
     if let Some((_, most)) = super::config::find(&process.settings, b"max-clients") {
         write!(to, "maxclients:{most}\r\n")?;
     }
-    write!(to, "blocked_clients:{}\r\ntracking_clients:0\r\n", process.blocked_clients)
+    let blocked = process.blocked_clients + process.watchers.waiting(now.mono);
+    write!(to, "blocked_clients:{blocked}\r\ntracking_clients:{}\r\n", process.tracked[0])
 }
 
 fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
@@ -116,6 +128,12 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         }
     }
     write!(to, "used_memory_dataset:{data}\r\nmaxmemory_policy:{}\r\n", limit.policy())?;
+    // The log and the buffers are no fragmentation, but are part of this figure.
+    let hundredths = process.memory.saturating_mul(100).checked_div(used).unwrap_or(100);
+    write!(to, "mem_fragmentation_ratio:{}.{:02}\r\n", hundredths / 100, hundredths % 100)?;
+    let [scripts, libraries, functions] = process.usage.scripts;
+    write!(to, "number_of_cached_scripts:{scripts}\r\nnumber_of_libraries:{libraries}\r\n")?;
+    write!(to, "number_of_functions:{functions}\r\n")?;
     write!(to, "mem_clients_normal:{}\r\n", process.client_bytes)?;
     write!(to, "mem_sessions:{}\r\n", process.session_bytes)?;
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
@@ -128,9 +146,10 @@ fn log_memory(raft: &raft::Status) -> u64 {
     (raft.log_bytes as u64).saturating_add(entries.saturating_mul(describing))
 }
 
-fn persistence(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
+fn persistence(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Result {
     let loading = u8::from(context.node.phase == Phase::Recovering || context.process.loading);
     write!(to, "loading:{loading}\r\nasync_loading:0\r\nrdb_changes_since_last_save:0\r\n")?;
+    write!(to, "rdb_last_save_time:{}\r\n", now.wall / 1000)?;
     let Saves { under_way, last_failed } = context.node.saves;
     write!(to, "rdb_bgsave_in_progress:{}\r\n", u8::from(under_way))?;
     write!(to, "rdb_last_bgsave_status:{}\r\n", if last_failed { "err" } else { "ok" })?;
@@ -139,11 +158,10 @@ fn persistence(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Res
     write!(to, "aof_last_write_status:{}\r\n", if context.process.disk_full { "err" } else { "ok" })
 }
 
-fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
-    let process = context.process;
-    write!(to, "total_connections_received:{}\r\n", process.connections_received)?;
-    write!(to, "total_commands_processed:{}\r\n", process.command_stats.total())?;
-    for (name, count) in [
+/// The counters that CONFIG RESETSTAT sets back, since the start.
+pub(super) fn counters(process: &crate::gateway::Process) -> [(&'static str, u64); 10] {
+    [
+        ("total_connections_received", process.connections_received),
         ("total_net_input_bytes", process.bytes_in),
         ("total_net_output_bytes", process.bytes_out),
         ("rejected_connections", process.connections_refused),
@@ -152,10 +170,24 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("evicted_clients", process.evicted_clients),
         ("keyspace_hits", process.usage.hits),
         ("keyspace_misses", process.usage.misses),
+        ("client_output_buffer_limit_disconnections", process.slow_subscribers),
+    ]
+}
+
+fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
+    let process = context.process;
+    for ((name, count), before) in counters(process).into_iter().zip(process.reset_at.get()) {
+        write!(to, "{name}:{}\r\n", count.checked_sub(before).unwrap_or(count))?;
+    }
+    for (name, count) in [
+        ("total_commands_processed", process.command_stats.total()),
+        ("instantaneous_ops_per_sec", process.command_stats.per_second),
+        ("total_error_replies", process.command_stats.total_errors()),
         ("pubsub_channels", process.topics[0] as u64),
         ("pubsub_patterns", process.topics[1] as u64),
         ("pubsubshard_channels", process.topics[2] as u64),
-        ("client_output_buffer_limit_disconnections", process.slow_subscribers),
+        ("tracking_total_items", process.tracked[1] as u64),
+        ("tracking_total_prefixes", process.tracked[2] as u64),
     ] {
         write!(to, "{name}:{count}\r\n")?;
     }

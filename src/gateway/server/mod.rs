@@ -12,9 +12,11 @@ mod info;
 mod member;
 mod pubsub;
 mod scripts;
+mod sentinel;
 mod session;
 mod slowlog;
 mod snapshot;
+mod tracking;
 mod transaction;
 
 use alloc::string::String;
@@ -35,6 +37,7 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     acl::ACL,
     cluster::ASKING,
     connection::AUTH,
+    snapshot::BGREWRITEAOF,
     snapshot::BGSAVE,
     client::CLIENT,
     cluster::CLUSTER,
@@ -45,7 +48,11 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     transaction::EXEC,
     connection::HELLO,
     info::INFO,
+    snapshot::LASTSAVE,
+    slowlog::LATENCY,
+    info::LOLWUT,
     member::MEMBER,
+    client::MONITOR,
     transaction::MULTI,
     session::ONCE,
     connection::PING,
@@ -54,20 +61,27 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     connection::QUIT,
     cluster::READONLY,
     cluster::READWRITE,
+    snapshot::REPLCONF,
     connection::RESET,
+    sentinel::ROLE,
+    snapshot::SAVE,
     connection::SELECT,
+    sentinel::SENTINEL,
     session::SESSION,
+    snapshot::SHUTDOWN,
     slowlog::SLOWLOG,
     snapshot::SNAPSHOT,
     pubsub::SSUBSCRIBE,
     pubsub::SUBSCRIBE,
     pubsub::SUNSUBSCRIBE,
+    snapshot::SYNC,
     connection::TIME,
     member::TRANSFER,
     pubsub::UNSUBSCRIBE,
     transaction::UNWATCH,
     member::UPGRADE,
     cluster::WAIT,
+    cluster::WAITAOF,
     transaction::WATCH,
 ];
 
@@ -245,6 +259,14 @@ fn rest(arguments: &[Bytes], from: usize) -> &[Bytes] {
 fn unsigned(argument: &[u8]) -> Result<u64, CommandError> {
     let digits = core::str::from_utf8(argument).ok().filter(|text| text.bytes().all(|b| b.is_ascii_digit()));
     digits.and_then(|text| text.parse().ok()).ok_or(CommandError::NotInteger)
+}
+
+/// Parses a timeout in milliseconds.
+fn timeout(argument: &[u8]) -> Result<Millis, Reply> {
+    match crate::codec::resp::parse_integer(argument) {
+        None => Err(Reply::error("ERR timeout is not an integer or out of range")),
+        Some(millis) => millis.try_into().map_err(|_| Reply::error("ERR timeout is negative")),
+    }
 }
 
 /// Keeps the items whose name, in lower case, matches one of the patterns in any case. A pattern of more than

@@ -93,7 +93,7 @@ const fn changes(info: CommandInfo, scope: Scope, handler: Handler) -> ServerCom
         Shard => info.since(Group::Pubsub, "7.0.0").with_keys(KeyPositions::ALL).using(KeyAccess::NOT_KEY),
         Channel | Pattern => info.since(Group::Pubsub, "2.0.0"),
     };
-    info.runs(handler).not_in_multi().for_subscribers().requiring(Requires::Scripts).unreserved()
+    info.runs(handler).for_subscribers().requiring(Requires::Scripts).unreserved()
 }
 
 fn change(

@@ -1,21 +1,85 @@
-//! BGSAVE saves a snapshot on this node's disk, and SNAPSHOT reads a backup.
+//! BGSAVE and its relatives save a snapshot on this node's disk. SNAPSHOT reads a backup, and SYNC an RDB file.
 
 use bytes::Bytes;
 
-use super::{ADMIN, Answer, ServerCommand, answer, argument, container, help, rest, unsigned};
+use super::{
+    ADMIN, ANY_TIME_FAST, Answer, Handler, Requires, ServerCommand, answer, argument, container, help, ok,
+    rest, unsigned,
+};
 use crate::codec::resp::write;
-use crate::command::{self, CommandError, Group, describe};
+use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
 use crate::gateway::connection::{
     Action, Connection, Continuation, Kind, NodeRequest, Order, Response, Step,
 };
-use crate::gateway::reply::Reply;
+use crate::gateway::reply::{Protocol, Reply};
 use crate::replica::Request;
 
 pub(super) const BGSAVE: ServerCommand =
     describe("bgsave", -1, &["admin", "noscript", "no_async_loading"], "[SCHEDULE]", "")
         .docs(Group::Server, "1.0.0", "Asynchronously saves a snapshot of this node's applied state.")
-        .runs(bgsave)
-        .not_in_multi();
+        .runs(bgsave);
+
+const ALONE: &[&str] = &["admin", "noscript", "no_async_loading", "no_multi"];
+
+pub(super) const BGREWRITEAOF: ServerCommand = row(
+    describe("bgrewriteaof", 1, BGSAVE.info.flags, "", "As BGSAVE: a snapshot shortens the log."),
+    |_, _, step| begin_snapshot("Background append only file rewriting started", step),
+);
+
+pub(super) const SAVE: ServerCommand = row(
+    describe(
+        "save",
+        1,
+        ALONE,
+        "",
+        "Waits for the earlier writes of this connection, which are durable then.",
+    ),
+    |_, _, _| Ok(Response::Wait(|_| Reply::ok())),
+)
+.not_in_multi();
+
+pub(super) const LASTSAVE: ServerCommand = row(
+    describe(
+        "lastsave",
+        1,
+        ANY_TIME_FAST,
+        "",
+        "Returns the current time: all acknowledged writes are saved.",
+    )
+    .also_in(Categories::ADMIN.and(Categories::DANGEROUS)),
+    |_, _, step| answer(Reply::number(step.now.wall / 1000)),
+);
+
+pub(super) const SHUTDOWN: ServerCommand = row(
+    describe(
+        "shutdown",
+        -1,
+        &["admin", "noscript", "loading", "stale", "no_multi", "allow_busy"],
+        "[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]",
+        "Stops this node, as SIGTERM does.",
+    ),
+    shutdown,
+)
+.not_in_multi();
+
+pub(super) const REPLCONF: ServerCommand = row(
+    describe(
+        "replconf",
+        -1,
+        &["admin", "noscript", "loading", "stale", "allow_busy"],
+        "[(option value)...]",
+        "Prepares a SYNC.",
+    ),
+    replconf,
+)
+.routine();
+
+pub(super) const SYNC: ServerCommand =
+    row(describe("sync", 1, ALONE, "", "Sends an RDB file, for redis-cli --rdb."), sync).not_in_multi();
+
+const fn row(info: CommandInfo, handler: Handler) -> ServerCommand {
+    info.since(Group::Server, "1.0.0").runs(handler).requiring(Requires::Scripts).unreserved()
+}
 
 #[rustfmt::skip]
 pub(super) const SNAPSHOT: ServerCommand = container("snapshot", Group::Server, "0.1.3", "Reads a backup.", &[
@@ -36,14 +100,62 @@ fn bgsave(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answe
         [option] if option.eq_ignore_ascii_case(b"schedule") => {}
         _ => return Err(CommandError::Syntax.into()),
     }
+    begin_snapshot("Background saving started", step)
+}
+
+fn begin_snapshot(reply: &str, step: &mut Step<'_>) -> Answer {
     step.out.push(Action::TakeSnapshot);
-    answer(Reply::of(|out| write::simple(out, "Background saving started")))
+    answer(Reply::of(|out| write::simple(out, reply)))
+}
+
+fn shutdown(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    for option in rest(arguments, 1) {
+        match &option.to_ascii_lowercase()[..] {
+            b"nosave" | b"save" | b"now" | b"force" => {}
+            b"abort" => return Err(Reply::error("ERR No shutdown in progress.")),
+            _ => return Err(CommandError::Syntax.into()),
+        }
+    }
+    end_with_raw_bytes(connection);
+    Ok(Response::Order(Order::Stop))
+}
+
+fn replconf(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let (pairs, []) = rest(arguments, 1).as_chunks() else { return Err(CommandError::Syntax.into()) };
+    for [option, value] in pairs {
+        match &option.to_ascii_lowercase()[..] {
+            b"capa" => {}
+            b"rdb-only" => connection.wants_only[0] = value == "1",
+            b"rdb-filter-only" => connection.wants_only[1] = true,
+            _ => return Err(Reply::quoting("ERR Unrecognized REPLCONF option: ", option, "")),
+        }
+    }
+    ok()
+}
+
+fn sync(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let ([true, only_functions], true) = (connection.wants_only, step.context.process.takes_orders) else {
+        return Err(Reply::error("ERR no Redis can follow this server; redis-cli --rdb works from 6.2 on"));
+    };
+    end_with_raw_bytes(connection);
+    // As a write it waits for earlier reads, whose pieces come from the node.
+    let order = Order::OpenDump { has_keys: !only_functions };
+    Ok(Response::Request(
+        NodeRequest::new(Kind::Write, Request::Barrier, 0).then(Continuation::Open(order.into())),
+    ))
+}
+
+/// The driver's reply is no RESP. Only in RESP3 does it pass unchanged.
+fn end_with_raw_bytes(connection: &mut Connection) {
+    connection.protocol = Protocol::Resp3;
+    connection.close_after_replies();
 }
 
 fn open(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     match rest(arguments, 2) {
         [] if step.context.process.takes_orders => Ok(Response::Request(
-            NodeRequest::new(Kind::Read, Request::Barrier, 0).then(Continuation::OpenBackup),
+            NodeRequest::new(Kind::Read, Request::Barrier, 0)
+                .then(Continuation::Open(Order::OpenBackup.into())),
         )),
         options if options.iter().all(|option| option.eq_ignore_ascii_case(b"stale")) => {
             Ok(Response::Order(Order::OpenBackup))

@@ -136,7 +136,7 @@ fn each_container_has_its_help() {
     let mut h = Harness::new();
     for (container, lines) in [
         ("ACL", 27),
-        ("CLIENT", 25),
+        ("CLIENT", 37),
         ("CLUSTER", 23),
         ("COMMAND", 17),
         ("CONFIG", 11),

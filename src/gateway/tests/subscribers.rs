@@ -43,3 +43,17 @@ fn a_subscription_begins_at_the_index_of_the_leader_or_not_at_all() {
     assert_eq!(subscribed(Outcome::ReadIndex(100)), (true, false, false));
     assert_eq!(subscribed(Outcome::Refused(replica::Refused::TimedOut)), (false, false, true));
 }
+
+#[test]
+fn no_message_that_is_published_behind_an_unsubscribe_overtakes_it() {
+    for (barrier, gets_it) in [(100, true), (99, false)] {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        h.say("SUBSCRIBE news\r\n");
+        h.feed(b"UNSUBSCRIBE news\r\n");
+        assert!(deliver(&mut h, 0, 1));
+        h.answer(Outcome::Applied(barrier));
+        h.answer(Outcome::ReadIndex(100));
+        assert_eq!(h.text().contains("message"), gets_it);
+    }
+}

@@ -12,6 +12,7 @@ use crate::kv::encoding::*;
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Collection, Db, Kind, Value};
+use crate::replica::Answer;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -35,8 +36,8 @@ const MEMORY: &[CommandInfo] = &[
 const OBJECT: &[CommandInfo] = &[
     row("object|encoding", 3, |args, space| ask(Fact::Encoding, args, space),
         "Return the encoding that Redis would choose for the value."),
-    row("object|freq", 3, |args, space| ask(Fact::Frequency, args, space),
-        "Fail if the key exists: this server does not count accesses."),
+    row("object|freq", 3, |args, space| positional::<Frequency>(&args[1..], space),
+        "Return how often this node knows the key to be read, under an LFU policy."),
     row("object|idletime", 3, |args, space| ask(Fact::IdleTime, args, space),
         "Fail if the key exists: this server does not record the times of accesses."),
     row("object|refcount", 3, |args, space| ask(Fact::References, args, space), "Return 1 if the key exists."),
@@ -53,7 +54,10 @@ const fn row(name: &'static str, arity: i32, pack: Pack, summary: &'static str) 
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Inspect>()],
+    operations: &[
+        Row::read::<Inspect>(),
+        Row { in_pieces: Some(Frequency::at_this_node), ..Row::read::<Frequency>() },
+    ],
     #[cfg(test)]
     examples: &[
         "memory usage k samples 0",
@@ -64,7 +68,7 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// A read leaves no trace in the replicated state, so no node knows when or how often a key was read.
+/// A read leaves no trace in the replicated state, so no node knows for certain when a key was read.
 /// Redis answers with errors too, under a policy for `maxmemory` that lacks these numbers.
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
     note that when switching between policies at runtime LRU and LFU data will take some time to adjust.";
@@ -73,16 +77,14 @@ const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads are no part of the 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fact {
     Encoding = 0,
-    Frequency = 1,
-    IdleTime = 2,
-    References = 3,
-    Usage = 4,
+    IdleTime = 1,
+    References = 2,
+    Usage = 3,
 }
 
 impl Fact {
-    const NAMES: [(&str, Self); 5] = [
+    const NAMES: [(&str, Self); 4] = [
         ("ENCODING", Self::Encoding),
-        ("FREQ", Self::Frequency),
         ("IDLETIME", Self::IdleTime),
         ("REFCOUNT", Self::References),
         ("USAGE", Self::Usage),
@@ -130,11 +132,50 @@ impl Read for Inspect {
         };
         match fact {
             Fact::Encoding => reply::bulk(out, encoding(entry.value()).as_bytes()),
-            Fact::Frequency => return Err(CommandError::Text(NO_FREQUENCY)),
             Fact::IdleTime => return Err(CommandError::Text(NO_IDLE_TIME)),
             Fact::References => reply::count(out, 1),
             Fact::Usage => reply::integer(out, entry.counted().try_into().unwrap_or(i64::MAX)),
         }
+        Ok(())
+    }
+}
+
+/// Each node has its own counts. So it is never joined, and wherever its reply could enter the state, that is 0.
+struct Frequency;
+
+impl Operation for Frequency {
+    const OPCODE: u8 = 0xee;
+    const LEVEL: u64 = 1;
+    const NAME: &'static str = "OBJECT";
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, _: Key<'a>) -> u64 {
+        FIND
+    }
+
+    fn words(key: Key<'_>) -> Words {
+        key.words(Words::of(Self::NAME).and(b"FREQ"))
+    }
+}
+
+impl Frequency {
+    fn answer(db: Db<'_>, key: &[u8], most: u8, out: &mut Vec<u8>) {
+        match db.peek(key).map(|_| db.frequency(key)) {
+            Some(Some(count)) => reply::count(out, count.min(most).into()),
+            Some(None) => reply::error(out, NO_FREQUENCY.as_bytes()),
+            None => reply::null(out),
+        }
+    }
+
+    fn at_this_node(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Malformed> {
+        Self::answer(db, whole::<Self>(packed)?.0, u8::MAX, out);
+        Ok(Answer::Appended)
+    }
+}
+
+impl Read for Frequency {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        Self::answer(db, key, 0, out);
         Ok(())
     }
 }
@@ -257,7 +298,7 @@ mod tests {
             ("object freq k", &format!("-{NO_FREQUENCY}|")),
             ("object idletime k", &format!("-{NO_IDLE_TIME}|")),
         ]);
-        assert_eq!(&packed("memory usage k")[..], b"\x9d\x04\x01k");
+        assert_eq!(&packed("memory usage k")[..], b"\x9d\x03\x01k");
     }
 
     #[test]

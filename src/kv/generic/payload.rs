@@ -231,7 +231,6 @@ fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream) {
 mod tests {
     use alloc::string::String;
 
-    use super::*;
     use crate::kv::tests::Client;
 
     /// The reply to a RESTORE of these bytes with a right checksum.

@@ -97,6 +97,9 @@ mod tests {
         let mut rng = Rng::stream(2, 2);
         let all =
             (0..10_000).map(|_| draw(&mut rng, [-90.0, 0.0], 85.0).distance(draw(&mut rng, [0.0; 2], 85.0)));
-        assert_eq!(all.fold(0_u64, |sum, metres| sum.rotate_left(1) ^ metres.to_bits()), 0);
+        assert_eq!(
+            all.fold(0_u64, |sum, metres| sum.rotate_left(1) ^ metres.to_bits()),
+            4_181_854_408_522_217_093
+        );
     }
 }

@@ -1,5 +1,5 @@
 //! Messages and keyspace events. They are not state, and are made only while there are listeners. Events also
-//! tell blocked commands which keys have changed.
+//! tell blocked commands and clients' caches which keys have changed.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -75,6 +75,8 @@ pub(crate) struct Events {
     wanted: Classes,
     pub(crate) messages: Vec<Message>,
     changes: Option<Changes>,
+    /// As [`take_invalidated`](crate::replica::StateMachine::take_invalidated) shows them.
+    pub(crate) invalidated: Option<Vec<(Option<Bytes>, bool)>>,
 }
 
 /// The keys that have changed.
@@ -99,7 +101,13 @@ impl Events {
 
     pub(crate) fn keep_changes(&mut self, keeps: bool) {
         self.changes = keeps.then(|| self.changes.take().unwrap_or_default());
-        self.wanted = Classes(self.classes.0 | if keeps { Classes::ALL.0 } else { 0 });
+        self.wanted =
+            Classes(self.classes.0 | if keeps || self.invalidated.is_some() { Classes::ALL.0 } else { 0 });
+    }
+
+    pub(crate) fn keep_invalidated(&mut self, keeps: bool) {
+        self.invalidated = keeps.then(|| self.invalidated.take().unwrap_or_default());
+        self.keep_changes(self.changes.is_some());
     }
 
     pub(crate) fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
@@ -114,6 +122,7 @@ impl Events {
 
     /// A database was emptied or exchanged, which has no event.
     pub(super) fn change_all(&mut self) {
+        self.invalidated.iter_mut().for_each(|all| all.push((None, false)));
         self.changes.iter_mut().for_each(|changes| changes.are_all = true);
     }
 
@@ -131,6 +140,12 @@ impl Events {
             changes.topics.extend_from_slice(key);
             changes.lengths.push(1 + key.len());
             changes.are_all = changes.topics.len() > MAX_CHANGED_BYTES;
+        }
+        if let Some(all) = &mut self.invalidated {
+            all.push((
+                Some(Bytes::copy_from_slice(key)),
+                !matches!(event, b"expired" | b"hexpired" | b"evicted"),
+            ));
         }
         if !self.classes.contain(class) {
             return;

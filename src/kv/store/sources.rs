@@ -80,6 +80,12 @@ impl Sources {
         self.digest.wrapping_add(self.libraries.digest)
     }
 
+    /// The numbers of scripts, libraries and functions.
+    pub(in crate::kv) fn counts(&self) -> [usize; 3] {
+        let [libraries, functions] = self.libraries.counts();
+        [self.texts.len(), libraries, functions]
+    }
+
     pub(in crate::kv) fn forget_scripts(&mut self) {
         *self = Self { libraries: self.libraries.clone(), ..Self::default() };
     }

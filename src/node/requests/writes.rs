@@ -74,6 +74,13 @@ pub(super) struct Writes {
     covered_up_to: Tag,
 }
 
+impl super::Requests {
+    /// The connection of a write that is under way.
+    pub(in crate::node) fn writer(&self, tag: Tag) -> Option<u64> {
+        self.writes.open.get(tag).map(|asked| asked.id.connection)
+    }
+}
+
 impl Writes {
     /// Their number, without the blocked ones.
     #[inline]

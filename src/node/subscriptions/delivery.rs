@@ -101,16 +101,27 @@ impl<S: StateMachine> Node<S> {
             self.dismiss_subscribers(out);
         }
         if !messages.is_empty() {
-            let undelivered = &mut self.subscriptions.undelivered;
-            undelivered.bytes += messages.iter().map(|(_, message)| memory(message)).sum::<usize>();
-            undelivered.items.extend(messages.into_iter().map(|(index, it)| (index, Item::Message(it))));
-            self.deliver(out);
+            self.deliver_all(messages, out);
         }
+    }
+
+    pub(in crate::node) fn deliver_all(
+        &mut self,
+        messages: alloc::vec::Vec<(LogIndex, Message)>,
+        out: &mut Actions<S>,
+    ) {
+        let undelivered = &mut self.subscriptions.undelivered;
+        undelivered.bytes += messages.iter().map(|(_, message)| memory(message)).sum::<usize>();
+        undelivered.items.extend(messages.into_iter().map(|(index, it)| (index, Item::Message(it))));
+        self.deliver(out);
     }
 
     /// Answers a barrier once the messages before it are delivered.
     #[cold]
     pub(in crate::node) fn pass_barrier(&mut self, tag: Tag, index: LogIndex, out: &mut Actions<S>) {
+        if self.tracking.as_mut().is_some_and(|it| it.confirm(tag)) {
+            return;
+        }
         match self.subscriptions.undelivered.is_empty() {
             true => self.finish(tag, Outcome::Applied(index), out),
             false => self.subscriptions.undelivered.items.push_back((index, Item::Barrier(tag))),

@@ -435,6 +435,7 @@ impl World {
                 }
                 Action::WakeAt(at) => self.machine(id).wake = Some(at),
                 Action::Deliver { .. } => unreachable!("nobody publishes"),
+                Action::Invalidate { .. } => panic!("no client tracks keys"),
                 Action::Dismiss { connection } => self.machine(id).dismissed.push(connection),
                 Action::Note(note) | Action::Warn(note) => self.machine(id).notes.push(note.0),
                 Action::Stopped => self.machine(id).stopped = true,

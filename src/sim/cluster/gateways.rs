@@ -142,6 +142,7 @@ impl<S: StateMachine> Cluster<S> {
         let Some(process) = self.machine(node).process.as_mut().filter(|_| is_whole) else { return };
 
         (process.shared.takes_orders, process.shared.delivers) = (true, true);
+        process.shared.relays = true;
         process.shared.follow(&process.node);
         let users = process.shared.access.generation();
         if core::mem::replace(&mut process.users_seen, users) != users {
@@ -184,6 +185,15 @@ impl<S: StateMachine> Cluster<S> {
                 gateway::Action::Order { id, order } => {
                     let outcome = Outcome::Reply(self.perform_order(node, &order).into());
                     self.step_gateway(connection, gateway::Event::Reply { number: id.number, outcome });
+                }
+                gateway::Action::Observe(interest) => {
+                    self.deliver(node, life, Event::Observe { connection, interest })
+                }
+                gateway::Action::Tell { to, notice } => {
+                    match self.gateways.get(&to).filter(|it| it.node == node) {
+                        Some(_) => self.step_gateway(to, gateway::Event::Notice(notice)),
+                        None => self.step_gateway(connection, gateway::Event::Missing(to)),
+                    }
                 }
                 gateway::Action::Audit { .. } => {}
                 gateway::Action::Close => {

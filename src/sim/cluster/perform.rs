@@ -154,6 +154,9 @@ impl<S: StateMachine> Cluster<S> {
             // No runner of the simulator asks for more time.
             Action::RunScript(_) => {}
             Action::Dismiss { connection } => self.step_gateway(connection, crate::gateway::Event::Kill),
+            Action::Invalidate { connection, keys } => {
+                self.step_gateway(connection, crate::gateway::Event::Invalidate(keys))
+            }
             Action::Discard(garbage) => drop(garbage),
             Action::Stopped => self.end(node, super::Crash::Process),
             Action::Halt(fault) => {

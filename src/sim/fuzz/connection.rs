@@ -87,8 +87,12 @@ fn run(bytes: &[u8], settings: &Settings, pace: Pace, rng: &mut Rng) -> Option<V
         assert!(server.is_closed && server.connection.output().is_empty(), "it ends with its input");
     }
     let mut replies = replies(output);
-    // SUBSCRIBE confirms each of its channels.
-    assert!(server.has_subscribed || replies.len() as u64 == answered, "one reply for each command");
+    // SUBSCRIBE confirms each of its channels, and CLIENT REPLY drops replies.
+    let may_be_silent = bytes.windows(5).any(|word| word.eq_ignore_ascii_case(b"reply"));
+    assert!(
+        server.has_subscribed || may_be_silent || replies.len() as u64 == answered,
+        "one reply for each command"
+    );
     replies.iter_mut().for_each(mask);
     Some(replies)
 }

@@ -47,16 +47,12 @@ impl Server {
         store.raised(KvStore::LEVEL);
         store.cluster_raised(CLUSTER_VERSION, 1);
         store.correct_unix_time(0);
+        let mut process = Process::default();
+        (process.version, process.can_do, process.usage) = (version, version, store.usage());
+        (process.takes_orders, process.delivers) = (true, true);
         Self {
             connection: Connection::new(1, "client:1", NOW, settings),
-            process: Process {
-                version,
-                can_do: version,
-                takes_orders: true,
-                delivers: true,
-                usage: store.usage(),
-                ..Process::default()
-            },
+            process,
             store,
             pending: VecDeque::new(),
             audit: Vec::new(),
@@ -86,6 +82,7 @@ impl Server {
                     assert!(line.bytes().all(|byte| matches!(byte, b' '..=b'~')), "not printable: {line:?}");
                     self.audit.push(line);
                 }
+                Action::Observe(_) | Action::Tell { .. } => panic!("this driver does not relay"),
                 Action::Listen { .. } => self.has_subscribed = true,
                 Action::Close => self.is_closed = true,
                 Action::TakeSnapshot => {}

@@ -10,7 +10,6 @@ use core::mem;
 
 use bytes::Bytes;
 
-use super::action::Order;
 use super::queue::Stamp;
 use super::step::{Held, Phase};
 use super::{Connection, Continuation, Step};
@@ -39,13 +38,23 @@ impl Connection {
         let next = match (self.continuations.get_mut(&number), outcome) {
             (Some(Continuation::List(listing)), Outcome::Reply(reply)) => listing.next(reply),
             (Some(Continuation::Block(blocking)), Outcome::Reply(reply)) => {
-                // The wait is no idleness.
+                // The wait is neither idleness nor latency.
+                self.queue.stamp(number).into_iter().for_each(|stamp| stamp.parsed = step.now.mono);
                 self.client.note_activity(step.now);
                 blocking.next(reply, self.protocol, step.now.mono)
             }
             (Some(Continuation::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
-            (Some(Continuation::OpenBackup), Outcome::Applied(_)) => {
-                self.send_order(number, Order::OpenBackup, step);
+            (Some(Continuation::Redirect(tracking)), Outcome::Reply(found)) if found == ":1\r\n" => {
+                let tracking = mem::take(tracking);
+                self.track(Some(tracking), step);
+                Err(Reply::ok().into_outcome())
+            }
+            (Some(Continuation::Redirect(_)), _) => {
+                Err(Reply::error("ERR The client ID you want redirect to does not exist").into_outcome())
+            }
+            (Some(Continuation::Open(order)), Outcome::Applied(_)) => {
+                let order = (**order).clone();
+                self.send_order(number, order, step);
                 return None;
             }
             (Some(Continuation::Subscribe(_)), outcome) => {
@@ -88,6 +97,8 @@ impl Connection {
         self.continuations.remove(&number);
         self.is_blocked = false;
         self.queue.answer(number, Reply::Encoded(Bytes::new()));
+        // It was no command.
+        self.answered = self.answered.wrapping_sub(1);
         None
     }
 }

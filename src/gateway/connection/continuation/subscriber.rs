@@ -4,10 +4,11 @@
 //!
 //! ```text
 //! SUBSCRIBE     listen ─► read index ─► confirm             gets the messages behind that index
-//! UNSUBSCRIBE   barrier ─► stop ─► read index ─► confirm    has got all messages before the barrier
+//! UNSUBSCRIBE   barrier ─► stop ─► read index ─► confirm    has got the messages before the barrier, and no others
 //! ```
 //!
-//! After the read index, the leader counts the subscribers right.
+//! After the read index, the leader counts the subscribers right. A transaction with such commands passes a barrier
+//! first, so that EXEC can make its changes at once.
 
 use alloc::boxed::Box;
 use alloc::collections::btree_map::{BTreeMap, Entry};
@@ -22,13 +23,13 @@ use crate::gateway::connection::queue::Stamp;
 use crate::gateway::connection::step::Phase;
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::{Protocol, Reply, number};
-use crate::pubsub::{Delivery, Scope, Topic};
+use crate::pubsub::{Delivery, Interest, Scope, Topic};
 use crate::raft::LogIndex;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 
 /// A subscriber is closed if so many bytes wait for it, or the lower number for so long. As in Redis.
-const HARD_LIMIT: usize = 32 << 20;
+pub(in crate::gateway) const HARD_LIMIT: usize = 32 << 20;
 const SOFT_LIMIT: usize = 8 << 20;
 const SOFT_TIME: Micros = 60_000_000;
 
@@ -95,6 +96,8 @@ pub(crate) struct Change {
     names: Vec<Bytes>,
     listens: bool,
     is_node_notified: bool,
+    /// The last index whose messages an UNSUBSCRIBE lets through.
+    last: LogIndex,
     /// Whether further rounds follow.
     goes_on: bool,
 }
@@ -134,13 +137,16 @@ impl Subscriber {
     /// Makes a change at `index`, and returns its confirmations with the messages that were held.
     fn change(
         &mut self,
-        Change { scope, names, listens, .. }: Change,
+        Change { scope, names, listens, last, .. }: Change,
         index: LogIndex,
         protocol: Protocol,
     ) -> Vec<u8> {
         let (mut out, nothing) = (Vec::new(), names.is_empty().then_some(None));
         if !listens {
+            let later =
+                self.held.as_mut().map(|all| all.extract_if(.., |(_, index, _)| *index > last).collect());
             self.release(&mut out);
+            self.held = later;
         }
         for name in names.into_iter().map(Some).chain(nothing) {
             begin(&mut out, protocol, 3, scope, if listens { "subscribe" } else { "unsubscribe" });
@@ -214,7 +220,8 @@ impl Connection {
             ([], Some(subscriber)) => subscriber.topics[scope as usize].keys().take(ROUND).cloned().collect(),
             _ => names.iter().map(|name| Bytes::copy_from_slice(name)).collect(),
         };
-        let change = Box::new(Change { scope, names, listens, is_node_notified: false, goes_on });
+        let change =
+            Box::new(Change { scope, names, listens, is_node_notified: false, last: LogIndex::MAX, goes_on });
         let request = if listens { Request::ReadIndex } else { Request::Barrier };
         NodeRequest::new(Kind::Read, request, 0).then(Continuation::Subscribe(change))
     }
@@ -224,7 +231,23 @@ impl Connection {
         self.subscriber.get_or_insert_default().held = Some(Vec::new());
         if change.listens {
             self.notify_node(change, step);
+        } else if step.context.process.relays {
+            let topics = change.names.iter().cloned().map(|name| Topic { scope: change.scope, name });
+            topics.for_each(|topic| step.out.push(Action::Observe(Interest::Leaving(topic))));
         }
+    }
+
+    /// Makes a change within EXEC, and returns its confirmations.
+    pub(in crate::gateway) fn change_at_once(&mut self, mut change: Change, step: &mut Step<'_>) -> Reply {
+        if change.goes_on {
+            return Reply::error(
+                "ERR too many subscriptions to end within a transaction: send this outside of one",
+            );
+        }
+        self.notify_node(&mut change, step);
+        let reply = self.subscriber.get_or_insert_default().change(change, 0, self.protocol);
+        self.subscriber.take_if(|it| it.topics.iter().all(BTreeMap::is_empty));
+        Reply::Encoded(reply.into())
     }
 
     fn notify_node(&self, change: &mut Change, step: &mut Step<'_>) {
@@ -245,6 +268,7 @@ impl Connection {
     ) {
         let Some(Continuation::Subscribe(mut change)) = self.continuations.remove(&number) else { return };
         if !change.is_node_notified {
+            change.last = if let Outcome::Applied(index) = outcome { *index } else { change.last };
             self.notify_node(&mut change, step);
             self.continuations.insert(number, Continuation::Subscribe(change));
             return self.send_request(number, Request::ReadIndex, step);

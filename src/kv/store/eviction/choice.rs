@@ -75,6 +75,14 @@ impl KvStore {
     }
 }
 
+impl crate::kv::store::Db<'_> {
+    /// This node's count of the reads of a key, if the policy is LFU.
+    pub(crate) fn frequency(self, key: &[u8]) -> Option<u8> {
+        let is_lfu = self.store.limit.choice?.rank == Rank::Lfu;
+        is_lfu.then(|| self.store.recency.count(self.store.hash_for_recency(key)))
+    }
+}
+
 impl Evictor for KvStore {
     fn take_reads(&mut self, reads: &mut Vec<u32>) {
         self.recency.take_reads(reads);

@@ -19,6 +19,8 @@ const READS: usize = 8 << 10;
 /// A bucket fills a cache line. There are at least as many as the lowest byte of a hash can name.
 type Bucket = [u64; 8];
 const MIN_BUCKETS: usize = 256;
+/// Reads are counted exactly up to this. Each further step takes 32 more than the last, so 255 is about 700,000.
+const EXACT: u8 = 48;
 
 /// The last read of a key: the high 24 bits of its hash, a count of 8 bits, and the low 32 bits of an index.
 #[derive(Clone, Copy)]
@@ -51,6 +53,8 @@ pub(in crate::kv::store) struct Recency {
     reads: Option<Arc<[AtomicU32]>>,
     /// The table, and the one that it has outgrown. Moving that one's entries would take too long.
     tables: [Vec<Bucket>; 2],
+    /// How many reads were counted. It seeds the choice of those that raise a count.
+    touches: u64,
 }
 
 impl Recency {
@@ -102,9 +106,17 @@ impl Recency {
         buckets.flatten().copied().map(Use).find(|it| it.is_of(hash)).unwrap_or(Use(0))
     }
 
+    pub(super) fn count(&self, hash: u32) -> u8 {
+        self.find(hash).count()
+    }
+
     /// Marks a key as used at `index`, and counts so many `reads`.
     pub(super) fn touch(&mut self, hash: u32, reads: u8, index: LogIndex, rank: Rank) {
-        let new = Use::new(hash, self.find(hash).count().saturating_add(reads), index);
+        let old = self.count(hash);
+        self.touches += 1;
+        let counts =
+            old <= EXACT || crate::rng::Rng::stream(self.touches, 0).below(32 * u64::from(old - EXACT)) == 0;
+        let new = Use::new(hash, old.saturating_add(if counts { reads } else { 0 }), index);
         let at = hash as usize & self.tables[0].len().wrapping_sub(1);
         let slots = self.tables[0].get_mut(at).into_iter().flatten();
         if let Some(slot) =

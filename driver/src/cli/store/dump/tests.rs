@@ -168,11 +168,12 @@ fn a_stream_keeps_its_counters_and_its_pending_entries_that_are_gone() {
 
 #[test]
 fn what_depends_on_a_command_that_cannot_be_replayed_is_left_out() {
-    let commands = "ZADD z 1 a; GEORADIUS z 0 0 1 km STORE g; PEXPIREAT g 5; ZADD g 1 b; ZUNIONSTORE u 2 z g";
+    let commands =
+        "ZADD z 1 a; GEORADIUS z 0 0 1 parsec STORE g; PEXPIREAT g 5; ZADD g 1 b; ZUNIONSTORE u 2 z g";
     assert_eq!(replayed(commands), "g: collections u: collections {key:z,zset:[[a,1.0]]}");
     assert_eq!(replayed("SADD s a b; SADD t c; SPOP s; SMOVE s t a"), "s: collections t: collections");
     assert_eq!(replayed("ARSET a; RPUSH l a; SORT l ALPHA GET * STORE l"), "a: arrays l: collections");
-    assert!(replayed("PFADD k a").contains("PFADD, cannot be replayed"));
+    assert!(replayed("BF.ADD k a").contains("BF.ADD, cannot be replayed"));
     assert!(replayed("SELECT 16; SET k v; MOVE k 1").contains("16 databases"));
 }
 

@@ -1,0 +1,59 @@
+//! What connections tell each other, and output that answers no command.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::output::Output;
+use super::queue::Stamp;
+use super::step::Phase;
+use super::subscriber::HARD_LIMIT;
+use super::{Action, Connection, Step};
+use crate::gateway::reply::{Protocol, Reply};
+
+/// What one connection has for another: see [`Action::Tell`].
+#[derive(Debug)]
+pub struct Notice(Content);
+
+#[derive(Debug)]
+pub(in crate::gateway) enum Content {
+    /// For the connection that CLIENT TRACKING has named with REDIRECT.
+    Invalidation(Option<Vec<Bytes>>),
+    /// A line for a MONITOR.
+    Command(Bytes),
+    /// Nothing but a step, in which a paused connection goes on.
+    Wake,
+}
+
+impl Content {
+    pub(in crate::gateway) fn tell(self, to: u64, step: &mut Step<'_>) {
+        step.out.push(Action::Tell { to, notice: Notice(self) });
+    }
+}
+
+impl Connection {
+    pub(super) fn on_notice(&mut self, Notice(content): Notice, step: &mut Step<'_>) {
+        match content {
+            Content::Invalidation(keys) => self.push_invalidation(keys, step),
+            Content::Command(line) if self.is_monitor => self.push(line, step),
+            Content::Command(_) | Content::Wake => {}
+        }
+    }
+
+    /// Sends bytes that answer no command. In RESP3 they overtake pending replies. A monitor that reads too slowly is
+    /// closed, as a subscriber is.
+    pub(super) fn push(&mut self, bytes: Bytes, step: &mut Step<'_>) {
+        if self.phase != Phase::Open {
+            return;
+        }
+        match self.queue.first_in_pieces() {
+            Some(_) => self.queue.push_behind_pieces(&bytes),
+            None if self.protocol == Protocol::Resp3 && bytes.starts_with(b">") => self.output.share(&bytes),
+            None => self.queue.answered(self.protocol, Stamp::default(), Reply::Encoded(bytes)),
+        }
+        if self.is_monitor && self.output.len() + self.queue.reply_bytes() > HARD_LIMIT {
+            self.output = Output::default();
+            self.close(step);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Operators watch and hold the commands of a connection: MONITOR, SLOWLOG and CLIENT PAUSE.
+
+use alloc::collections::VecDeque;
+use alloc::format;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::notice::Content;
+use super::queue::Stamp;
+use super::step::Held;
+use super::{Connection, Step};
+use crate::codec::resp::write;
+use crate::command::Flag;
+use crate::gateway::acl::REDACTED;
+use crate::gateway::process::{Clocks, SlowCommand};
+use crate::gateway::table::Row;
+use crate::kv::scripted::is_read;
+use crate::replica::Request;
+
+/// The most bytes of a command that a line of MONITOR shows.
+const MAX_SHOWN: usize = 16 << 10;
+
+/// What the slow log may need of the pending commands.
+#[derive(Debug, Default)]
+pub(super) struct Timing {
+    /// The number, the encoded command and the start of each request. Copying the client's words would cost more.
+    sent: VecDeque<(u64, Bytes, Clocks)>,
+    /// Those words, while the log takes all commands.
+    said: VecDeque<SlowCommand>,
+}
+
+impl Connection {
+    /// Shows an admitted command to monitors, and keeps it for a slow log that takes all.
+    pub(super) fn show_command(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
+        let (process, words) = (step.context.process, self.without_passwords(row, arguments, step));
+        if process.slow_log.takes_all() && !row.flags.contains(&"skip_slowlog") {
+            self.timing.said.push_back(SlowCommand::of(&words, 0));
+            self.current.marks |= Stamp::SAID;
+        }
+        let monitors = process.watchers.monitors();
+        if !monitors.is_empty() && !row.has(Flag::Admin) {
+            let (wall, database) = (step.now.wall, self.database().number());
+            let mut line =
+                format!("+{}.{:03}000 [{database} {}]", wall / 1000, wall % 1000, self.client.peer).into();
+            quote(&words, &mut line);
+            let line = Bytes::from(line);
+            monitors.into_iter().for_each(|to| Content::Command(line.clone()).tell(to, step));
+        }
+    }
+
+    fn without_passwords(&self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> Vec<Bytes> {
+        let (row, own) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
+        let (names, rest) =
+            arguments.split_at(arguments.len() - own.len() + 1 + usize::from(row.names().1.is_some()));
+        let mut words = names.to_vec();
+        if let Some(redact) = row.server().and_then(|command| command.redact) {
+            let shown = redact(self, rest.get(..64).unwrap_or(rest), step);
+            words.extend(
+                shown.iter().flat_map(|it| it.split(' ')).map(|it| Bytes::copy_from_slice(it.as_bytes())),
+            );
+        } else {
+            // A mistyped login may have its password anywhere.
+            let is_safe = |at, word: &Bytes| match (row.name, at) {
+                ("hello", 0) => word.len() == 1,
+                ("hello", 1) => word.eq_ignore_ascii_case(b"auth"),
+                _ => !row.has(Flag::NoAuth),
+            };
+            words.extend(
+                (0..).zip(rest).map(|(at, it)| if is_safe(at, it) { it.clone() } else { REDACTED.into() }),
+            );
+        }
+        words
+    }
+
+    /// The reply to a command whose words were kept is written.
+    pub(super) fn log_said(&mut self, stamp: Stamp, step: &Step<'_>) {
+        if let Some(command) = self.timing.said.pop_front() {
+            let command = command.waited(
+                step.now.mono.saturating_sub(stamp.parsed),
+                &self.client.peer,
+                &self.client.name,
+            );
+            step.context.process.slow_log.add(step.now.wall, command);
+        }
+    }
+
+    #[inline]
+    pub(super) fn time_request(&mut self, number: u64, request: &Request, step: &Step<'_>) {
+        if step.context.process.slow_log.times_requests()
+            && let Request::Write(command)
+            | Request::Read(command)
+            | Request::ReadLocal(command)
+            | Request::Once { command, .. } = request.bare()
+        {
+            self.timing.sent.push_back((
+                number,
+                command.clone(),
+                Clocks::of(step.now.mono, step.context.process),
+            ));
+        }
+    }
+
+    /// A request has its outcome.
+    #[inline]
+    pub(super) fn time_outcome(&mut self, number: u64, step: &Step<'_>) {
+        let sent = &mut self.timing.sent;
+        let Some(at) = sent.iter().position(|it| it.0 == number) else { return };
+        if let Some((_, command, start)) = if at == 0 { sent.pop_front() } else { sent.remove(at) }
+            && let Some(waited) = self.queue.stamp(number).map(|it| step.now.mono.saturating_sub(it.parsed))
+            && step.context.process.slow_log.takes(step.now.mono, waited)
+        {
+            self.log_slow(&command, start, waited, step);
+        }
+    }
+
+    #[cold]
+    fn log_slow(&self, command: &Bytes, start: Clocks, waited: u64, step: &Step<'_>) {
+        let (process, log) = (step.context.process, &step.context.process.slow_log);
+        let (mut words, may_write) =
+            (log.words(command), self.commands.joining.is_none() || !is_read(command));
+        let cause = log.cause(&words, may_write, waited, [start, Clocks::of(step.now.mono, process)]);
+        if let Some([first, others @ ..]) =
+            self.commands.joining.and_then(|it| (it.split)(command)).as_deref()
+        {
+            words = log.words(first);
+            words.push(format!("... ({} more commands)", others.len()).into());
+        }
+        log.add_wait(
+            step.now,
+            cause,
+            SlowCommand::of(&words, 0).waited(waited, &self.client.peer, &self.client.name),
+        );
+    }
+
+    /// Holds the current command back if clients are paused. Returns whether it does.
+    pub(super) fn pause(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> bool {
+        let (row, _) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
+        let writes = match row.name {
+            "client|unpause" | "auth" | "hello" => return false,
+            "exec" => self.transaction.as_ref().is_some_and(|it| it.writes()),
+            "eval" | "evalsha" | "fcall" | "publish" | "spublish" => true,
+            _ => row.has(Flag::Write),
+        };
+        let until = step.context.process.watchers.hold(self.id, writes, step.now.mono);
+        self.held = until.map(|until| Held::Paused(until, self.current, arguments.into()));
+        self.held.is_some()
+    }
+}
+
+/// Appends the words as redis-cli reads them, and ends the line.
+fn quote(words: &[Bytes], line: &mut Vec<u8>) {
+    for (at, word) in words.iter().enumerate() {
+        let Some(room) = MAX_SHOWN.checked_sub(line.len()) else {
+            write::text(line, format_args!(" \"... ({} more arguments)\"", words.len() - at));
+            break;
+        };
+        line.extend(b" \"");
+        for &byte in word.iter().take(room) {
+            match byte {
+                b'\'' => line.push(byte),
+                _ => line.extend(byte.escape_ascii()),
+            }
+        }
+        if word.len() > room {
+            write::text(line, format_args!("... ({} more bytes)", word.len() - room));
+        }
+        line.push(b'"');
+    }
+    line.extend(b"\r\n");
+}

@@ -1,0 +1,90 @@
+//! What a slow command has waited for, and the history of each such cause, for LATENCY.
+
+use alloc::collections::VecDeque;
+
+use super::Process;
+use crate::time::Micros;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::gateway) enum Cause {
+    /// Its own work in the state machine.
+    Command,
+    /// Syncs of this node's log.
+    Disk,
+    /// Other nodes: their disks, the links to them, or an election.
+    Peers,
+    /// Other commands, of its own connection or of a busy node.
+    Queue,
+}
+
+impl Cause {
+    pub(crate) const NAMES: [&str; 4] = ["command", "disk", "peers", "queue"];
+}
+
+/// The time, and how much of it the process has spent on what.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::gateway) struct Clocks {
+    pub(super) at: Micros,
+    busy: Micros,
+    syncing: Micros,
+    syncs: u64,
+}
+
+impl Clocks {
+    pub(crate) fn of(at: Micros, process: &Process) -> Self {
+        Self { at, busy: process.busy_us, syncing: process.log_sync_us, syncs: process.log_syncs }
+    }
+
+    /// The cause for a request that lasted from these clocks to `end`, unless that is its own work.
+    pub(super) fn blame(self, end: Self, may_write: bool, waited: Micros) -> Cause {
+        let held = waited.saturating_sub(end.at.saturating_sub(self.at));
+        // A busy disk syncs all the time, so the length of one sync counts. A write waits for up to two.
+        let sync = end.syncing.saturating_sub(self.syncing).checked_div(end.syncs.saturating_sub(self.syncs));
+        if may_write && held < waited / 2 && sync > Some(waited / 3) {
+            Cause::Disk
+        } else if held.saturating_add(end.busy.saturating_sub(self.busy)) >= waited / 2 {
+            Cause::Queue
+        } else {
+            Cause::Peers
+        }
+    }
+}
+
+/// The waits for one cause, in milliseconds.
+#[derive(Debug, Clone, Default)]
+pub(in crate::gateway) struct History {
+    /// The last seconds of Unix time that had any, each with its longest.
+    pub(crate) samples: VecDeque<[u64; 2]>,
+    pub(crate) longest: u64,
+}
+
+impl History {
+    const MAX: usize = 160;
+
+    pub(super) fn add(&mut self, second: u64, millis: u64) {
+        self.longest = self.longest.max(millis);
+        match self.samples.back_mut() {
+            Some([last, longest]) if *last == second => *longest = millis.max(*longest),
+            _ => self.samples.push_back([second, millis]),
+        }
+        self.samples.drain(..self.samples.len().saturating_sub(Self::MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wait_is_blamed_on_what_took_most_of_it() {
+        let blame = |at, busy, syncing, syncs, may_write| {
+            let start = Clocks { at: 0, busy: 0, syncing: 0, syncs: 0 };
+            start.blame(Clocks { at, busy, syncing, syncs }, may_write, 260)
+        };
+        assert_eq!(blame(260, 5, 255, 2, true), Cause::Disk);
+        assert_eq!(blame(260, 5, 255, 200, true), Cause::Peers, "many quick syncs");
+        assert_eq!(blame(260, 5, 255, 2, false), Cause::Peers, "a read needs no disk");
+        assert_eq!(blame(260, 200, 0, 0, true), Cause::Queue);
+        assert_eq!(blame(10, 0, 1, 1, true), Cause::Queue, "held back in its connection");
+    }
+}

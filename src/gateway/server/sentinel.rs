@@ -1,0 +1,195 @@
+//! SENTINEL and ROLE: each node answers what clients ask a Sentinel, so they follow the leader.
+//!
+//! The master is the node that [CLUSTER](super::cluster) shows as such. A client that is sent to a follower is served
+//! all the same.
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+use bytes::Bytes;
+
+use super::cluster::{is_online, master, name, offset, serves};
+use super::{Answer, NO_SCRIPT, ServerCommand, answer, argument, config, container, help};
+use crate::codec::resp::write;
+use crate::command::{self, Categories, CommandInfo, Group, describe};
+use crate::gateway::connection::{Connection, Step};
+use crate::gateway::process::Process;
+use crate::gateway::reply::{Reply, fields, number};
+use crate::gateway::topology::{leader, leads, split_address};
+use crate::node::Status;
+use crate::pubsub::{Message, Scope, Topic};
+use crate::raft::NodeId;
+
+#[rustfmt::skip]
+pub(super) const SENTINEL: ServerCommand = container("sentinel", Group::Cluster, "2.8.4", "Finds the leader.", &[
+    row("sentinel|ckquorum", 3, "Fail unless this node knows a leader.").runs(check_quorum),
+    row("sentinel|get-master-addr-by-name", 3, "Return the leader's host and port.").runs(master_address),
+    row("sentinel|master", 3, "Describe the leader.").runs(one_master),
+    row("sentinel|masters", 2, "Describe the leader under each of its names.").runs(masters),
+    row("sentinel|myid", 2, "Return the node id.")
+        .runs(|_, _, step| answer(Reply::bulk(name(step.context.node.id).as_bytes()))),
+    row("sentinel|replicas", 3, "Describe the followers.").runs(replicas),
+    row("sentinel|sentinels", 3, "Describe the other nodes.").runs(sentinels),
+    row("sentinel|slaves", 3, "The older name of REPLICAS.").runs(replicas),
+    command::help("sentinel|help").runs(help),
+]).unreserved();
+
+pub(super) const ROLE: ServerCommand =
+    describe("role", 1, &["noscript", "loading", "stale", "fast"], "", "Returns whether this node leads.")
+        .since(Group::Server, "2.8.12")
+        .also_in(Categories::ADMIN.and(Categories::DANGEROUS))
+        .runs(|_, _, step| answer(Reply::of(|out| role(step.context.node, out))))
+        .unreserved();
+
+/// Applications need these, so they are not in `@admin` as those of Redis are.
+const fn row(name: &'static str, arity: i32, summary: &'static str) -> CommandInfo {
+    describe(name, arity, NO_SCRIPT, if arity == 3 { "master-name" } else { "" }, summary)
+        .also_in(Categories::CONNECTION)
+}
+
+impl Process {
+    fn master_names(&self) -> impl Iterator<Item = &str> {
+        config::find(&self.settings, b"sentinel-names").map_or("mymaster", |(_, names)| names).split(',')
+    }
+
+    /// The messages with which a Sentinel announces a new master, for [`Event::Announce`](crate::node::Event::Announce).
+    pub fn switch_master(&self, node: &Status, old: NodeId, new: NodeId) -> Vec<Message> {
+        let addresses = [address(node, old), address(node, new)].concat().join(" ");
+        let channel = Topic::new(Scope::Channel, b"+switch-master");
+        self.master_names()
+            .map(|name| Message { channel: channel.clone(), payload: format!("{name} {addresses}").into() })
+            .collect()
+    }
+}
+
+/// The host and the port of a member.
+fn address(node: &Status, id: NodeId) -> [String; 2] {
+    let (host, port) = split_address(node.members.get(&id).map_or("?", |it| &it.client));
+    [host.into(), port.to_string()]
+}
+
+type Description = Vec<(&'static str, String)>;
+
+/// The fields that all kinds of instances have.
+fn instance(node: &Status, id: NodeId, title: String, kind: &str, is_up: bool) -> Description {
+    let ([host, port], trouble) = (address(node, id), if is_up { "" } else { "s_down,disconnected," });
+    vec![
+        ("name", title),
+        ("ip", host),
+        ("port", port),
+        ("runid", name(id)),
+        ("flags", format!("{trouble}{kind}")),
+    ]
+}
+
+fn describe_master(node: &Status, title: &str) -> Option<Description> {
+    let (mut all, others) =
+        (instance(node, master(node)?, title.into(), "master", true), node.members.len().saturating_sub(1));
+    all.extend([
+        ("role-reported", "master".into()),
+        ("config-epoch", node.raft.as_ref()?.term.to_string()),
+        ("num-slaves", others.to_string()),
+        ("num-other-sentinels", others.to_string()),
+        ("quorum", (node.members.len() / 2 + 1).to_string()),
+    ]);
+    Some(all)
+}
+
+fn write_description(out: &mut Vec<u8>, all: &Description) {
+    write::map(out, all.len());
+    fields(out, all.iter().map(|(name, value)| (*name, value.as_str())));
+}
+
+fn list(all: impl Iterator<Item = Description>) -> Answer {
+    let all: Vec<_> = all.collect();
+    answer(Reply::of(|out| {
+        write::array(out, all.len());
+        all.iter().for_each(|one| write_description(out, one));
+    }))
+}
+
+/// There is one master, so any name finds it.
+fn master_address(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let node = step.context.node;
+    answer(Reply::list(address(node, known_master(step)?)))
+}
+
+/// An error sends clients on to their next Sentinel.
+fn known_master(step: &Step<'_>) -> Result<NodeId, Reply> {
+    let node = step.context.node;
+    let is_in_majority = 2 * node.connected.len() > node.members.len() && !step.context.process.stranded;
+    let master = master(node)
+        .filter(|id| node.members.contains_key(id) && (is_in_majority || leader(node) == Some(*id)));
+    master.ok_or_else(|| Reply::error("IDONTKNOW this node knows no leader: ask another"))
+}
+
+fn one_master(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    known_master(step)?;
+    let master = describe_master(step.context.node, &String::from_utf8_lossy(argument(arguments, 2)));
+    answer(Reply::of(|out| write_description(out, &master.unwrap_or_default())))
+}
+
+fn masters(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let names = step.context.process.master_names().filter(|_| known_master(step).is_ok());
+    list(names.filter_map(|title| describe_master(step.context.node, title)))
+}
+
+fn replicas(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let (node, master) = (step.context.node, known_master(step)?);
+    list(node.members.keys().filter(|id| **id != master).map(|&id| {
+        let [host, port] = address(node, master);
+        let mut all = instance(node, id, address(node, id).join(":"), "slave", serves(node, id));
+        all.extend([
+            ("role-reported", "slave".into()),
+            ("master-link-status", if is_online(node, id) { "ok" } else { "err" }.into()),
+            ("master-host", host),
+            ("master-port", port),
+            ("slave-repl-offset", offset(node, id).to_string()),
+        ]);
+        all
+    }))
+}
+
+fn sentinels(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let node = step.context.node;
+    list(
+        node.members
+            .keys()
+            .filter(|id| **id != node.id)
+            .map(|&id| instance(node, id, name(id), "sentinel", is_online(node, id))),
+    )
+}
+
+fn check_quorum(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let usable = step.context.node.connected.len();
+    answer(match leader(step.context.node) {
+        Some(_) => Reply::of(|out| write::simple(out, &format!("OK {usable} usable Sentinels"))),
+        None => Reply::error(&format!("NOQUORUM {usable} usable Sentinels, and no leader")),
+    })
+}
+
+fn role(node: &Status, out: &mut Vec<u8>) {
+    if leads(node) {
+        let followers = node.members.keys().filter(|id| **id != node.id && is_online(node, **id));
+        write::array(out, 3);
+        write::bulk(out, b"master");
+        number(out, offset(node, node.id));
+        write::array(out, followers.clone().count());
+        for &id in followers {
+            let [host, port] = address(node, id);
+            write::request(out, &[host, port, offset(node, id).to_string()]);
+        }
+        return;
+    }
+    let (host, port) =
+        split_address(leader(node).and_then(|id| node.members.get(&id)).map_or("", |it| &it.client));
+    write::array(out, 5);
+    fields(out, [("slave", host)]);
+    write::integer(out, port);
+    write::bulk(
+        out,
+        if leader(node).is_some_and(|id| is_online(node, id)) { b"connected" } else { b"connect" },
+    );
+    number(out, offset(node, node.id));
+}
