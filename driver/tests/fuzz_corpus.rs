@@ -39,3 +39,8 @@ fn rdb() {
 fn pcall_returns_more_than_twenty_values() {
     fuzz::lua_cmsgpack(&[1; 30]);
 }
+
+#[test]
+fn restore() {
+    replay(CORPUS, "restore", fuzz::restore);
+}

@@ -95,6 +95,8 @@ fn dryrun_answers_as_redis_for_every_common_command_and_200_random_users() {
                 "sort" | "sort_ro" => {
                     words.iter_mut().filter(|word| **word == "get").for_each(|word| *word = "c")
                 }
+                // Without a source, Redis 7.0 forgets to check the destination.
+                "pfmerge" => words.push("b1"),
                 // The page's `zrank-withscore`.
                 "zrank" | "zrevrank" => words.truncate(3),
                 _ => {}

@@ -55,7 +55,6 @@ const EXCEPTIONS: &[Exception] = &[
     mixed("command-docs-others", command_docs_others),
     mixed("command-getkeys-others", command_getkeys_others),
     mixed("config-get-names", config_get_names),
-    mixed("commands-of-other-types", commands_of_other_types),
     mixed("scan-from-anywhere", scan_from_anywhere),
     mixed("bitcount-of-nothing", bitcount_of_nothing),
     mixed("bitpos-of-nothing", bitpos_of_nothing),
@@ -150,7 +149,7 @@ fn info_text(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 }
 
 fn command_count(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    command.is_sub("command", "count") && integer(redis) > integer(ours) && integer(ours) > Some(0)
+    command.is_sub("command", "count") && integer(ours) > integer(redis) && integer(redis) > Some(0)
 }
 
 fn command_all(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
@@ -200,11 +199,6 @@ fn command_getkeys_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool 
     let named = command.words.get(2).is_some_and(|name| OTHERS.contains(&&name[..]));
     let known = redis[0] == b'*' || redis == b"-ERR Invalid number of arguments specified for command\r\n";
     command.is_sub("command", "getkeys") && named && known && ours == b"-ERR Invalid command specified\r\n"
-}
-
-fn commands_of_other_types(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let other = ["pfcount", "geohash", "publish", "eval"].iter().any(|name| command.is(name));
-    other && !redis.starts_with(b"-ERR unknown command") && ours.starts_with(b"-ERR unknown command")
 }
 
 /// What is wrong with arguments whatever the key holds.

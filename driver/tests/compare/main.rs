@@ -17,7 +17,9 @@ mod generate;
 mod redis;
 mod rows;
 mod run;
+mod scenes;
 mod scripts;
+mod sketches_and_places;
 mod streams;
 #[path = "../support/mod.rs"]
 mod support;
@@ -161,6 +163,7 @@ fn the_page_names_every_command_that_is_not_there() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = Cluster::start(1, &[]);
     let is_unknown = |words: &[&str]| {
+        let words = if words == ["SHUTDOWN"] { &["SHUTDOWN", "ABORT"] } else { words };
         let reply = Wire::connect(cluster.address(1)).unwrap().ask(words).unwrap();
         reply.starts_with(b"-ERR unknown command") || reply.starts_with(b"-ERR unknown subcommand")
     };

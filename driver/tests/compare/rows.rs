@@ -60,7 +60,7 @@ fn rows_are_those_of_redis() {
 
         let [theirs, ours] = ask(&["COMMAND", "DOCS", name]).map(|reply| words(field(&reply, name).unwrap()));
         let missing: Vec<_> = theirs.difference(&ours).collect();
-        assert!(missing.is_empty() || name == "client|reply", "{name} lacks {missing:?}");
+        assert!(missing.is_empty(), "{name} lacks {missing:?}");
     }
     for call in ["set k v", "set k v get", "rename a b", "eval s 1 k a", "spublish c m", "client list a"] {
         let words: Vec<_> = ["COMMAND", "GETKEYSANDFLAGS"].into_iter().chain(call.split(' ')).collect();

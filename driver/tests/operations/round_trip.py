@@ -38,6 +38,7 @@ SORT list:large ALPHA DESC LIMIT 3 200 STORE sorted; SADD t 1 2 3 4 5 6; SPOP t;
 SUNIONSTORE union set:large t; SINTERSTORE inter set:large set:integers; SDIFFSTORE diff set:texts t; SPOP set:large 9
 ZADD y 1 a 2 b 3 c 4 d 5 e 6 f; ZINCRBY y 0.1 a; ZADD y XX INCR 0.2 b; ZPOPMAX y; BZPOPMAX y 0; ZREM y c
 ZUNIONSTORE zunion 2 y zset:large WEIGHTS 0.3 2; ZRANGESTORE zrange zset:large 5 300; ZREMRANGEBYRANK zrange 1 9
+PFADD seen a b c; PFCOUNT seen seen; PFMERGE all seen; GEOADD near 1 2 a 1.1 2 b; GEORADIUS near 1 2 5 km STORE nearer
 GEOADD places 13.361389 38.115556 a; HSET g a 1 b 2 c 3 d 4; HINCRBY g a 2; HINCRBYFLOAT g b 0.25; HDEL g c
 HSETEX g PXAT {DATE} FIELDS 2 e 5 f 6; HINCRBYFLOAT g e 1.5; HGETDEL g FIELDS 1 d; HGETEX g PERSIST FIELDS 1 f
 HGETEX g PXAT {DATE + 1000} FIELDS 1 a; HSET w a 1 b 2; HPEXPIRE w 300 FIELDS 2 a b; HPERSIST w FIELDS 1 a
@@ -81,6 +82,7 @@ def has_field_deadlines(client: Client) -> bool:
 
 def fill(client: Client) -> None:
     draw = random.Random(1)
+    send(client, "FUNCTION LOAD", "#!lua name=moved\nredis.register_function('moved', function() return 7 end)")
     for db in DATABASES:
         send(client, "SELECT", db)
         many = [draw.choice([str(n).encode(), b"%d:" % n + draw.randbytes(n % 50)]) for n in range(5000)]
@@ -205,6 +207,25 @@ def dump(path: str, form: str, directory: Path, has_streams: bool) -> tuple[Path
     return next(directory / name for name in names if (directory / name).exists()), keys, fields
 
 
+def restore_each_key(path: str, what: str, nodes: Nodes, has_streams: bool) -> None:
+    """DUMP at the server and RESTORE here. Then back, without what each server stores in its own way."""
+    with tempfile.TemporaryDirectory() as empty, server(path, Path(empty)) as source:
+        fill(source)
+        if has_streams:
+            fill_streams(source)
+        ours, (keys, fields) = nodes.connect(), state(source)
+        send(ours, "FLUSHALL")
+        for origin, target, way in (source, ours, "Quorate"), (ours, source, "Quorate -> back"):
+            for (db, key), (_, date, _) in keys.items():
+                send(origin, "SELECT", db)
+                send(target, "SELECT", db)
+                payload = origin("DUMP", key)
+                assert "checksum are wrong" in target("RESTORE", key, 0, payload[:1] + payload, "REPLACE")
+                if target is ours or "Valkey" not in what or not key.startswith(b"expiring"):
+                    send(target, "RESTORE", key, max(date, 0), payload, "REPLACE", "ABSTTL")
+            compare(f"{what}, DUMP -> {way}", target, keys, fields)
+
+
 def main(paths: list[str]) -> None:
     names = {path: " ".join(subprocess.check_output([path, "--version"], text=True).split()[:3]) for path in paths}
     # Redis 6 does not load the streams of an export.
@@ -215,10 +236,13 @@ def main(paths: list[str]) -> None:
             dialect = "valkey" if b"valkey_version" in client("INFO") else "redis"
             dialects[path] = dialect if has_field_deadlines(client) else "drop"
     with Nodes(1, "--election-timeout-ms=2000") as nodes:
+        for source in paths:
+            restore_each_key(source, names[source], nodes, has_streams)
         for source, form in itertools.product(paths, ["RDB", "AOF", "plain AOF"]):
             with tempfile.TemporaryDirectory() as name:
                 work, out, what = Path(name), Path(name, "out"), f"{names[source]}, {form}"
                 file, keys, fields = dump(source, form, work, has_streams)
+                send(nodes.connect(), "FUNCTION FLUSH")
                 send(nodes.connect(), "FLUSHALL")
                 nodes.run("import", file)
                 compare(f"{what} -> Quorate", nodes.connect(), keys, fields)
@@ -228,12 +252,15 @@ def main(paths: list[str]) -> None:
                     flags = [f"--field-deadlines={dialects[target]}"] if fields else []
                     quorate("export", work / "backup", "--format=rdb", out / "dump.rdb", *flags)
                     with server(target, out) as copy:
+                        assert not has_streams or copy("FCALL moved 0") == 7
                         kept = {} if dialects[target] == "drop" else fields
                         compare(f"{what} -> Quorate -> {names[target]}", copy, keys, kept)
                 quorate("export", work / "backup", "--format=json", work / "JSON")
                 for own in ["JSON", "backup"] if form == "RDB" else []:
                     send(nodes.connect(), "FLUSHALL")
+                    send(nodes.connect(), "FUNCTION FLUSH")
                     nodes.run("import", work / own, "--existing=keep")
+                    assert not has_streams or nodes.connect()("FCALL moved 0") == 7
                     compare(f"{what} -> Quorate -> {own} -> Quorate", nodes.connect(), keys, fields)
 
 

@@ -209,6 +209,8 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("each-part-of-a-step-has-its-own-work", Replica, "a node that steps its replica many times gets the work of as many steps", "bounds"),
     bug("writers-never-wait", Node, "the log grows without a bound beside a slow snapshot", "bounds"),
     bug("reads-are-not-reported", Node, "a key that is read only at followers is evicted", "cache"),
+    bug("silent-node-keeps-its-caches", Node, "a node that is cut off does not tell its caching clients", "stale cache"),
+    bug("invalidation-overtakes-its-reply", Gateway, "a key is invalidated only before the reply that has its old value", "stale cache"),
     bug("snapshot-without-victims", Kv, "a restored node evicts other keys", "state digest"),
     bug("own-refusal-leaves-a-gap", Gateway, "the gateway itself refuses a write, and the rest of its pipeline runs when the cause is over", "writes"),
 ];

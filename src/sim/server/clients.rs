@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::collections::LIMITS;
 use super::ops::{CHANNEL, Op, Part, draw_read, mark_in, words};
+use super::tracking::Cached;
 use super::{cache, queues};
 use crate::codec::resp::{Value, reply_length, write};
 use crate::kv::KvStore;
@@ -45,6 +46,8 @@ enum Role {
     Worker,
     /// Reads and fills a cache.
     Caching,
+    /// Counts, and keeps counters in a cache of its own.
+    Tracking,
 }
 
 /// Each with the number of such clients.
@@ -83,6 +86,9 @@ pub(super) enum Ask {
         queue: usize,
         number: usize,
     },
+    /// INCR of this counter, and a GET whose reply the client caches.
+    Count(i64),
+    Cache(i64),
     /// Nothing is promised about its reply.
     Other,
 }
@@ -120,6 +126,7 @@ pub(super) struct Conversation {
     /// For each reply to come, the call that it ends.
     awaited: VecDeque<Option<usize>>,
     input: Vec<u8>,
+    cached: Cached,
 }
 
 impl Conversation {
@@ -143,9 +150,12 @@ impl Conversation {
             && kind == "message"
         {
             self.messages.extend(mark_in(payload));
+        } else if let Value::Push(push) = &reply {
+            self.cached.invalidate(push);
         } else if let Some(call) =
             self.awaited.pop_front().ok_or_else(|| format!("replies: {reply:?} answers nothing"))?
         {
+            self.cached.take_reply(&self.calls[call].ask, &reply, now.at);
             self.calls[call].answer = Some((reply, now));
         }
         Ok(())
@@ -175,6 +185,8 @@ pub(super) struct Clients {
     last_job: usize,
     /// When the last bytes came for a subscriber.
     last_message_at: Micros,
+    /// When each value of each counter was acknowledged.
+    pub(super) counted: BTreeMap<(i64, i64), Micros>,
 }
 
 impl Clients {
@@ -192,6 +204,7 @@ impl Clients {
             last_session: 0,
             last_job: 0,
             last_message_at: 0,
+            counted: BTreeMap::new(),
         }
     }
 
@@ -205,6 +218,18 @@ impl Clients {
         self.clients = vec![(Role::Caching, None); 6];
     }
 
+    /// Replaces all clients by such that cache values themselves.
+    pub(super) fn use_tracking(&mut self) {
+        self.clients = vec![(Role::Tracking, None); 8];
+    }
+
+    /// The caches of those that are connected, each with its node.
+    pub(super) fn caches(&self) -> impl Iterator<Item = (NodeId, &Cached)> {
+        let sockets =
+            self.clients.iter().filter_map(|(role, socket)| socket.filter(|_| *role == Role::Tracking));
+        sockets.map(|socket| &self.history[&socket]).filter(|it| it.is_open).map(|it| (it.node, &it.cached))
+    }
+
     /// One client does its next thing.
     pub(super) fn act(&mut self, cluster: &mut Cluster<KvStore>) {
         let which = self.rng.below(self.clients.len() as u64) as usize;
@@ -212,7 +237,7 @@ impl Clients {
         let socket = socket.filter(|socket| self.history[socket].is_open).unwrap_or_else(|| {
             let nodes = cluster.nodes();
             let node = nodes[self.rng.below(nodes.len() as u64) as usize];
-            let is_slow = self.rng.chance(1, 6);
+            let is_slow = self.rng.chance(1, 6) && role != Role::Tracking;
             self.connect(cluster, node, is_slow)
         });
         self.clients[which].1 = Some(socket);
@@ -232,6 +257,10 @@ impl Clients {
             (Role::Application, _) => (0..=self.rng.below(6)).map(|_| self.use_data()).collect(),
             (Role::Caching, _) => {
                 (0..=self.rng.below(6)).map(|_| single(Ask::Other, &cache::draw(&mut self.rng))).collect()
+            }
+            (Role::Tracking, _) => {
+                let calls = conversation.cached.draw(&mut self.rng, is_new);
+                calls.into_iter().map(|(ask, line)| single(ask, &line)).collect()
             }
             (Role::Worker, _) if awaited > 1 => return,
             (Role::Producer | Role::Worker, _) => {
@@ -338,8 +367,9 @@ impl Clients {
 
     fn connect(&mut self, cluster: &mut Cluster<KvStore>, node: NodeId, is_slow: bool) -> ClerkId {
         let socket = cluster.open_socket(node, is_slow);
-        let (calls, messages, awaited, input) = Default::default();
-        self.history.insert(socket, Conversation { node, calls, messages, is_open: true, awaited, input });
+        let (calls, messages, awaited, input, cached) = Default::default();
+        self.history
+            .insert(socket, Conversation { node, calls, messages, is_open: true, awaited, input, cached });
         socket
     }
 
@@ -373,6 +403,11 @@ impl Clients {
             let (now, broken) = (moment(cluster, conversation.node), |error| format!("replies: {error:?}"));
             while let Some(len) = reply_length(&conversation.input).map_err(broken)? {
                 let reply = Value::parse(&conversation.input.drain(..len).collect()).map_err(broken)?;
+                if let (Some(Some(call)), Value::Integer(value)) = (conversation.awaited.front(), &reply)
+                    && let Ask::Count(key) = conversation.calls[*call].ask
+                {
+                    self.counted.insert((key, *value), now.at);
+                }
                 conversation.take_reply(reply, now)?;
             }
             if let Some(Call { ask: Ask::OpenSession, answer: Some((Value::Integer(id), _)), .. }) =

@@ -15,6 +15,7 @@
 //! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
 //! | `queues` | the episode in which workers block, and its judge | a blocking command |
 //! | `cache`, `greed` | runs of their own, with a full cache and with clients beyond the budgets | a budget |
+//! | `tracking` | a run in which clients cache values, and its judge | a mode of tracking |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
 //! | `judge` | compares history and model | its promises |
 //!
@@ -32,6 +33,7 @@ mod ops;
 mod queues;
 #[cfg(test)]
 mod tests;
+mod tracking;
 
 use std::boxed::Box;
 use std::format;
@@ -65,6 +67,9 @@ pub fn run(seed: u64) -> Checked<Tally> {
     if seed.is_multiple_of(5) {
         tally.merge(&play_cache(seed)?);
     }
+    if seed % 5 == 1 {
+        tally.merge(&play_tracking(seed)?);
+    }
     if seed.is_multiple_of(50) {
         play_greed(seed)?;
     }
@@ -76,6 +81,12 @@ fn play_cache(seed: u64) -> Checked<Tally> {
     run.clients.use_cache();
     run.raise(KvStore::LEVEL)?;
     run.cache(seed).map(|()| run.tally)
+}
+
+fn play_tracking(seed: u64) -> Checked<Tally> {
+    let mut run = Run::new(seed)?;
+    run.clients.use_tracking();
+    run.tracking().map(|()| run.tally)
 }
 
 fn play_greed(seed: u64) -> Checked<()> {
@@ -193,7 +204,8 @@ impl Run {
         }
         let is_gap = !self.is_busy || self.rng.chance(1, 6);
         self.cluster.run_for(self.rng.below(if is_gap { 60 * MS } else { 300 }))?;
-        self.clients.receive(&mut self.cluster).map_err(|what| self.violation(what))
+        self.clients.receive(&mut self.cluster).map_err(|what| self.violation(what))?;
+        self.check_caches()
     }
 
     fn pass(&mut self, lasts: Micros) -> Checked<()> {

@@ -7,7 +7,7 @@ use crate::sim::planted::{find, with};
 fn the_whole_server_keeps_its_promises() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
-    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 45, "{tally:?}");
+    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 46, "{tally:?}");
 }
 
 /// Each bug is found by its checker, in a run that passes without it. The search begins at the first seed
@@ -96,6 +96,12 @@ fn each_budget_and_each_rule_of_caches_is_needed() {
     is_found(play_greed, "each-part-of-a-step-has-its-own-work", "bounds", 4);
     is_found(play_cache, "reads-are-not-reported", "cache", 0);
     is_found(play_cache, "snapshot-without-victims", "state digest", 0);
+}
+
+#[test]
+fn each_rule_of_caches_at_clients_is_needed() {
+    is_found(play_tracking, "invalidation-overtakes-its-reply", "stale cache", 0);
+    is_found(play_tracking, "silent-node-keeps-its-caches", "stale cache", 0);
 }
 
 /// Counterexample: a batch was admitted as one record, and written as several.
