@@ -8,4 +8,5 @@ mod numbers;
 pub mod peer;
 pub mod resp;
 pub(crate) mod subscribers;
+pub(crate) mod vitals;
 mod wire;

@@ -175,6 +175,8 @@ pub enum PeerMessage {
     Subscribers(Vec<(crate::pubsub::Topic, u32)>),
     /// What the sender's clients [have read](crate::replica::Evictor::take_reads). Packed in little-endian order.
     Reads(Vec<u32>),
+    /// How the sender is.
+    Vitals(alloc::boxed::Box<super::vitals::Vitals>),
 }
 
 impl PeerMessage {
@@ -187,7 +189,11 @@ impl PeerMessage {
             Self::Raft(message) => message.level(),
             Self::Promised { .. } | Self::Ping(_) | Self::Pong(_) | Self::Stamped { .. } => 1,
             Self::Subscribers(_) => 3,
-            Self::Submit { .. } | Self::Seeking | Self::Sighting { .. } | Self::Reads(_) => 4,
+            Self::Submit { .. }
+            | Self::Seeking
+            | Self::Sighting { .. }
+            | Self::Reads(_)
+            | Self::Vitals(_) => 4,
             Self::Hello(_)
             | Self::Welcome(_)
             | Self::Refuse { .. }
@@ -236,6 +242,7 @@ impl PeerMessage {
             }
             Self::Seeking => numbers(kind::SEEKING, []),
             Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
+            Self::Vitals(vitals) => header(kind::VITALS, &(vitals,)),
             Self::Reads(reads) => {
                 let packed: Bytes = reads.iter().flat_map(|hash| hash.to_le_bytes()).collect();
                 with_packed(kind::READS, &(packed.len(),), packed)
@@ -514,6 +521,9 @@ mod tests {
             PeerMessage::Ping(u64::MAX),
             PeerMessage::Pong(0),
             PeerMessage::Reads([1, u32::MAX].into()),
+            PeerMessage::Vitals(
+                crate::codec::vitals::Vitals { lags: [(NodeId(2), 7)].into(), ..Default::default() }.into()
+            ),
             PeerMessage::Subscribers(
                 crate::pubsub::Scope::ALL.map(|it| (crate::pubsub::Topic::new(it, b"news"), 7)).into()
             ),

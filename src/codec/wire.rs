@@ -57,6 +57,7 @@ pub(super) mod kind {
     pub(in crate::codec) const TIMED_HEARTBEAT: u8 = 33;
     pub(in crate::codec) const TIMED_READ_INDEX_REPLY: u8 = 34;
     pub(in crate::codec) const READS: u8 = 35;
+    pub(in crate::codec) const VITALS: u8 = 36;
 }
 
 /// 128 bits as two numbers: shorter than CBOR's big numbers, and of one form only.
@@ -111,6 +112,7 @@ pub(super) enum Wire {
     Sighting((bool,)),
     Subscribers((u64,)),
     Reads((u64,)),
+    Vitals((alloc::boxed::Box<super::vitals::Vitals>,)),
     Digest((u64, Halves)),
     Promised((Halves, u64, u64, u64)),
     Ping((u64,)),
@@ -223,6 +225,13 @@ impl Wire {
             Self::Seeking([]) => return Ok(PeerMessage::Seeking),
             Self::Sighting((has_leader,)) => return Ok(PeerMessage::Sighting { has_leader }),
             Self::ForwardReply(_) => return Ok(PeerMessage::ForwardReply(Answered::unpack(packed)?)),
+            Self::Vitals((vitals,)) => {
+                let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-".contains(&byte);
+                let is_name = vitals.build.len() <= 64 && vitals.build.bytes().all(is_plain);
+                return is_name
+                    .then_some(PeerMessage::Vitals(vitals))
+                    .ok_or(FrameError::Malformed("the name of a build"));
+            }
             Self::Reads(_) => {
                 let (hashes, []) = packed.as_chunks() else {
                     return Err(FrameError::Malformed("a list of reads"));
@@ -317,6 +326,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::FORMED => Wire::Formed(next(&mut seq)?),
             kind::FORWARD => Wire::Forward(next(&mut seq)?),
             kind::FORWARD_REPLY => Wire::ForwardReply(next(&mut seq)?),
+            kind::VITALS => Wire::Vitals(next(&mut seq)?),
             kind::READS => Wire::Reads(next(&mut seq)?),
             kind::SUBSCRIBERS => Wire::Subscribers(next(&mut seq)?),
             kind::SUBMIT => Wire::Submit(next(&mut seq)?),

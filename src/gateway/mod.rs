@@ -53,6 +53,7 @@
 mod acl;
 mod caller;
 mod connection;
+mod health;
 mod process;
 mod reply;
 mod server;
@@ -67,6 +68,7 @@ pub(crate) use caller::Caller;
 pub use connection::{
     Action, Actions, ClientMemory, Connection, Context, Event, Notice, Order, Push, Victims,
 };
+pub use health::Health;
 pub use process::{CommandStats, Process, SlowCommand, SlowLog, Totals};
 pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;

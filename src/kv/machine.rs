@@ -187,6 +187,7 @@ impl StateMachine for KvStore {
             evicted,
             other_databases,
             scripts: self.sources.counts(),
+            is_full: self.is_full(),
         }
     }
 

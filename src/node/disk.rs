@@ -20,6 +20,9 @@ pub(super) struct DiskWork {
     upkeep: UpkeepState,
     /// The durable snapshot when the last upkeep began.
     upkeep_snapshot: Option<LogId>,
+    /// Whether the last upkeep has failed, which was logged.
+    has_failed: bool,
+    keeps_segments: bool,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -67,13 +70,18 @@ impl DiskWork {
             UpkeepState::InProgress => false,
             UpkeepState::Failed => log.durable_snapshot() != self.upkeep_snapshot,
         };
-        let Some(upkeep) = may_begin.then(|| log.upkeep()).flatten() else { return };
+        let Some(upkeep) = may_begin.then(|| log.next_upkeep(!self.keeps_segments)).flatten() else { return };
         (self.upkeep, self.upkeep_snapshot) = (UpkeepState::InProgress, log.durable_snapshot());
         out.push(Action::Job(Job::new(Work::Upkeep(upkeep))));
     }
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Whether old segments are removed and never overwritten, so that a driver can keep them under other names.
+    pub fn keep_segments(&mut self, keeps: bool) {
+        self.disk.keeps_segments = keeps;
+    }
+
     /// Hands a write of the core to the log lane.
     pub(super) fn persist(&mut self, persist: &Persist, out: &mut Actions<S>) {
         let Some(member) = &mut self.member else { return };
@@ -167,9 +175,18 @@ impl<S: StateMachine> Node<S> {
             Work::Upkeep(upkeep) => {
                 let Some(Member { log, .. }) = &mut self.member else { return };
                 self.disk.upkeep = UpkeepState::Idle;
-                if let Some(error) = log.upkeep_done(upkeep) {
+                let error = log.upkeep_done(upkeep);
+                let had_failed =
+                    core::mem::replace(&mut self.disk.has_failed, error.is_some() || log.is_starved());
+                if let Some(error) = error {
                     self.disk.upkeep = UpkeepState::Failed;
-                    self.job_failed("could not create the log's next segment", error, out);
+                    if !(had_failed && error.is_full()) {
+                        self.job_failed("could not create the log's next segment", error, out);
+                    }
+                } else if had_failed && !self.disk.has_failed {
+                    out.push(Action::Note(super::Note(
+                        "the disk has space for the log's next segment again".into(),
+                    )));
                 }
                 self.retry_waiting_writes();
             }

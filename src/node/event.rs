@@ -108,6 +108,8 @@ pub enum Event<S: StateMachine> {
     },
     /// A message for this node's own subscribers, which is in no log.
     Announce(alloc::boxed::Box<crate::pubsub::Message>),
+    /// The driver's measurements for the [reports](super::Node::reports) of all nodes. Send it once a second, or never.
+    Vitals(alloc::boxed::Box<super::Vitals>),
     /// A client's connection is gone. Its requests continue unless they are blocked, and their replies are dropped.
     ConnectionClosed {
         /// The connection.

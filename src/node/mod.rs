@@ -79,13 +79,16 @@ mod timers;
 mod tracking;
 mod transfers;
 mod upgrade;
+mod vitals;
 
+pub use crate::codec::vitals::Vitals;
 pub use crate::replica::Garbage;
 pub use action::{Action, Actions, Note};
 pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub use job::{Job, Pace};
 pub use status::{Counters, Phase, Roster, Status};
+pub use vitals::Reports;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -321,6 +324,7 @@ pub struct Node<S: StateMachine> {
     subscriptions: Subscriptions,
     /// While any client caches values.
     tracking: Option<Box<tracking::Tracking>>,
+    watch: vitals::Watch,
     /// The newest change of the catalog that the recovered log or a peer has named.
     awaited_amendment: Option<crate::raft::LogId>,
 
@@ -393,6 +397,7 @@ impl<S: StateMachine> Node<S> {
             requests: Requests::default(),
             subscriptions: Subscriptions::default(),
             tracking: None,
+            watch: vitals::Watch::default(),
             awaited_amendment: None,
             disk: DiskWork::default(),
             space: Space::new(),

@@ -277,7 +277,7 @@ impl<S: StateMachine> Node<S> {
 
     fn send_rejection(&mut self, link: LinkId, rejection: Rejection, out: &mut Actions<S>) {
         let Rejection { text, severity } = rejection;
-        self.notices.warn_once(format!("refused: {text}"), out);
+        self.notices.warn_once(format!("another node was refused, and told: {text}"), out);
         // Only a member of a formed cluster can make a node halt.
         let formed = self.identity.is_some_and(|identity| identity.cluster.is_some());
         let severity = if formed { severity } else { Severity::Retry };
@@ -314,7 +314,11 @@ impl<S: StateMachine> Node<S> {
             PeerMessage::Reads(reads) => self.member.iter_mut().for_each(|it| it.replica.note_reads(&reads)),
             PeerMessage::Subscribers(counts) => self.subscriptions.report(link, counts),
             PeerMessage::Ping(number) => self.send_on(link, &PeerMessage::Pong(number), out),
-            PeerMessage::Pong(number) => self.predecessor_answered(peer, number, out),
+            PeerMessage::Pong(number) => {
+                self.take_pong(peer, number);
+                self.predecessor_answered(peer, number, out);
+            }
+            PeerMessage::Vitals(vitals) => self.take_vitals(peer, *vitals),
             PeerMessage::Stamped { at, stamp } => self.check_stamp(peer, at, stamp),
             PeerMessage::Refuse { text, severity } => {
                 let is_legacy = self.links.route_to(peer).is_none_or(|route| route.level == 0);
@@ -348,6 +352,8 @@ impl<S: StateMachine> Node<S> {
             Message::SnapshotReply { snapshot, progress: SnapshotProgress::Installed(_), .. } => {
                 self.transferred(peer, *snapshot);
             }
+            Message::Vote { term, transfer: true, .. } => self.watch.handed_over_in = *term,
+            Message::TimeoutNow { term } => self.watch.handed_over_in = term.saturating_add(1),
             Message::AppendRejected { .. } => self.links.set_stamped_term(peer, None),
             &(Message::VoteReply { term, granted: true, .. } | Message::VoteGranted { term, .. }) => {
                 self.record_vote(peer, term);

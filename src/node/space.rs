@@ -129,10 +129,18 @@ impl<S: StateMachine> Node<S> {
     /// Checks whether the log is full. Idle nodes check too: a node with a full log is not a
     /// transfer target, and it may have space again.
     pub(super) fn refresh_space(&mut self) {
-        if let Some(member) = &self.member {
-            let full = member.log.is_starved() && !member.log.has_room(MIN_SPACE);
-            self.set_log_full(full || self.space.is_driver_waiting);
+        if self.member.is_some() {
+            self.set_log_full(self.is_starved() || self.space.is_driver_waiting);
         }
+    }
+
+    fn is_starved(&self) -> bool {
+        self.member.as_ref().is_some_and(|it| it.log.is_starved() && !it.log.has_room(MIN_SPACE))
+    }
+
+    /// Whether operators are told that the disk is full. A short write that still fits does not change that.
+    pub(crate) fn looks_full(&self) -> bool {
+        self.space.is_full || self.is_starved()
     }
 
     /// The driver reports that the disk is full, or has space again.

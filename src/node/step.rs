@@ -64,6 +64,7 @@ impl<S: StateMachine> Node<S> {
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
             // A node has no state to save before it is a member.
             Event::TakeSnapshot => {}
+            Event::Vitals(own) => self.report_vitals(own, out),
             Event::Stop => self.stop(out),
             Event::Wake => self.wake(out),
         }
@@ -284,6 +285,7 @@ impl<S: StateMachine> Node<S> {
         }
         if let Some(leader) = leader {
             self.standing.leader_found();
+            self.note_election(leader, term);
             self.subscriptions.cut_off_since = None;
             self.leader_changed(leader, term, out);
         }

@@ -58,6 +58,7 @@ impl<S: StateMachine> Node<S> {
         let late = self.timers.asked.map_or(0, |asked| now.saturating_sub(asked.max(self.now.mono)));
         if late >= self.config.raft.election_timeout && self.phase == Phase::Running {
             self.counters.stalls += 1;
+            self.watch.stall = self.watch.stall.max(late);
             out.warn(format!(
                 "this process stood still for at least {} ms: it was paused, or busy with one command; if that is \
                  usual here, use a longer election timeout",

@@ -53,6 +53,11 @@ impl<S: StateMachine> Replay<S> {
         self.machine.stamp
     }
 
+    /// The Unix time of the last applied entry or of the next one, in milliseconds.
+    pub fn unix_ms(&self, of: Stamp) -> crate::time::Millis {
+        self.machine.unix.at(of.unix_ms)
+    }
+
     /// The version of the cluster at that entry.
     pub fn version(&self) -> Version {
         self.machine.version

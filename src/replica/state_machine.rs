@@ -58,6 +58,8 @@ pub struct Usage {
     pub(crate) other_databases: [StateSize; 15],
     /// The numbers of the store's scripts, libraries and functions.
     pub(crate) scripts: [usize; 3],
+    /// Whether the store refuses writes that add data.
+    pub(crate) is_full: bool,
 }
 
 impl Usage {
@@ -67,6 +69,7 @@ impl Usage {
             bytes: self.bytes,
             other_databases: self.other_databases,
             scripts: self.scripts,
+            is_full: self.is_full,
             hits: self.hits.saturating_add(earlier.hits),
             misses: self.misses.saturating_add(earlier.misses),
             expired: self.expired.saturating_add(earlier.expired),

@@ -21,7 +21,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn new(cluster: ClusterId, point: &SnapshotPoint, state: impl View) -> Self {
+    /// A backup of `cluster` at `point`. `state` is the view of a whole replica there.
+    pub fn new(cluster: ClusterId, point: &SnapshotPoint, state: impl View) -> Self {
         let head = Some(format::head(cluster, point));
         Self { head, state: Some(Box::new(state)), hash: Running::new(0), len: 0 }
     }

@@ -62,6 +62,11 @@ const STRIDE: u64 = 4096;
 pub(super) const IDENTITY_LEN: u64 = STRIDE + block::BLOCK as u64;
 
 impl Identity {
+    /// Reads the contents of the file `identity`. `None` if they are damaged, or of a newer build.
+    pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
+        Stored::read(bytes, &mut Vec::new()).ok().map(|stored| stored.identity)
+    }
+
     /// Whose files lie in the directory, once it is formed.
     pub(super) fn owner(&self) -> Option<Owner> {
         self.cluster.map(|cluster| Owner { cluster, node: self.node, disk: self.disk })

@@ -91,6 +91,7 @@ mod formation;
 mod full_disk_tests;
 #[cfg(any(test, feature = "sim"))]
 pub mod fuzz;
+mod history;
 mod identity;
 mod log_reader;
 mod op;
@@ -122,6 +123,7 @@ pub use chunk::{ReadChunk, RemoveFile, WriteChunk};
 pub use early_load::EarlyLoad;
 pub use error::{LoadError, OpenError};
 pub use formation::Formation;
+pub use history::HistoryReader;
 pub use identity::{ClusterId, Identity, Settings};
 pub use op::{BatchId, DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 pub use promises::{FoundPromises, ReadPromises, WritePromises};

@@ -400,22 +400,27 @@ impl LogWriter {
     /// replaced are reused or removed first, then spares are created. Call this again after
     /// [`upkeep_done`](Self::upkeep_done).
     pub fn upkeep(&mut self) -> Option<Upkeep> {
+        self.next_upkeep(true)
+    }
+
+    /// The same. Unless it `recycles`, old segments do not become spares.
+    pub(crate) fn next_upkeep(&mut self, recycles: bool) -> Option<Upkeep> {
         if self.upkeep_busy {
             return None;
         }
-        let task = self.due()?;
+        let task = self.due(recycles)?;
         self.upkeep_busy = true;
         Some(Upkeep::new(task))
     }
 
-    fn due(&mut self) -> Option<Task> {
+    fn due(&mut self, recycles: bool) -> Option<Task> {
         let mut durable = self.durable_snapshot.map_or(0, |s| s.index);
         if planted!("removal-before-the-switch") {
             durable = self.snapshot.as_ref().map_or(0, |s| s.id.last.index);
         }
         if let Some(oldest) = self.segments.removable(durable, self.synced) {
             let whole = oldest.allocated && oldest.len == self.segment_len;
-            let keep = whole && self.spares.len() < self.span.max(MAX_SPARES);
+            let keep = recycles && whole && self.spares.len() < self.span.max(MAX_SPARES);
             let spare = Spare { number: self.next_spare, len: oldest.len };
             return Some(if keep {
                 Task::Recycle { segment: oldest.number, spare }

@@ -45,8 +45,10 @@ impl Connection {
             // An unknown name may be a password: the arguments of AUTH are easily swapped.
             let known = step.context.process.access.user(user);
             let user = known.map_or_else(|| REDACTED.into(), |_| before_password(user));
+            let (peer, after) =
+                (&self.client.peer, step.context.node.raft.as_ref().map_or(0, |raft| raft.applied));
             let line =
-                format!("audit: {verdict} user=\"{user}\" addr={} command=\"{command}\"", self.client.peer);
+                format!("audit: {verdict} user=\"{user}\" addr={peer} command=\"{command}\" after={after}");
             step.out.push(Action::Audit { line, is_routine });
         }
     }

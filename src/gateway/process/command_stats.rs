@@ -173,6 +173,17 @@ impl CommandStats {
         self.all.iter().fold(0, |sum, stats| sum.saturating_add(stats.calls.get()))
     }
 
+    /// Since the start: all answered calls, those of commands that never block, and the microseconds of the latter.
+    pub fn sums(&self) -> [u64; 3] {
+        self.commands.rows().zip(&self.all).fold([0; 3], |[all, prompt, micros], (row, stats)| {
+            let calls = stats.before.get().calls + stats.calls.get();
+            match calls == 0 || row.info().flags.contains(&"blocking") {
+                true => [all + calls, prompt, micros],
+                false => [all + calls, prompt + calls, micros.saturating_add(stats.totals().micros)],
+            }
+        })
+    }
+
     /// Sets all counters to 0.
     pub(in crate::gateway) fn reset(&self) {
         self.errors.take();

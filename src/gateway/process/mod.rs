@@ -109,6 +109,8 @@ pub struct Process {
     pub bytes_out: u64,
     /// Connections that were refused.
     pub connections_refused: u64,
+    /// What the node has heard of the others.
+    pub reports: alloc::sync::Arc<crate::node::Reports>,
 }
 
 impl Process {
@@ -116,12 +118,15 @@ impl Process {
     /// loading. Call it after each step of the node, before any connection is stepped.
     #[inline]
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
-        (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.is_disk_full());
+        (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());
         (self.topic_bytes, self.tracked) = (node.topic_bytes(), node.tracked());
         self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
             self.access.adopt(replica.catalog());
+        }
+        if !alloc::sync::Arc::ptr_eq(&self.reports, node.reports()) {
+            self.reports = node.reports().clone();
         }
         let was_outdated = self.may_miss_users();
         self.loading = node.is_recovering() || node.awaits_catalog();

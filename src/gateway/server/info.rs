@@ -310,5 +310,37 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         "requests_forwarded:{}\r\nrequests_undetermined:{}\r\n",
         counters.forwarded, counters.undetermined
     )?;
-    write!(to, "writes_resent:{}\r\nprocess_stalls:{}\r\n", counters.resent, counters.stalls)
+    write!(to, "writes_resent:{}\r\nprocess_stalls:{}\r\n", counters.resent, counters.stalls)?;
+    health(to, context)
+}
+
+fn health(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
+    let (health, reports) =
+        (crate::gateway::Health::of(context.node, context.process), &context.process.reports);
+    match &health.refusal {
+        Some((_, why)) => write!(to, "writes:refused\r\nwrites_refused:{why}\r\n")?,
+        None => write!(to, "writes:accepted\r\n")?,
+    }
+    health.warnings.iter().enumerate().try_for_each(|(n, text)| write!(to, "warning{n}:{text}\r\n"))?;
+    for (n, (at, text)) in reports.incidents.iter().take(3).enumerate() {
+        write!(to, "incident{n}:{at} {text}\r\n")?;
+    }
+    for (&id, it) in
+        reports.vitals.iter().filter(|(id, _)| **id != context.node.id && health.heard.contains(id))
+    {
+        let role = if it.leader == Some(id) { "leader" } else { "follower" };
+        write!(
+            to,
+            "peer{id}:node_id={id},membership={},raft_role={role},",
+            context.node.roster.configuration.role(id)
+        )?;
+        write!(to, "term={},leader_id={},last_index={},", it.term, it.leader.map_or(0, |id| id.0), it.last)?;
+        write!(to, "heard_at={},", reports.heard_at.get(&id).unwrap_or(&0))?;
+        write!(
+            to,
+            "applied_index={},build_release={},cluster_version={}\r\n",
+            it.applied, it.build, it.version
+        )?;
+    }
+    Ok(())
 }

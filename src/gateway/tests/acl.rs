@@ -180,13 +180,13 @@ fn no_password_is_in_a_request_an_error_or_an_audit_line() {
     }
     assert_eq!(
         h.audit[0],
-        r#"audit: allowed user="default" addr=10.9.9.9:4711 command="ACL SETUSER u on >(redacted)""#
+        r#"audit: allowed user="default" addr=10.9.9.9:4711 command="ACL SETUSER u on >(redacted)" after=40"#
     );
     h.audit.clear();
     h.run(r#"auth "a\n\"b" x;config get save;set k v;flushall"#);
     let expected = [
-        r#"audit: denied user="(redacted)" addr=10.9.9.9:4711 command="AUTH""#,
-        r#"audit: allowed user="default" addr=10.9.9.9:4711 command="FLUSHALL""#,
+        r#"audit: denied user="(redacted)" addr=10.9.9.9:4711 command="AUTH" after=40"#,
+        r#"audit: allowed user="default" addr=10.9.9.9:4711 command="FLUSHALL" after=40"#,
     ];
     assert_eq!(h.audit, expected);
 }

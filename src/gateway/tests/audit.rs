@@ -28,7 +28,7 @@ fn a_password_in_the_place_of_another_word_is_not_logged() {
         h.say(format!("{command}\r\n"));
         assert_eq!(
             h.audit,
-            [format!(r#"audit: allowed user="default" addr=10.9.9.9:4711 command="{shown}""#)]
+            [format!(r#"audit: allowed user="default" addr=10.9.9.9:4711 command="{shown}" after=40"#)]
         );
     }
     // A denial is logged even if the command only looks.

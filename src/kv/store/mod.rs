@@ -75,6 +75,7 @@ pub struct KvStore {
     pub(super) misses: AtomicUsize,
     pub(super) expired: u64,
     pub(super) evicted: u64,
+    flushes: Vec<(u64, &'static str)>,
     eviction_tries: u64,
     recency: Recency,
     /// While a command of a pipeline runs: its first key, with the place computed for the prefetch.
@@ -105,6 +106,7 @@ impl KvStore {
             misses: AtomicUsize::new(0),
             expired: 0,
             evicted: 0,
+            flushes: Vec::new(),
             placed: Placed::default(),
             scratch: Vec::new(),
             payload: Vec::new(),
@@ -121,6 +123,7 @@ impl KvStore {
             eviction: self.eviction.clone(),
             eviction_tries: 0,
             recency: self.recency.fork(),
+            flushes: Vec::new(),
             events: Events::default(),
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),
@@ -139,6 +142,12 @@ impl KvStore {
     /// Whether [`len`](Self::len) is 0.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The last 64 entries that have emptied a database, also from a script or a transaction: the index of each, and
+    /// `FLUSHDB` or `FLUSHALL`. They are no part of the state, and a snapshot has none.
+    pub fn flushes(&self) -> &[(u64, &'static str)] {
+        &self.flushes
     }
 
     pub(super) fn digest_of_keys(&self) -> u128 {

@@ -248,13 +248,24 @@ impl DbMut<'_> {
 
     /// Removes the keys of this database, in constant time.
     pub(crate) fn flush(&mut self) {
+        self.flush_for("FLUSHDB");
+    }
+
+    fn flush_for(&mut self, command: &'static str) {
+        let flushes = &mut self.store.flushes;
+        if flushes.last() != Some(&(self.version, command)) {
+            flushes.push((self.version, command));
+            flushes.drain(..flushes.len().saturating_sub(64));
+        }
         self.store.events.change_all();
         self.store.garbage.add_database(mem::take(&mut self.store.databases[self.index.get()]));
     }
 
     /// Removes the keys of all databases, in constant time.
     pub(crate) fn flush_all(&mut self) {
-        DbIndex::all().take(self.store.databases.len()).for_each(|index| self.select(index).flush());
+        DbIndex::all()
+            .take(self.store.databases.len())
+            .for_each(|index| self.select(index).flush_for("FLUSHALL"));
     }
 
     /// Exchanges the keys of two databases, in constant time.

@@ -13,6 +13,7 @@ mod reads;
 mod scripts;
 mod snapshots;
 mod upgrade;
+mod vitals;
 mod world;
 
 use alloc::format;
@@ -542,7 +543,10 @@ fn row_18_who_calls_from_another_cluster_under_a_members_id_stops_nobody() {
         assert_eq!(world.machines[&id].halted, None);
         let notes = world.machine(id).notes.join("\n");
         assert!(
-            notes.contains(&format!("refused: node {other} belongs to cluster {:032x}", 0xabc)),
+            notes.contains(&format!(
+                "another node was refused, and told: node {other} belongs to cluster {:032x}",
+                0xabc
+            )),
             "{notes}"
         );
     }

@@ -113,7 +113,9 @@ impl Said {
             PeerMessage::Sighting { has_leader } => {
                 (Kind::Pong, std::vec![number("leader", u64::from(*has_leader))])
             }
-            PeerMessage::Subscribers(_) | PeerMessage::Reads(_) => (Kind::Unknown, Vec::new()),
+            PeerMessage::Subscribers(_) | PeerMessage::Reads(_) | PeerMessage::Vitals(_) => {
+                (Kind::Unknown, Vec::new())
+            }
             PeerMessage::Stamped { at, .. } => (Kind::Stamped, std::vec![position("at", *at)]),
         };
         Self { kind, fields }

@@ -110,6 +110,11 @@ impl KvStore {
         self.is_within_limit() || (self.has_evictable() && self.bytes() <= ceiling.saturating_add(OVERDRAFT))
     }
 
+    /// Whether the data is above its limit, and the policy allows no key to go.
+    pub(in crate::kv) fn is_full(&self) -> bool {
+        !self.is_within_limit() && !self.has_evictable()
+    }
+
     /// Applies a nomination. `None` if it is malformed.
     #[inline(never)]
     pub(in crate::kv) fn accept_victims(&mut self, encoded: &[u8]) -> Option<()> {
