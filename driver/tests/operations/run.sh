@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 target="$(realpath "${CARGO_TARGET_DIR:-../../../target}")"
-export CARGO_TARGET_DIR="$target" PATH="$target/monitoring/usr/bin:$target/redis:$PATH"
+export CARGO_TARGET_DIR="$target" PATH="$target/monitoring/usr/bin:$target/redis:$PATH:$target/valkey/bin"
 
 debian() { apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@"; }
 
@@ -20,7 +20,10 @@ if [ "${1:-}" = all ]; then
   marks=""
   npm ci --silent --prefix ../clients/tls
   { command -v ip && command -v systemd-analyze; } >/dev/null || debian iproute2 systemd
-  "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate
+  "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate playwright
+  command -v chromium >/dev/null || debian chromium fonts-dejavu-core
+  [ -x "$target/valkey/bin/valkey-server" ] ||
+    micromamba create --yes --quiet --prefix "$target/valkey" --override-channels --channel conda-forge valkey-server=9
   # Unpacked, because installing them would start services.
   if ! { command -v promtool && command -v prometheus-redis-exporter; } >/dev/null; then
     mkdir -p "$target/monitoring"

@@ -1,6 +1,6 @@
 //! Files with keys: Redis's RDB and AOF, JSON, and backups. The first bytes tell which it is.
 
-mod aof;
+pub(super) mod aof;
 pub(crate) mod fuzz;
 pub(super) mod json;
 #[cfg(test)]

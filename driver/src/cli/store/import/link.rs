@@ -4,7 +4,6 @@ use std::io;
 
 use quorate::codec::resp::{Value, write};
 
-use super::census::Census;
 use crate::cli::Failure;
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::nodes::{Nodes, accepted};
@@ -32,6 +31,9 @@ impl Batch {
 /// A connection, and the database that it has selected.
 type Selected = (BlockingConnection, u64);
 
+/// Makes an error of each reply after which the batch is to be sent again.
+type Judge<'a> = &'a dyn Fn(Value) -> io::Result<Value>;
+
 pub(super) struct Link<'a> {
     nodes: Nodes<'a>,
     connection: Option<Selected>,
@@ -42,18 +44,41 @@ pub(super) struct Link<'a> {
 }
 
 impl<'a> Link<'a> {
-    pub(super) fn new(target: &'a ConnectFlags, census: &Census) -> Result<Self, Failure> {
-        let checks_level = census.has_collections || census.has_other_databases || census.libraries > 0;
-        Ok(Self { nodes: Nodes::new(target)?, connection: None, needed: census.bytes, checks_level })
+    pub(super) fn new(target: &'a ConnectFlags, checks_level: bool) -> Result<Self, Failure> {
+        Ok(Self { nodes: Nodes::new(target)?, connection: None, needed: 0, checks_level })
+    }
+
+    /// The next command fails if so many bytes exceed `maxmemory`.
+    pub(super) fn expect(&mut self, bytes: u64) {
+        (self.needed, self.connection) = (bytes, None);
+    }
+
+    /// Runs a batch that is one transaction, and returns its results. `None` if it is too much work for one.
+    pub(super) fn try_transaction(&mut self, batch: &Batch) -> Result<Option<Vec<Value>>, Failure> {
+        let is_too_much = |text: &[u8]| text.starts_with(b"ERR ") || text.starts_with(b"EXECABORT ");
+        let judge = |reply| match reply {
+            Value::Error(text) if is_too_much(&text) => Ok(Value::Null),
+            other => accepted(other),
+        };
+        Ok(if let Some(Value::Array(results)) = self.exchange(0, batch, &judge)?.pop() {
+            Some(results)
+        } else {
+            None
+        })
     }
 
     /// Runs a batch in a database, and returns its replies. None of them is an error.
     pub(super) fn send(&mut self, db: u64, batch: &Batch) -> Result<Vec<Value>, Failure> {
+        self.exchange(db, batch, &accepted)
+    }
+
+    fn exchange(&mut self, db: u64, batch: &Batch, judge: Judge<'_>) -> Result<Vec<Value>, Failure> {
         self.nodes.progressed();
-        let (connection, replies) = match self.connection.take().map(|it| self.attempt(it, db, batch)) {
+        let (connection, replies) = match self.connection.take().map(|it| self.attempt(it, db, batch, judge))
+        {
             Some(Ok(done)) => done,
             _ => self.nodes.until_done(true, |address, info| match self.open(address, info)? {
-                Ok(connection) => self.attempt((connection, 0), db, batch).map(Ok),
+                Ok(connection) => self.attempt((connection, 0), db, batch, judge).map(Ok),
                 Err(failure) => Ok(Err(failure)),
             })?,
         };
@@ -104,13 +129,14 @@ impl<'a> Link<'a> {
         (mut connection, selected): Selected,
         db: u64,
         batch: &Batch,
+        judge: Judge<'_>,
     ) -> io::Result<(Selected, Vec<Value>)> {
         // Its reply comes first: behind a refused SELECT, the batch would write to another database.
         if db != selected {
             accepted(connection.ask(&["SELECT", &db.to_string()], self.nodes.until())?)?;
         }
         connection.send(&batch.bytes, self.nodes.until())?;
-        let replies = (0..batch.commands).map(|_| accepted(connection.reply(self.nodes.until())?));
+        let replies = (0..batch.commands).map(|_| judge(connection.reply(self.nodes.until())?));
         replies.collect::<io::Result<_>>().map(|replies| ((connection, db), replies))
     }
 }

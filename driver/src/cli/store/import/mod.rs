@@ -1,6 +1,7 @@
 //! `quorate import`: reads a dump once to find what cannot come in, and again to write it.
 
 mod census;
+mod follow;
 mod link;
 mod sender;
 
@@ -21,11 +22,17 @@ use crate::os::clock::unix_ms;
 
 const HELP: &str = "\
 usage: quorate import FILE [FLAGS]
+       quorate import --follow redis://[USER:PASSWORD@]HOST:PORT [--partial] [FLAGS]
 
 Writes the strings, lists, sets, sorted sets, hashes and streams of a dump to the cluster, with their
 databases and deadlines. FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file
 or directory, JSON as 'quorate export' writes it, a backup, or - for standard input. All of it is
 checked before anything is written. An import can be repeated.
+
+With --follow, it copies a running Redis or Valkey into an empty cluster, and then repeats its writes.
+When it has caught up, stop the writers and press Ctrl-C: it ends once the cluster has all. After any
+other end, the same command starts again. The password may also be in QUORATE_SOURCE_PASSWORD, and
+rediss:// takes --source-tls-ca-cert-file, --source-tls-cert-file and --source-tls-key-file.
 
   --existing replace|keep  what happens to keys that the cluster has (replace)
   --partial                leave out what cannot come in: arrays, modules, long values and the like
@@ -38,7 +45,17 @@ checked before anything is written. An import can be repeated.
 Exit codes: 0 done; 2 a flag or the dump cannot be used, and nothing was written; 3 not all was written.
 ";
 
-const FLAGS: &[&str] = &["existing=", "partial", "strings-only", "db=", "dry-run"];
+const FLAGS: &[&str] = &[
+    "existing=",
+    "partial",
+    "strings-only",
+    "db=",
+    "dry-run",
+    "follow=",
+    "source-tls-ca-cert-file=",
+    "source-tls-cert-file=",
+    "source-tls-key-file=",
+];
 
 pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
@@ -46,6 +63,22 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
         print_help(HELP);
         return Ok(());
     };
+    if let Some(url) = arguments.flag("follow") {
+        if !arguments.operands.is_empty()
+            || ["existing", "strings-only", "db", "dry-run"].iter().any(|it| arguments.flag(it).is_some())
+        {
+            return Err(Usage::flag(
+                "follow",
+                "copies all: it takes no FILE, --existing, --strings-only, --db or --dry-run",
+            )
+            .into());
+        }
+        let [ca, certificate, key] = ["ca-cert", "cert", "key"]
+            .map(|it| arguments.flag(&format!("source-tls-{it}-file")).map(Into::into));
+        let source =
+            follow::Source::parse(&url.to_string_lossy(), &crate::TlsFiles { ca, certificate, key })?;
+        return follow::run(&source, &target, arguments.flag("partial").is_some());
+    }
     let [file] = arguments.exactly(["FILE"])?;
     let existing =
         arguments.flag("existing").map_or(Ok(Existing::Replace), |word| Choice::parse("existing", word))?;
@@ -77,7 +110,10 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
         ));
         return Ok(());
     }
-    let mut sender = Sender::new(Link::new(&target, &census)?, existing, target.timeout);
+    let mut link =
+        Link::new(&target, census.has_collections || census.has_other_databases || census.libraries > 0)?;
+    link.expect(census.bytes);
+    let mut sender = Sender::new(link, existing, target.timeout);
     sender.send_all(&mut dump, &census).map_err(|failure| match failure {
         Failure::Failed { text, .. } => Failure::not_done(format!(
             "{text}; {} of {} keys were confirmed, and the import can be repeated",

@@ -37,7 +37,7 @@ impl Choice for Existing {
 }
 
 pub(super) struct Sender<'a> {
-    link: Link<'a>,
+    pub(super) link: Link<'a>,
     existing: Existing,
     /// In milliseconds.
     draft_lifetime: String,
@@ -63,10 +63,21 @@ impl<'a> Sender<'a> {
             }
         });
         result.and(read.map_err(Failure::not_done))?;
+        self.finish()
+    }
+
+    /// Sends what waits.
+    pub(super) fn finish(&mut self) -> Result<(), Failure> {
         mem::take(&mut self.waiting).into_iter().try_for_each(|(db, waiting)| self.flush(db, waiting))
     }
 
-    fn add(&mut self, entry: Entry<'_>) -> Result<(), Failure> {
+    pub(super) fn delete(&mut self, db: u64, key: &[u8]) {
+        if key.len() <= MAX_KEY {
+            self.waiting.entry(db).or_default().0.add(&[b"DEL", key]);
+        }
+    }
+
+    pub(super) fn add(&mut self, entry: Entry<'_>) -> Result<(), Failure> {
         let (Entry { db, key, .. }, existing) = (entry, self.existing);
         let (batch, keys) = self.waiting.entry(db).or_default();
         match entry.value {

@@ -109,7 +109,7 @@ impl Replay {
 
 /// The next command, or no words at the end. Stricter than a server's parser, which would take damage for
 /// an inline command.
-fn command(file: &mut dyn BufRead) -> io::Result<Vec<Bytes>> {
+pub(crate) fn command(file: &mut dyn BufRead) -> io::Result<Vec<Bytes>> {
     while file.fill_buf()?.starts_with(b"#") {
         file.skip_until(b'\n')?;
     }
