@@ -88,6 +88,8 @@ pub(crate) struct Gauges {
     pub(crate) refused: clients::Refused,
     /// With clients, and with peers.
     pub(crate) failed_handshakes: [u64; 2],
+    /// The reports of the last seconds, the oldest first.
+    pub(crate) past: std::collections::VecDeque<Arc<quorate::node::Reports>>,
 }
 
 impl Handle {

@@ -6,6 +6,7 @@
 mod direct;
 pub mod directory_lock;
 mod errors;
+pub(crate) mod history;
 pub mod job_lane;
 mod log_disk;
 pub mod log_lane;
@@ -61,6 +62,7 @@ struct Shared {
     /// Whether operations other than lists and reads are allowed.
     writable: bool,
     lock: Option<DirectoryLock>,
+    history: Arc<history::History>,
 }
 
 impl Disk {
@@ -99,7 +101,15 @@ impl Disk {
     fn locked(path: &Path, lock: Option<DirectoryLock>, writable: bool) -> io::Result<Self> {
         let (path, directory) = (path.to_owned(), File::open(path)?);
         let open = Mutex::new(BTreeMap::new());
-        Ok(Self { shared: Arc::new(Shared { path, directory, open, writable, lock }), reclaimer: None })
+        let history = Arc::new(history::History::new(path.clone()));
+        Ok(Self {
+            shared: Arc::new(Shared { path, directory, open, writable, lock, history }),
+            reclaimer: None,
+        })
+    }
+
+    pub(crate) fn history(&self) -> Arc<history::History> {
+        Arc::clone(&self.shared.history)
     }
 
     /// The same directory, which leaves the space of the files that it removes to `reclaimer`.
@@ -320,6 +330,9 @@ impl Disk {
     }
 
     fn rename(&self, from: FileName, to: FileName) -> io::Result<()> {
+        if to == FileName::SpareSnapshot {
+            self.shared.history.keep(from);
+        }
         // As in a removal, the space of the replaced file is freed later.
         let replaced = self.file(to);
         {
@@ -336,6 +349,7 @@ impl Disk {
     }
 
     fn remove(&self, name: FileName) -> io::Result<()> {
+        self.shared.history.keep(name);
         // An open handle lets the unlink return at once; the space is given back outside the lock.
         let handle = self.file(name);
         let removed = {

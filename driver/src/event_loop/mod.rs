@@ -39,6 +39,7 @@
 //! | [`snapshots`](crate::disk::job_lane) | recovery; loads snapshots, and saves them at leisure | nothing waits for a snapshot |
 //! | `garbage` | frees large data | the loop does not wait for that, nor memory for a snapshot |
 //! | `reclaim` | frees the space of removed files in small pieces | the log's syncs do not wait behind it |
+//! | `history` | removes old history, and reads the free space | a file system may take long to answer |
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
@@ -63,6 +64,7 @@ pub(crate) mod backups;
 mod busy_poll;
 pub(crate) mod mailbox;
 mod orders;
+mod pulse;
 mod scripts;
 mod sleep_timer;
 mod start;
@@ -162,6 +164,8 @@ pub struct EventLoop<S: StateMachine> {
     /// The settings in force.
     settings: Settings,
     backups: Backups,
+    pulse: pulse::Pulse,
+    history: Arc<crate::disk::history::History>,
     commands: &'static Commands,
     /// Calls from other threads of this process.
     calls: Calls,
@@ -327,6 +331,7 @@ where
                 started: self.started,
                 last_backup: self.backups.last_finished(),
                 refused: self.clients.refused,
+                past: self.pulse.past.clone(),
                 failed_handshakes: [self.clients.failed_handshakes(), self.peers.failed_handshakes()],
             };
             Facts { node: self.node.status(), process: self.process.clone(), gauges }
@@ -351,6 +356,9 @@ where
             self.backups.expire(now.mono);
             self.check_memory_limit();
         }
+        if self.is_pulse_due() {
+            self.take_pulse();
+        }
         self.step_node();
         if self.clients.has_notices() {
             let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
@@ -374,6 +382,7 @@ where
             self.process.follow(&self.node);
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
+            self.log_flushes();
             if let Some(new) = self.node.leader()
                 && let Some(old) = self.last_leader.replace(new).filter(|old| *old != new)
             {

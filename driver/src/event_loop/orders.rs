@@ -194,6 +194,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.process.slow_log.set_max_len(settings.slowlog_max_len);
         self.process.settings = settings.shown().into();
         self.settings = settings;
+        self.retain_history();
     }
 
     /// Notifies all connections that the users have changed.

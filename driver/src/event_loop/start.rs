@@ -187,8 +187,14 @@ where
             tls_reloader: None,
             mailbox,
             messages,
-            settings: crate::Settings::default(),
+            settings: crate::Settings {
+                history: settings.history,
+                history_bytes: settings.history_bytes,
+                ..Default::default()
+            },
             backups: Backups::default(),
+            pulse: Default::default(),
+            history: setup.disk.history(),
             http: None,
             notifier: Notifier::default(),
             started: now.wall,
@@ -212,6 +218,8 @@ where
             stopped: false,
             fault: None,
         };
+        this.retain_history();
+        this.history.start(this.stderr.clone())?;
         this.perform();
         Ok(this)
     }

@@ -1,4 +1,4 @@
-//! `/livez`, `/readyz` and `/metrics`, on threads of their own: they answer even if the event loop does
+//! The status page, the probes and the metrics, on threads of their own: they answer even if the event loop does
 //! not. Nobody logs in, and no key or value is shown.
 
 use std::collections::VecDeque;
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use super::metrics;
 use super::probe::Probe;
+use super::{metrics, page};
 use crate::tls::Stream;
 
 /// The most connections. Beyond that the oldest is closed, so that silent ones cannot block a probe.
@@ -24,6 +24,9 @@ const MAX_REQUEST: usize = 4096;
 
 /// How long a connection may last.
 const MAX_TIME: Duration = Duration::from_secs(5);
+
+/// The page may load nothing but its own JSON.
+const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:";
 
 const LISTENER: Token = Token(0);
 const END: Token = Token(1);
@@ -130,7 +133,9 @@ fn serve(socket: TcpStream, probe: &Probe) -> io::Result<()> {
 fn respond(bytes: &[u8], probe: &Probe) -> Option<String> {
     let mut headers = [httparse::EMPTY_HEADER; 64];
     let mut request = httparse::Request::new(&mut headers);
-    let (status, body) = match request.parse(bytes) {
+    let parsed = request.parse(bytes);
+    let path = request.path.and_then(|path| path.split('?').next()).unwrap_or_default();
+    let (status, body) = match parsed {
         Ok(httparse::Status::Partial) if bytes.len() < MAX_REQUEST => return None,
         Ok(httparse::Status::Partial) => {
             ("431 Request Header Fields Too Large", "a request has at most 4 KiB\n".into())
@@ -139,22 +144,33 @@ fn respond(bytes: &[u8], probe: &Probe) -> Option<String> {
         Ok(_) if !matches!(request.method, Some("GET" | "HEAD")) => {
             ("405 Method Not Allowed", "use GET or HEAD\n".into())
         }
-        Ok(_) => page(request.path.and_then(|path| path.split('?').next()).unwrap_or_default(), probe),
+        Ok(_) => route(path, probe),
+    };
+    let kind = match (status, path) {
+        ("200 OK", "/") => "text/html",
+        ("200 OK", "/status.json") => "application/json",
+        _ => "text/plain; version=0.0.4",
     };
     Some(format!(
-        "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\nContent-Length: {}\r\n\
+        "HTTP/1.1 {status}\r\nContent-Type: {kind}; charset=utf-8\r\nContent-Length: {}\r\n\
+         Content-Security-Policy: {POLICY}\r\nX-Content-Type-Options: nosniff\r\n\
          Allow: GET, HEAD\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n{}",
         body.len(),
         if request.method == Some("HEAD") { "" } else { &body }
     ))
 }
 
-fn page(path: &str, probe: &Probe) -> (&'static str, String) {
+fn route(path: &str, probe: &Probe) -> (&'static str, String) {
     let checks = match path {
+        "/" => return ("200 OK", page::HTML.into()),
+        "/status.json" => match probe.facts() {
+            Some(facts) => return ("200 OK", page::json(&facts)),
+            None => vec![Probe::liveness(None)],
+        },
         "/livez" => vec![Probe::liveness(probe.facts().as_ref())],
         "/readyz" => probe.readiness(probe.facts().as_ref()),
         "/metrics" => return ("200 OK", metrics::page(probe)),
-        _ => return ("404 Not Found", "there are /livez, /readyz and /metrics\n".into()),
+        _ => return ("404 Not Found", "there are /, /livez, /readyz and /metrics\n".into()),
     };
     let status = if checks.iter().all(|check| check.is_ok) { "200 OK" } else { "503 Service Unavailable" };
     (status, checks.iter().map(|check| format!("{check}\n")).collect())

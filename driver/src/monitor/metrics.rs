@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use quorate::gateway::Totals;
+use quorate::gateway::{Health, Totals};
 use quorate::raft::{self, Role};
 
 use super::probe::Probe;
@@ -90,6 +90,11 @@ pub(super) fn page(probe: &Probe) -> String {
             "Reloads that kept the old certificates.",
             tls_reloader.failures(),
         );
+        page.one(
+            "quorate_tls_reload_failing",
+            "Whether the files of certificates are refused now.",
+            u8::from(tls_reloader.is_failing()),
+        );
     }
     if let Some(facts) = &facts {
         page.node(facts);
@@ -126,6 +131,19 @@ impl Page {
             "node",
             lags,
         );
+        let refusal = Health::of(node, process).refusal.map(|(reason, _)| reason);
+        let reasons = Health::REASONS.map(|reason| (reason, u64::from(refusal == Some(reason))));
+        self.by(
+            "quorate_writes_refused",
+            "Whether a write that adds data would fail at this node.",
+            "reason",
+            reasons,
+        );
+        self.one("quorate_disk_full", "Whether this node's log has no space.", u8::from(process.disk_full));
+        self.family("quorate_peer_round_trip_seconds", "The round trip to each connected node.");
+        for (id, time) in process.reports.vitals.get(&node.id).into_iter().flat_map(|it| &it.round_trips_us) {
+            self.sample("", &[("node", &id.to_string())], seconds(*time));
+        }
         let refused = [("max-clients", gauges.refused.full), ("denied", gauges.refused.denied)];
         self.by(
             "quorate_connections_refused_total",

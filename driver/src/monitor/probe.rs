@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use quorate::gateway::Health;
 use quorate::node::Phase;
 use quorate::replica::{Outcome, Request};
 
@@ -39,12 +40,12 @@ pub(crate) struct Check {
 
 impl fmt::Display for Check {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", if self.is_ok { "ok" } else { "not ok" }, self.text)
+        f.write_str(&self.text)
     }
 }
 
-fn check(is_ok: bool, text: impl Into<String>) -> Check {
-    Check { is_ok, text: text.into() }
+fn check(is_ok: bool, text: impl fmt::Display) -> Check {
+    Check { is_ok, text: format!("{} {text}", if is_ok { "ok" } else { "not ok" }) }
 }
 
 impl Probe {
@@ -69,6 +70,7 @@ impl Probe {
 
     pub(crate) fn readiness(&self, facts: Option<&Facts>) -> Vec<Check> {
         let disk = match self.syncs.pending().filter(|time| *time >= STALLED) {
+            _ if facts.is_some_and(|it| it.process.disk_full) => check(false, "disk full"),
             Some(time) => check(false, format!("disk a sync takes {} s", time.as_secs())),
             None => check(true, "disk"),
         };
@@ -96,6 +98,11 @@ impl Probe {
             _ if self.has_caught_up.load(Ordering::Relaxed) && !process.loading => check(true, "caught-up"),
             0 => check(false, "caught-up not confirmed by a leader"),
             behind => check(false, format!("caught-up {behind} entries behind")),
+        });
+        // All nodes share such a refusal. If all were taken out of service, nobody could read or delete.
+        checks.push(match Health::of(node, process).refusal {
+            Some((_, why)) => Check { is_ok: true, text: format!("warning writes are refused: {why}") },
+            None => check(true, "writes are accepted"),
         });
         checks
     }

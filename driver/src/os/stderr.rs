@@ -51,7 +51,7 @@ pub enum LogFormat {
     /// Time, node and message.
     #[default]
     Text,
-    /// An object with `time`, `level`, `node` and `message`.
+    /// An object with `time`, `level`, `node` and `message`. That of an audit line also has its fields in `audit`.
     Json,
 }
 
@@ -132,8 +132,9 @@ impl Stderr {
             let (time, level) = (timestamp(line.unix_ms), Choice::word(Some(line.level)));
             let text = match line.is_json {
                 true => format!(
-                    r#"{{"time":"{time}","level":"{level}","node":{node},"message":{}}}"#,
-                    quoted(&line.text)
+                    r#"{{"time":"{time}","level":"{level}","node":{node},"message":{}{}}}"#,
+                    quoted(&line.text),
+                    audit_fields(&line.text).unwrap_or_default()
                 ),
                 false => format!("{time} {prefix} {}", line.plain()),
             };
@@ -225,22 +226,32 @@ fn write(waiting: &Receiver<Option<Line>>, shared: &Shared, mut sink: Sink) {
 
 /// Milliseconds of Unix time as `2026-01-31T23:59:59.999Z`.
 pub(crate) fn timestamp(unix_ms: u64) -> String {
-    let (days, ms) = (unix_ms / 86_400_000, unix_ms % 86_400_000);
-    let (year, month, day) = civil(days);
-    let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1000)
+    let time = i64::try_from(unix_ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+    format!("{:.3}", time.unwrap_or(jiff::Timestamp::MAX))
 }
 
-/// The Gregorian date of a count of days since 1970-01-01, by counting years from 1 March so that leap days come last.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day_of_year - (153 * shifted + 2) / 5 + 1)
+/// The verdict and the `name=value` pairs of an audit line, as a further member of a JSON object.
+fn audit_fields(line: &str) -> Option<String> {
+    let (verdict, mut rest) = line.strip_prefix("audit: ")?.split_once(' ')?;
+    let mut fields = format!(r#","audit":{{"verdict":{}"#, quoted(verdict));
+    while !rest.is_empty() {
+        let (name, value) = rest.split_once('=').filter(|(name, _)| !name.contains(' '))?;
+        let (text, after) = match value.strip_prefix('"') {
+            Some(text) => {
+                let mut is_escaped = false;
+                text.split_once(|c| {
+                    let ends = c == '"' && !is_escaped;
+                    is_escaped = c == '\\' && !is_escaped;
+                    ends
+                })?
+            }
+            None => value.split_once(' ').unwrap_or((value, "")),
+        };
+        let is_number = !value.starts_with('"') && text.parse::<u64>().is_ok();
+        fields += &format!(",{}:{}", quoted(name), if is_number { text.into() } else { quoted(text) });
+        rest = after.trim_start();
+    }
+    Some(fields + "}")
 }
 
 #[cfg(test)]

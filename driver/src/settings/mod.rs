@@ -44,7 +44,6 @@ pub struct Settings {
     /// Answer reads without asking a majority for so long: see `serve --help`. `None` to ask always.
     pub lease: Option<Duration>,
     /// A command that is not finished by then gets an error, which says whether it may still take effect.
-    /// But a follower whose disk hangs may answer nothing until its sync returns.
     pub request_timeout: Duration,
     /// Save a snapshot when the log has grown by this many bytes. `None` for never. With the default, long
     /// values count less, because a restart reads them faster: then the log may grow to 512 MiB, if the disk
@@ -56,6 +55,10 @@ pub struct Settings {
     pub trailing_log_bytes: u64,
     /// The size of a log file, in bytes.
     pub segment_bytes: u64,
+    /// Keep old log files and snapshots, so that `recover --until` can go back this far.
+    pub history: Option<Duration>,
+    /// The most bytes of those files. With 0, the directory stays within the manual's rule for `maxmemory`.
+    pub history_bytes: u64,
     /// Read and write many client sockets with one system call, where the system allows `io_uring`.
     pub io_uring: bool,
     /// Write the log with `O_DIRECT`, on ext4 and XFS.
@@ -68,7 +71,7 @@ pub struct Settings {
     pub tls: TlsSettings,
     /// A file with the users of this node, in the form of Redis.
     pub aclfile: Option<PathBuf>,
-    /// Where to answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
+    /// Where to show the status page, and answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
     pub listen_http: Option<String>,
     /// A Unix socket on which clients connect too, without TLS.
     pub unixsocket: Option<PathBuf>,
@@ -113,6 +116,8 @@ impl Default for Settings {
             snapshot_growth_percent: 50,
             trailing_log_bytes: 4 << 20,
             segment_bytes: crate::disk::SEGMENT_BYTES,
+            history: None,
+            history_bytes: 0,
             io_uring: true,
             direct_io: true,
             max_clients: 10_000,

@@ -149,7 +149,7 @@ pub(crate) const ROWS: &[Row] = &[
         "listen-http",
         "HOST:PORT",
         |to, flag, value| set(&mut to.settings.listen_http, flags::text(flag, value).map(Some)),
-        "address for /livez, /readyz and /metrics (off)",
+        "address for the status page, /livez, /readyz and /metrics (off)",
     ),
     setting(
         "unixsocket",
@@ -238,8 +238,7 @@ pub(crate) const ROWS: &[Row] = &[
         "N",
         |to, flag, value| set(&mut to.settings.request_timeout, time(flag, &value, 1, 3_600_000)),
         |of| millis(of.request_timeout),
-        "a command that is not finished by then gets an error, which says whether it may still take effect; but a \
-         follower whose disk hangs may answer nothing until its sync returns",
+        "a command that is not finished by then gets an error, which says whether it may still take effect",
     ),
     setting(
         "snapshot-log-bytes",
@@ -315,7 +314,17 @@ pub(crate) const ROWS: &[Row] = &[
         "memory of all client connections together, beyond which the largest are closed; 0 for no limit",
     )
     .by(Changes::Set),
-    setting(
+    setting("history-seconds", "N",
+|to, flag, value| set(&mut to.settings.history, seconds(flag, &value, i32::MAX as u64)),
+|of| Shown::Number(of.history.map_or(0, |time| time.as_secs())),
+"keep old log files and snapshots, so that 'recover --until' can go back this far",
+).by(Changes::Set),
+setting("history-bytes", "N",
+|to, flag, value| set(&mut to.settings.history_bytes, flags::bytes(flag, &value, 0..=1 << 50)),
+|of| Shown::Bytes(of.history_bytes),
+"the most space for them; 0 for what the directory leaves of six times maxmemory and 1 GiB",
+).by(Changes::Set),
+setting(
         "timeout",
         "N",
         |to, flag, value| set(&mut to.settings.timeout, seconds(flag, &value, i32::MAX as u64)),

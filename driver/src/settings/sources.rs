@@ -12,8 +12,8 @@ use crate::flags::Usage;
 /// The variable that names the file.
 const FILE: &str = "QUORATE_CONFIG";
 
-/// The other variables that name no setting of a node: its login for the other nodes.
-const LOGIN: [&str; 2] = ["QUORATE_USER", "QUORATE_PASSWORD"];
+/// The other variables that name no setting of a node: those of the commands that connect.
+const OF_CLIENTS: [&str; 3] = ["QUORATE_USER", "QUORATE_PASSWORD", "QUORATE_CONNECT"];
 
 /// The settings that the cluster stores, and that no node has for itself.
 const OF_CLUSTER: [&str; 4] = ["maxmemory", "maxmemory-policy", "notify-keyspace-events", "requirepass"];
@@ -62,7 +62,7 @@ fn take(to: &mut Chosen, source: Vec<Given>) -> Result<(), Usage> {
     Ok(())
 }
 
-fn variable(setting: &str) -> String {
+pub(crate) fn variable(setting: &str) -> String {
     format!("QUORATE_{}", setting.to_ascii_uppercase().replace('-', "_"))
 }
 
@@ -71,8 +71,10 @@ fn variable(setting: &str) -> String {
 pub(crate) fn ignored_variables() -> impl Iterator<Item = String> {
     env::vars_os().filter_map(|(name, value)| {
         let (name, value) = (name.to_str()?, value.to_string_lossy());
-        let is_read =
-            name == FILE || LOGIN.contains(&name) || ROWS.iter().any(|row| variable(row.name) == name);
+        let is_read = name == FILE
+            || OF_CLIENTS.contains(&name)
+            || name.starts_with("QUORATE_CLIENT_")
+            || ROWS.iter().any(|row| variable(row.name) == name);
         // Kubernetes sets these for each Service whose name begins with "quorate".
         let is_of_service =
             name.contains("_SERVICE_") || name.contains("_PORT_") || value.starts_with("tcp://");
@@ -97,8 +99,30 @@ fn of_environment(value: impl Fn(&str) -> Option<OsString>) -> Vec<Given> {
     ROWS.iter().filter_map(given).collect()
 }
 
-/// Reads a file in TOML: lines such as `max-clients = 100`.
 fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
+    let given = |(name, value, place): (String, String, String)| match find(&name) {
+        Some(row) => {
+            let value = if matches!(row.value, "FILE" | "DIR") { beside(path, value) } else { value.into() };
+            Ok((row, value, format!("{place}: {name}")))
+        }
+        None if OF_CLUSTER.contains(&&*name) => {
+            Err(Usage(format!("{place}: {name} belongs to the whole cluster: use CONFIG SET")))
+        }
+        None => {
+            Err(Usage(format!("{place}: there is no setting '{name}'; 'quorate serve --help' lists all")))
+        }
+    };
+    lines(path)?.into_iter().map(given).collect()
+}
+
+/// A path that `file` names: from the working directory, or beside the file if it exists only there.
+pub(crate) fn beside(file: &Path, path: String) -> OsString {
+    let near = file.with_file_name(&path);
+    if !Path::new(&path).exists() && near.exists() { near.into() } else { path.into() }
+}
+
+/// Reads a file in TOML, with lines such as `max-clients = 100`. Returns the name, the value and the place of each.
+pub(crate) fn lines(path: &Path) -> Result<Vec<(String, String, String)>, Usage> {
     let shown = path.display();
     let text = crate::os::text::read(path).map_err(Usage)?;
     let at = |offset: usize| {
@@ -108,18 +132,12 @@ fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
     let table = DeTable::parse(&text).map_err(|error| {
         Usage(format!("{}: {}", at(error.span().map_or(0, |span| span.start)), error.message()))
     })?;
-    let mut all = Vec::<Given>::new();
+    let mut all = Vec::new();
     for (key, value) in table.into_inner() {
         let place = at(key.span().start);
         let name = key.into_inner().to_ascii_lowercase().replace('_', "-");
-        let row = find(&name).ok_or_else(|| {
-            if OF_CLUSTER.contains(&&*name) {
-                return Usage(format!("{place}: {name} belongs to the whole cluster: use CONFIG SET"));
-            }
-            Usage(format!("{place}: there is no setting '{name}'; 'quorate serve --help' lists all"))
-        })?;
-        if let Some((_, _, other)) = all.iter().find(|(known, ..)| known.name == name) {
-            return Err(Usage(format!("{other} is also set in {place}")));
+        if let Some((_, _, other)) = all.iter().find(|(known, _, _)| *known == name) {
+            return Err(Usage(format!("{other}: {name} is also set in {place}")));
         }
         let value = match value.into_inner() {
             DeValue::String(text) if text.is_empty() => {
@@ -129,9 +147,11 @@ fn of_file(path: &Path) -> Result<Vec<Given>, Usage> {
             DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
                 .map_or_else(|_| number.to_string(), |it| it.to_string()),
             DeValue::Boolean(is_true) => is_true.to_string(),
+            // The caller has the better error for a name that is no setting.
+            _ if find(&name).is_none() => String::new(),
             _ => return Err(Usage(format!("{place}: {name} takes a text or a whole number"))),
         };
-        all.push((row, value.into(), format!("{place}: {name}")));
+        all.push((name, value, place));
     }
     Ok(all)
 }

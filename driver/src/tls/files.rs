@@ -27,7 +27,9 @@ impl File {
             return Err(file.error("is too long for a PEM file"));
         }
         // Some editors write a byte order mark, and `cat` moves it to the middle of a bundle.
-        file.bytes = String::from_utf8_lossy(&file.bytes).replace('\u{feff}', "").into_bytes();
+        let text = String::from_utf8_lossy(&file.bytes).replace('\u{feff}', "");
+        // The parser skips a section that begins in the last line of the one before.
+        file.bytes = text.replace("----------BEGIN ", "-----\n-----BEGIN ").into_bytes();
         Ok(Some(file))
     }
 

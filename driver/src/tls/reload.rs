@@ -143,6 +143,11 @@ impl TlsReloader {
         [&policy.clients, &policy.peers].map(|port| port.certificate.as_ref()?.not_after)
     }
 
+    /// Whether the last check has refused the files.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.state().failure.is_some()
+    }
+
     /// How many reloads have failed.
     pub(crate) fn failures(&self) -> u64 {
         self.state().failures

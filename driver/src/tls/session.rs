@@ -135,7 +135,7 @@ pub(super) fn flaw(error: &Error) -> String {
             format!("is not valid before {}; are the clocks right?", date(not_before))
         }
         CertificateError::NotValidForNameContext { expected, .. } => {
-            format!("is not valid for the name {}, which must be in its subjectAltName", expected.to_str())
+            format!("is not valid for the name {}, which must be in its subjectAltName: give openssl -addext subjectAltName=DNS:HOST,IP:ADDRESS", expected.to_str())
         }
         CertificateError::InvalidPurposeContext { required, .. } => {
             format!("lacks the extended key usage for {required}")
@@ -143,10 +143,12 @@ pub(super) fn flaw(error: &Error) -> String {
         CertificateError::ApplicationVerificationFailure => "has no name of --peer-tls-names".into(),
         CertificateError::Other(other) => match other.0.downcast_ref() {
             Some(webpki::Error::CaUsedAsEndEntity) => {
-                "is that of a CA; use one that the CA has signed".into()
+                "is that of a CA; use one that the CA has signed, or give 'openssl req -x509' the flags \
+                 -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:HOST".into()
             }
             Some(webpki::Error::UnsupportedCertVersion) => {
-                "is not X.509 version 3; issue it with extensions".into()
+                "is not X.509 version 3; issue it with extensions: give 'openssl x509 -req' the flag -extfile \
+                 with a file that has the line subjectAltName=DNS:HOST".into()
             }
             _ => format!("cannot be used: {other}"),
         },

@@ -122,7 +122,7 @@ def test_http_answers_beside_silent_connections_and_with_tls(tmp_path):
         for line, status in (
             ("HEAD /livez?x", 200),
             ("POST /", 405),
-            ("GET /", 404),
+            ("GET /x", 404),
             ("\0", 400),
             ("GET /" + "x" * 5000, 431),
         ):

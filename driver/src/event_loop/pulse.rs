@@ -1,0 +1,116 @@
+//! What the loop does for operators: it measures its vitals once a second, and logs refused writes and flushes.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+
+use quorate::gateway::Health;
+use quorate::kv::KvStore;
+use quorate::node::{Event, Reports, Vitals};
+use quorate::raft::LogIndex;
+use quorate::replica::StateMachine;
+use quorate::time::Micros;
+
+use super::EventLoop;
+use crate::disk::history::Retention;
+use crate::os::clock::micros;
+use crate::timed::Timed;
+
+const PERIOD: Micros = 1_000_000;
+
+/// The page plots so many periods.
+const KEPT: usize = 120;
+
+/// The time of the last syncs stands for an idle disk for so long.
+const SYNC_AGE: Micros = 10 * PERIOD;
+
+#[derive(Debug, Default)]
+pub(super) struct Pulse {
+    at: Micros,
+    /// The counters at that time.
+    counters: [u64; 6],
+    /// The average of the last period that had syncs, and when it ended.
+    sync: Option<(Micros, Micros)>,
+    refusal: Option<&'static str>,
+    /// Flushes up to this index were logged, or were in the log at the start.
+    flushed: Option<LogIndex>,
+    pub(super) past: VecDeque<Arc<Reports>>,
+}
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    #[inline]
+    pub(super) fn is_pulse_due(&self) -> bool {
+        self.now.mono.saturating_sub(self.pulse.at) >= PERIOD
+    }
+
+    #[cold]
+    pub(super) fn take_pulse(&mut self) {
+        let (now, pulse, syncs) = (self.now.mono, &mut self.pulse, self.log.times());
+        self.measured = None;
+        super::count(now, &mut self.process, &mut self.measured, &self.clients, syncs);
+        let [all, prompt, waited] = self.process.command_stats.sums();
+        let new = [
+            all,
+            prompt,
+            waited,
+            syncs.count(),
+            syncs.total_us(),
+            self.process.cpu_user_us + self.process.cpu_system_us,
+        ];
+        let old = mem::replace(&mut pulse.counters, new);
+        let [all, prompt, waited, synced, sync_us, cpu_us] =
+            std::array::from_fn(|n| new[n].saturating_sub(old[n]));
+        pulse.sync = sync_us
+            .checked_div(synced)
+            .map(|it| (it, now))
+            .or(pulse.sync)
+            .filter(|(_, at)| now - at < SYNC_AGE);
+
+        let mut own = Box::<Vitals>::default();
+        own.build =
+            concat!(env!("CARGO_PKG_VERSION"), "+", env!("QUORATE_COMMIT")).trim_end_matches('+').into();
+        own.requests = all.saturating_mul(PERIOD) / (now - mem::replace(&mut pulse.at, now));
+        (own.latency_us, own.cpu_us) = (waited.checked_div(prompt).unwrap_or(0), cpu_us);
+        own.sync_us = pulse.sync.map_or(0, |(it, _)| it).max(syncs.pending().map_or(0, micros));
+        (own.memory_bytes, own.free_disk_bytes) = (self.process.memory, self.history.free_bytes());
+        self.events.push(Event::Vitals(own));
+        pulse.past.push_back(Arc::clone(self.node.reports()));
+        pulse.past.drain(..pulse.past.len().saturating_sub(KEPT));
+
+        self.retain_history();
+        self.log_refusal();
+    }
+
+    pub(super) fn retain_history(&mut self) {
+        let (time, maxmemory) = (self.settings.history, self.process.access.catalog().memory_limit().bytes);
+        self.history.set(Retention { time, bytes: self.settings.history_bytes, maxmemory });
+        self.node.keep_segments(time.is_some());
+    }
+
+    /// A missing leader has its own lines.
+    fn log_refusal(&mut self) {
+        match Health::of(&self.node.status(), &self.process).refusal {
+            Some((reason, _)) if reason == Health::REASONS[0] || self.pulse.refusal == Some(reason) => {}
+            Some((reason, why)) => {
+                self.pulse.refusal = Some(reason);
+                self.stderr.warn(format_args!("writes are refused: {why}"));
+            }
+            None if self.pulse.refusal.take().is_some() => self.stderr.note("writes are accepted again"),
+            None => {}
+        }
+    }
+
+    /// Names the entry of each flush, which is what `recover --until` needs.
+    pub(super) fn log_flushes(&mut self) {
+        let Some(replica) = self.node.replica() else { return };
+        let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else { return };
+        let logged = *self.pulse.flushed.get_or_insert_with(|| replica.status().commit);
+        for (index, command) in
+            &store.flushes()[store.flushes().partition_point(|(index, _)| *index <= logged)..]
+        {
+            self.stderr.audit(format_args!("audit: applied command=\"{command}\" index={index}"));
+            self.pulse.flushed = Some(*index);
+        }
+    }
+}
