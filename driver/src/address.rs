@@ -20,6 +20,25 @@ pub(crate) struct Site {
     pub(crate) listen_peer: SocketAddr,
 }
 
+impl Site {
+    /// A warning if this node's name leads to loopback, where the others cannot reach it. Debian maps a machine's own
+    /// name to 127.0.1.1.
+    pub(crate) fn hidden_by_name(&self) -> Option<String> {
+        let own = self.members.get(&self.id)?;
+        let is_hidden = |(name, at): &(&str, SocketAddr)| {
+            at.ip().is_loopback() && *name != "localhost" && name.parse::<std::net::IpAddr>().is_err()
+        };
+        let (name, at) = [(host(&own.peer), self.listen_peer), (host(&own.client), self.listen_client)]
+            .into_iter()
+            .find(is_hidden)?;
+        let is_local = |it: &Addresses| listen("", &it.peer).is_ok_and(|at| at.ip().is_loopback());
+        let (ip, peer, client) = (at.ip(), self.listen_peer.port(), self.listen_client.port());
+        (!self.members.values().all(is_local)).then(|| format!(
+"{name} is {ip} on this machine, where no other can reach it; give --listen-peer 0.0.0.0:{peer} and \
+                 --listen-client 0.0.0.0:{client}, or correct /etc/hosts"))
+    }
+}
+
 /// Most members on a command line.
 const MAX_MEMBERS: usize = 31;
 

@@ -40,6 +40,7 @@ impl Arguments {
                 (other, _) => return Err(refused(other.unexpected())),
             }
         }
+        target.map(ConnectFlags::complete).transpose()?;
         Ok(Some(arguments))
     }
 

@@ -56,6 +56,7 @@ pub(crate) fn run<S: Service>(mut parser: Parser) -> Result<(), Failure> {
     let Some(name) = words.first() else {
         return Err(Usage("call: a command is missing; see 'quorate call --help'".into()).into());
     };
+    target.complete()?;
     let is_read = S::commands().find(name).is_none_or(|info| info.flags.contains(&"readonly"));
     let mut client = target.client()?;
     let reply = if is_read { client.read(&words) } else { client.write(&words) };

@@ -29,9 +29,19 @@ TLS
 
 Exit codes:";
 
+const DEFAULTS: &str = "\
+Defaults
+  --config FILE            a node's settings, or lines such as connect = \"db1:7101\" for --connect, the login
+                           and TLS (QUORATE_CLIENT_CONFIG). Without an address, the first of these is read:
+                           ~/.config/quorate/client.toml, /etc/quorate/client.toml, QUORATE_CONFIG,
+                           /etc/quorate/quorate.toml
+  Variables count more than the file: QUORATE_CONNECT, QUORATE_CLIENT_TLS_CA_CERT_FILE and so on.
+
+";
+
 /// Prints the help of a command that takes [`Credentials`].
 pub(super) fn print_help(text: impl AsRef<str>) {
-    super::print(text.as_ref().replacen("Exit codes:", HELP, 1));
+    super::print(text.as_ref().replacen("Exit codes:", &format!("{DEFAULTS}{HELP}"), 1));
 }
 
 /// `--tls`, `--user` and their relatives. No flag takes a password: the list of processes would show it.
@@ -42,19 +52,45 @@ pub(super) struct Credentials {
     server_name: Option<String>,
     user: Option<String>,
     password_file: Option<PathBuf>,
+    config: Option<PathBuf>,
+    /// The flags that the command line has given.
+    given: Vec<String>,
 }
 
 impl Credentials {
     pub(super) fn takes(flag: &str) -> bool {
         matches!(flag, "tls" | "tls-ca-cert-file" | "tls-cert-file" | "tls-key-file" | "tls-server-name")
-            || matches!(flag, "user" | "password-file")
+            || matches!(flag, "user" | "password-file" | "config")
     }
 
     /// Takes a flag of `command`, and its value.
     pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
-        let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
+        self.given.push(flag.into());
+        self.set(flag, || parser.value().map_err(|error| Usage::refused(command, &error)))
+    }
+
+    /// Fills in what no flag has given. Returns the addresses that it has found, unless a flag `has_address`.
+    pub(super) fn complete(&mut self, has_address: bool) -> Result<Option<Vec<String>>, Usage> {
+        let mut nodes = None;
+        for (flag, value, place) in super::defaults::find(self.config.clone(), has_address)? {
+            let done = match flag {
+                "connect" => address::connect(flag, &value.to_string_lossy()).map(|all| nodes = Some(all)),
+                _ if self.given.iter().any(|it| it == flag) => Ok(()),
+                _ => self.set(flag, || Ok(value)),
+            };
+            done.map_err(|Usage(why)| Usage(format!("{place}: {}", why.trim_start_matches('-'))))?;
+        }
+        Ok(nodes.filter(|_| !has_address))
+    }
+
+    fn set(
+        &mut self,
+        flag: &str,
+        value: impl FnOnce() -> Result<std::ffi::OsString, Usage>,
+    ) -> Result<(), Usage> {
         self.uses_tls |= flag.starts_with("tls");
         match flag {
+            "config" => self.config = Some(flags::file(flag, value()?)?),
             "tls-ca-cert-file" => self.files.ca = Some(flags::file(flag, value()?)?),
             "tls-cert-file" => self.files.certificate = Some(flags::file(flag, value()?)?),
             "tls-key-file" => self.files.key = Some(flags::file(flag, value()?)?),
@@ -104,13 +140,14 @@ pub(super) struct ConnectFlags {
     pub(super) credentials: Credentials,
     /// The largest allowed timeout, in milliseconds.
     max_ms: u64,
+    has_address: bool,
 }
 
 impl ConnectFlags {
     /// The defaults.
     pub(super) fn new(connect: &[&str], timeout: Duration, max_ms: u64) -> Self {
         let connect = connect.iter().map(|&address| address.to_owned()).collect();
-        Self { connect, timeout, credentials: Credentials::default(), max_ms }
+        Self { connect, timeout, credentials: Credentials::default(), max_ms, has_address: false }
     }
 
     pub(super) fn takes(flag: &str) -> bool {
@@ -120,12 +157,21 @@ impl ConnectFlags {
     /// Takes a flag of `command`, and its value.
     pub(super) fn take(&mut self, command: &str, flag: &str, parser: &mut Parser) -> Result<(), Usage> {
         let mut value = || parser.value().map_err(|error| Usage::refused(command, &error));
+        self.has_address |= flag == "connect";
         match flag {
             "connect" => self.connect = address::connect(flag, &flags::text(flag, value()?)?)?,
             "timeout-ms" => {
                 self.timeout = Duration::from_millis(flags::number(flag, &value()?, 1..=self.max_ms)?)
             }
             _ => self.credentials.take(command, flag, parser)?,
+        }
+        Ok(())
+    }
+
+    /// Fills in what no flag has given. Call it after the last one.
+    pub(super) fn complete(&mut self) -> Result<(), Usage> {
+        if let Some(nodes) = self.credentials.complete(self.has_address)? {
+            self.connect = nodes;
         }
         Ok(())
     }

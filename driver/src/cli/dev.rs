@@ -26,7 +26,8 @@ Runs a local cluster of N nodes, each in its own process, until Ctrl-C.
   --nodes N         number of nodes (3)
   --data-dir DIR    directory for their data, which the next start uses again. Without it, the data is
                     in a temporary directory and is removed at the end
-  --base-port PORT  clients connect to PORT, PORT+1, …, nodes to PORT+100, … (7101, or the next free
+  --base-port PORT  clients connect to PORT, PORT+1, …, browsers to PORT+200, …,
+                    nodes to PORT+100, … (7101, or the next free
                     ones)
 
 Exit codes: 0 stopped; 2 a flag is invalid; 3 a node did not start, no leader was elected, or all nodes
@@ -103,10 +104,11 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     let root = options.data_dir.as_deref().or(temporary.as_ref().map(TemporaryDirectory::path));
     let places = local_places(root.unwrap_or(Path::new(".")), options.nodes, base);
     let mut fleet = Fleet::new(&executable, places, vec!["--segment-bytes=16MiB".into()], Logs::Inherit);
+    let pages = offer_pages(&mut fleet, base);
     let until = Instant::now() + START;
     fleet.start_all(until).map_err(|e| failed(e.to_string()))?;
     match wait_for_leader(&mut fleet, &connector, &interrupt, until).map_err(|e| failed(e.to_string()))? {
-        Some(leader) => explain::<S>(&fleet, leader, temporary.is_some()),
+        Some(leader) => explain::<S>(&fleet, leader, &pages, temporary.is_some()),
         None if interrupt.wait(Duration::ZERO) => {}
         None => return Err(failed(no_leader(options))),
     }
@@ -127,6 +129,17 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     say("\nstopping");
     fleet.stop_all(STOP);
     Ok(())
+}
+
+/// Gives each node a port for its page, if that is free. Returns their addresses.
+fn offer_pages(fleet: &mut Fleet, base: u16) -> Vec<String> {
+    let all =
+        (1..=fleet.places().len() as u64).map(|id| (id, format!("127.0.0.1:{}", u64::from(base) + 199 + id)));
+    let offer = |(id, at)| {
+        fleet.set_flags(id, vec![format!("--listen-http={at}")]);
+        format!("http://{at}/")
+    };
+    all.filter(|(_, at)| std::net::TcpListener::bind(at).is_ok()).map(offer).collect()
 }
 
 /// The port asked for, if it and its neighbours are free, or the first that is.
@@ -189,7 +202,7 @@ fn no_leader(options: &Options) -> String {
     format!("the {nodes} nodes do not all follow one leader after {seconds} s; {cure}")
 }
 
-fn explain<S: Service>(fleet: &Fleet, leader: u64, temporary: bool) {
+fn explain<S: Service>(fleet: &Fleet, leader: u64, pages: &[String], temporary: bool) {
     say(format_args!("{} nodes are up, and node {leader} leads:", fleet.places().len()));
     for place in fleet.places() {
         let pid = fleet.pid(place.id).unwrap_or(0);
@@ -215,6 +228,9 @@ fn explain<S: Service>(fleet: &Fleet, leader: u64, temporary: bool) {
         ));
     }
     say(format_args!("  {quorate} status --connect {clients}"));
+    if !pages.is_empty() {
+        say(format_args!("\nWatch them in a browser, at any of:\n  {}", pages.join("  ")));
+    }
     say(format_args!("\nKill a node to see that nothing is lost. It is not restarted automatically."));
     let end = if temporary {
         "Ctrl-C stops the cluster and removes its data."

@@ -1,26 +1,30 @@
 //! `quorate health`: tests whether the cluster commits a write, for probes and scripts.
 
-use std::time::Duration;
+use std::sync::mpsc::channel;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
 
 use super::connect_flags::{ConnectFlags, print_help};
-use super::{Failure, NOT_DONE, say};
+use super::{Failure, printable, say};
 use crate::flags::{LOCAL_NODES, Usage};
+use crate::tools::blocking_client::{BlockingConnection, Client, Connector};
+use crate::tools::node_info::NodeInfo;
 
 const COMMAND: &str = "health";
 
 const HELP: &str = "\
 usage: quorate health [--connect HOST:PORT,…] [--timeout-ms N]
 
-Tests whether the cluster commits a write to its log: it closes a session that does not exist. That
-write adds no data, so it also succeeds at maxmemory, where SET is refused. A node of --connect that
-hangs can use up the timeout, although the others accept writes.
+Tests whether the cluster accepts writes. It commits an entry that changes nothing, and then asks
+whether maxmemory would refuse new data, for which the user needs +info. All nodes of --connect are
+asked at once, and one that succeeds is enough.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (2000)
 
-Exit codes: 0 the write was committed; 2 a flag is invalid; 3 it was not confirmed, for the printed reason.
+Exit codes: 0 writes are accepted; 2 a flag is invalid; 3 they are not, for the printed reason.
 ";
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
@@ -28,17 +32,73 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         print_help(HELP);
         return Ok(());
     };
-    let mut client = target.client()?;
-    // This goes through the log like any write. To close nothing twice is as good as once: it needs no
-    // session itself.
-    client.read(&["SESSION", "CLOSE", "0"]).map_err(|error| {
-        let tls =
-            client.tls_error().map(|why| format!("; no TLS connection to a node: {why}")).unwrap_or_default();
-        let text = format!("writes are not accepted: {error} (asked {}{tls})", target.connect.join(", "));
-        Failure::Failed { code: NOT_DONE, text }
-    })?;
-    say("writes are accepted");
-    Ok(())
+    let (connector, (sender, verdicts)) = (target.credentials.connector()?, channel());
+    for address in target.connect.clone() {
+        let (connector, sender, timeout) = (connector.clone(), sender.clone(), target.timeout);
+        thread::Builder::new()
+            .spawn(move || drop(sender.send(ask(&address, &connector, timeout))))
+            .map_err(Failure::not_done)?;
+    }
+    drop(sender);
+    let mut best = None::<Verdict>;
+    for verdict in &verdicts {
+        best = best.take().filter(|it| it.weight >= verdict.weight).or(Some(verdict));
+        if best.as_ref().is_some_and(|it| it.weight == Weight::Committed) {
+            break;
+        }
+    }
+    while verdicts.recv_timeout(crate::tools::crawl::GRACE).is_ok() {}
+    match best.map_or(Some("no node answers".into()), |it| it.refusal) {
+        Some(why) => Err(Failure::not_done(format!(
+            "writes are not accepted: {} (asked {})",
+            printable(&why),
+            target.connect.join(", ")
+        ))),
+        None => {
+            say("writes are accepted");
+            Ok(())
+        }
+    }
+}
+
+struct Verdict {
+    weight: Weight,
+    refusal: Option<String>,
+}
+
+#[derive(PartialEq, PartialOrd)]
+enum Weight {
+    Failed,
+    Explained,
+    Committed,
+}
+
+fn ask(address: &str, connector: &Connector, timeout: Duration) -> Verdict {
+    let commit = || {
+        let mut client = Client::new(vec![address.into()], timeout)
+            .map_err(|it| it.to_string())?
+            .with_connector(connector.clone());
+        // To close nothing twice is as good as once, so it needs no session.
+        client.read(&["SESSION", "CLOSE", "0"]).map_err(|error| match client.tls_error() {
+            Some(why) => format!("{error}; no TLS connection to a node: {why}"),
+            None => error.to_string(),
+        })
+    };
+    let (committed, until) = (commit(), Instant::now() + timeout / 4);
+    let info = BlockingConnection::connect_with(connector, address, until)
+        .and_then(|mut it| NodeInfo::ask(&mut it, until));
+    let cause = info.ok().and_then(|it| it.text("writes_refused").map(String::from));
+    match (committed, cause) {
+        // The entry is too short for these two to stop it. It disproves every other cause.
+        (Ok(_), cause) => Verdict {
+            weight: Weight::Committed,
+            refusal: cause.filter(|it| it.contains("maxmemory") || it.contains("full")),
+        },
+        (Err(error), Some(cause)) => {
+            Verdict { weight: Weight::Explained, refusal: Some(format!("{cause}; {error}")) }
+        }
+        (Err(error), None) => Verdict { weight: Weight::Failed, refusal: Some(error) },
+    }
 }
 
 fn parse(mut parser: Parser) -> Result<Option<ConnectFlags>, Usage> {
@@ -54,5 +114,6 @@ fn parse(mut parser: Parser) -> Result<Option<ConnectFlags>, Usage> {
             other => return Err(refused(other.unexpected())),
         }
     }
+    target.complete()?;
     Ok(Some(target))
 }

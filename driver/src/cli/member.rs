@@ -16,10 +16,10 @@ use super::{Failure, NOT_DONE, NOT_KNOWN, say};
 use crate::address;
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::tools::blocking_client::{BlockingConnection, Connector};
-use crate::tools::node_info::Crawl;
+use crate::tools::crawl::{Crawl, Visit};
 
 const MEMBER_HELP: &str = "\
-usage: quorate member list                       [FLAGS]
+usage: quorate member list [--json]              [FLAGS]
        quorate member add ID=PEER/CLIENT         [FLAGS]
        quorate member promote ID                 [FLAGS]
        quorate member demote ID                  [FLAGS]
@@ -27,7 +27,8 @@ usage: quorate member list                       [FLAGS]
        quorate member move ID=PEER/CLIENT        [FLAGS]
        quorate member priority ID N              [FLAGS]
 
-Changes the members of a running cluster, one node at a time. To add a node, start it with
+Changes the members of a running cluster, one node at a time. Each command can be repeated: if the
+members are as it asks, it says so and exits with 0. To add a node, start it with
 'quorate serve --join', then run 'add' and 'promote'. 'add' waits until the node is connected. The node
 then receives the log, but has no vote. 'promote' waits until it has caught up, and gives it a vote. A
 command is done when a majority has stored the change.
@@ -108,11 +109,16 @@ struct Options {
     command: Vec<String>,
     target: ConnectFlags,
     connector: Connector,
+    json: bool,
 }
 
 impl Options {
-    fn crawl(&self, end: Instant) -> Crawl<impl FnMut() -> Instant> {
-        Crawl::new(&self.connector, &self.target.connect, move || end.min(Instant::now() + PATIENCE))
+    fn crawl(&self, end: Instant) -> Crawl {
+        Crawl::new(
+            &self.connector,
+            &self.target.connect,
+            PATIENCE.min(end.saturating_duration_since(Instant::now())),
+        )
     }
 }
 
@@ -123,6 +129,8 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
     };
     let reply = ask_leader(&options)?;
     match reply {
+        Value::Array(members) if options.json => members.iter().for_each(|member| say(json(member))),
+        Value::Bulk(state) => say(format_args!("done already: {}", String::from_utf8_lossy(&state))),
         Value::Array(members) => members.iter().for_each(|member| say(line(member))),
         Value::Integer(version) if verb == Verb::Upgrade => {
             say(format_args!("done, the cluster is at version {version}"))
@@ -136,7 +144,7 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
 fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(30), 3_600_000);
-    let (mut force, mut yes) = (false, false);
+    let (mut force, mut yes, mut json) = (false, false, false);
     let mut words = Vec::<String>::new();
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
@@ -145,6 +153,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
                 let flag = flag.to_owned();
                 target.take(verb.name(), &flag, &mut parser)?;
             }
+            Arg::Long("json") if verb == Verb::Member => json = true,
             Arg::Long("force") if verb == Verb::Member => force = true,
             Arg::Long("yes") if verb == Verb::Upgrade => yes = true,
             Arg::Value(word)
@@ -164,7 +173,8 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     if force {
         command.push("FORCE".into());
     }
-    Ok(Some(Options { command, connector: target.credentials.connector()?, target }))
+    target.complete()?;
+    Ok(Some(Options { command, connector: target.credentials.connector()?, target, json }))
 }
 
 /// What a node is to be told.
@@ -223,7 +233,7 @@ pub(super) fn relocate(
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let target = ConnectFlags::new(&nodes, Duration::from_secs(30), 0);
     let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
-    let mut options = Options { command: words(&["MEMBER", "LIST"]), target, connector };
+    let mut options = Options { command: words(&["MEMBER", "LIST"]), target, connector, json: false };
     let id = id.0.to_string();
     let is_known = |member: &Value| {
         field(member, "id") == id
@@ -247,7 +257,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
     );
     loop {
         match search(options, end) {
-            Found::Leader(mut connection) => match connection.ask(&with_disk(options, end)?, end) {
+            Found::Leader(id, mut connection) => match change(options, id, &mut connection, end)? {
                 Ok(Value::Error(text)) => {
                     let text = String::from_utf8_lossy(&text).into_owned();
                     let (code, rest) = text.split_once(' ').unwrap_or(("", &text));
@@ -277,6 +287,59 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
     }
 }
 
+/// Sends the command to the `leader`. If there is nothing to do, the reply is a text that says why.
+fn change(
+    options: &Options,
+    leader: u64,
+    connection: &mut BlockingConnection,
+    end: Instant,
+) -> Result<io::Result<Value>, Failure> {
+    let state = match &options.command[..] {
+        [name, id] if name == "TRANSFER" && *id == leader.to_string() => Some(format!("node {id} leads")),
+        [_, verb, id, rest @ ..] => match connection.ask(&["MEMBER", "LIST"], end) {
+            Ok(Value::Array(members)) => as_asked(&members, verb, id, rest)?,
+            Ok(_) => None,
+            Err(error) => {
+                return Ok(Ok(Value::Error(format!("TRYAGAIN the leader does not answer: {error}").into())));
+            }
+        },
+        _ => None,
+    };
+    let Some(state) = state else { return Ok(connection.ask(&with_disk(options, end)?, end)) };
+    // The list shows a change before it is committed. A later entry commits only with it.
+    Ok(connection.ask(&["SESSION", "CLOSE", "0"], end).map(|reply| match reply {
+        Value::Error(text) if !text.starts_with(b"NOPERM ") => Value::Error(text),
+        _ => Value::Bulk(state.into()),
+    }))
+}
+
+/// Says how node `id` stands, if `verb` would not change that.
+fn as_asked(
+    members: &[Value],
+    verb: &str,
+    id: &str,
+    addresses: &[String],
+) -> Result<Option<String>, Failure> {
+    let (waiting, member): (Vec<_>, Vec<_>) =
+        members.iter().filter(|it| field(it, "id") == id).partition(|it| field(it, "role") == "applicant");
+    let Some(member) = member.first() else {
+        return Ok((verb == "remove").then(|| format!("node {id} is not a member")));
+    };
+    let [role, peer, client] = ["role", "peer", "client"].map(|name| field(member, name));
+    let state = super::printable(&format!("node {id} is a {role} at {peer}/{client}"));
+    match (verb, &*role) {
+        ("add", _) if !waiting.is_empty() => {
+            Err(Failure::not_done(format!("{state}, with another disk; remove it first")))
+        }
+        ("add" | "move", _) if addresses.iter().take(2).eq([&peer, &client]) => Ok(Some(state)),
+        ("add", _) => {
+            Err(Failure::not_done(format!("{state} already; 'quorate member move' changes its addresses")))
+        }
+        ("promote", "voter") | ("demote", "learner") => Ok(Some(state)),
+        _ => Ok(None),
+    }
+}
+
 /// The command; for a node that is to be added, with the disk with which it has said hello to whichever member it knows.
 fn with_disk(options: &Options, end: Instant) -> Result<Vec<String>, Failure> {
     let mut command = options.command.clone();
@@ -300,10 +363,11 @@ fn with_disk(options: &Options, end: Instant) -> Result<Vec<String>, Failure> {
 
 /// The disks with which node `id` waits to be added, by what all members know.
 fn applications(id: &str, options: &Options, end: Instant) -> BTreeSet<String> {
-    let mut nodes = options.crawl(end);
     let mut disks = BTreeSet::new();
-    while nodes.next().is_some() {
-        let Ok(Value::Array(members)) = nodes.ask(&["MEMBER", "LIST"]) else { continue };
+    for (_, mut node) in options.crawl(end).filter_map(|it| it.answer.ok()) {
+        let Ok(Value::Array(members)) = node.ask(&["MEMBER", "LIST"], Instant::now() + PATIENCE) else {
+            continue;
+        };
         let applies = |member: &&Value| field(member, "role") == "applicant" && field(member, "id") == id;
         disks.extend(members.iter().filter(applies).map(|member| field(member, "disk")));
     }
@@ -318,7 +382,7 @@ fn lost(error: &io::Error) -> String {
 
 /// How a search for the leader ended.
 enum Found {
-    Leader(BlockingConnection),
+    Leader(u64, BlockingConnection),
     /// A node answered, but no node leads.
     NoLeader,
     /// A node refused the connection or the question, for this reason.
@@ -329,21 +393,30 @@ enum Found {
 
 /// Looks for the leader among these nodes and those that they know.
 fn search(options: &Options, end: Instant) -> Found {
-    let mut nodes = options.crawl(end);
-    let mut found = Found::Nobody;
-    while let Some((address, answer)) = nodes.next() {
+    let (mut found, mut leader) = (Found::Nobody, None);
+    for Visit { address, id, answer } in options.crawl(end) {
         match answer {
-            Ok(info) if info.leads() => {
-                return nodes.into_connection().map_or(Found::NoLeader, Found::Leader);
-            }
-            Ok(_) => found = Found::NoLeader,
+            Ok((info, connection)) if info.leads() => return Found::Leader(id.unwrap_or(0), connection),
+            Ok((info, _)) => (found, leader) = (Found::NoLeader, info.leader().or(leader)),
             Err(error) if crate::tls::is_refusal(&error) || error.kind() == io::ErrorKind::Other => {
                 found = Found::Refusal(format!("{address}: {error}"));
+            }
+            Err(error) if id.is_some() && id == leader => {
+                found = Found::Refusal(format!(
+                    "the leader at {address} fails from here ({error}); if its port is mapped, add that to --connect"
+                ));
             }
             Err(_) => {}
         }
     }
     found
+}
+
+fn json(member: &Value) -> String {
+    let texts = ["role", "peer", "client", "disk"]
+        .map(|name| format!("\"{name}\":{}", crate::os::json::quoted(&field(member, name))));
+    let priority = field(member, "priority").parse().unwrap_or(quorate::raft::DEFAULT_PRIORITY);
+    format!("{{\"id\":{},{},\"priority\":{priority}}}", field(member, "id"), texts.join(","))
 }
 
 /// One member, for people.

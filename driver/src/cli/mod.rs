@@ -8,6 +8,7 @@ mod arguments;
 mod call;
 mod config;
 mod connect_flags;
+mod defaults;
 mod dev;
 mod health;
 mod member;
@@ -52,13 +53,13 @@ usage: quorate COMMAND [FLAGS]
   serve     run one node of a cluster
   call      send a command to the cluster
   status    show the state of each node
-  health    test whether the cluster commits a write to its log
+  health    test whether the cluster accepts writes
   member    add, promote or remove a node
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it
   config    show or set the limit of memory
   snapshot  save, check or restore a backup
-  recover   create a new cluster from one disk after the majority is lost for ever
+  recover   go on from one disk after a lost majority, or from an earlier moment
   help      show this text
   version   show the version
 

@@ -10,7 +10,8 @@ use quorate::codec::resp::Value;
 use super::Failure;
 use super::connect_flags::ConnectFlags;
 use crate::tools::blocking_client::{BlockingConnection, Connector};
-use crate::tools::node_info::{Crawl, NodeInfo};
+use crate::tools::crawl::Crawl;
+use crate::tools::node_info::NodeInfo;
 
 /// How long a node has to say who it is.
 const GREETING: Duration = Duration::from_secs(1);
@@ -74,8 +75,9 @@ impl<'a> Nodes<'a> {
         mut task: impl FnMut(&str, Option<&NodeInfo>) -> io::Result<Result<T, Failure>>,
     ) -> Result<T, Failure> {
         loop {
-            let mut nodes: Vec<_> =
-                Crawl::new(&self.connector, &self.known.take(), || Instant::now() + GREETING).collect();
+            let mut nodes: Vec<_> = Crawl::new(&self.connector, &self.known.take(), GREETING)
+                .map(|it| (it.address, it.answer.map(|(info, _)| info)))
+                .collect();
             let rank = |info: &NodeInfo| {
                 (info.leader().is_some(), info.leads() == leads, info.number("applied_index"))
             };

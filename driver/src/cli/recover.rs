@@ -1,5 +1,5 @@
 //! `quorate recover`: creates a new cluster of one node from one disk, after the majority was lost
-//! for ever.
+//! for ever. It can also stop at an earlier moment, and make a backup in place of a cluster.
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -9,22 +9,28 @@ use std::path::{Path, PathBuf};
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
 use quorate::node::Addresses;
-use quorate::raft::{Configuration, NodeId};
-use quorate::replica::StateMachine;
+use quorate::raft::{Configuration, NodeId, SnapshotPoint};
+use quorate::replica::{StateMachine, View};
+use quorate::storage::Backup;
 
+use super::snapshot::Output;
 use super::{Failure, NOT_DONE, printable, say};
 use crate::address;
 use crate::flags::{self, Usage};
+use crate::os::stderr::timestamp;
+use crate::tools::past::{Past, Until};
 use crate::tools::recovery::{Destination, RecoveryError, SourceDisk};
 
 const COMMAND: &str = "recover";
 
 const HELP: &str = "\
 usage: quorate recover --data-dir OLD --into NEW [FLAGS]
+       quorate recover --data-dir OLD --backup FILE [--until INDEX|TIME]
        quorate recover --data-dir OLD --dry-run
 
-Creates a new cluster with a single node from the disk of one surviving node. Use it only if the
-majority of the nodes is lost for ever. The node must not be running. OLD is only read.
+Creates a new cluster with a single node, or a backup, from the disk of one node. Use it if the
+majority of the nodes is lost for ever, or with --until to undo a mistake such as FLUSHALL. The node
+must not be running. OLD is only read. --dry-run says how far back it reaches.
 
 Acknowledged writes that never reached this disk are lost. So look at every surviving disk first, with
 --dry-run, and choose the one whose last entry has the highest term and, if terms are equal, the highest
@@ -36,6 +42,9 @@ asks for confirmation, and prints the next steps.
 
   --data-dir DIR      data directory of the surviving node (OLD)
   --into DIR          directory for the result (NEW): a new or empty one, such as a volume
+  --backup FILE       write a backup in place of a cluster, for 'snapshot restore' or 'import'
+  --until INDEX|TIME  keep the entries up to and including this one, or up to a time such as
+                      2026-01-31T23:59:59Z or '2026-01-31 18:59-05:00' (all)
   --peer HOST:PORT    address of the node for other nodes (as in the old cluster)
   --client HOST:PORT  address of the node for clients (as in the old cluster)
   --dry-run           only show what OLD contains
@@ -50,6 +59,8 @@ struct Options {
     data_dir: PathBuf,
     /// `None` for a look only.
     into: Option<PathBuf>,
+    backup: Option<PathBuf>,
+    until: Option<Until>,
     peer: Option<String>,
     client: Option<String>,
     yes: bool,
@@ -60,11 +71,16 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
         super::print(HELP);
         return Ok(());
     };
-    let read =
-        || SourceDisk::<S::Machine>::read(&options.data_dir).map_err(|error| failure("data-dir", error));
     let Some(into) = &options.into else {
-        say(summary(&read()?, &options.data_dir));
-        return Ok(());
+        let output = options.backup.as_ref().map(|file| output(file, &options.data_dir)).transpose()?;
+        let (source, found) = read::<S::Machine>(&options)?;
+        return match output {
+            Some(output) => save(&source, &found, output),
+            None => {
+                say(found);
+                Ok(())
+            }
+        };
     };
     if !options.yes && !io::stdin().is_terminal() {
         let what = "cannot ask for confirmation, because standard input is not a terminal; check with \
@@ -73,9 +89,9 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     }
     // What can be refused before a large directory is read is refused then.
     let destination = Destination::choose(into, &options.data_dir).map_err(|error| failure("into", error))?;
-    let source = read()?;
+    let (source, found) = read::<S::Machine>(&options)?;
     let addresses = addresses(&options, &source)?;
-    say(summary(&source, &options.data_dir));
+    say(found);
     if !options.yes && !agreed(&mut io::stdin().lock(), &mut io::stdout()).unwrap_or(false) {
         return Err(Failure::Failed { code: NOT_DONE, text: "nothing was created".into() });
     }
@@ -87,6 +103,97 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
     ));
     say(next_steps(source.identity.node, into, &addresses, &source.configuration));
     Ok(())
+}
+
+/// The state to go on with, and a report of it.
+fn read<S: StateMachine>(options: &Options) -> Result<(SourceDisk<S>, String), Failure> {
+    let old = &options.data_dir;
+    let mut source = SourceDisk::<S>::read(old).map_err(|error| failure("data-dir", error))?;
+    let past = Past::read(old, source.identity);
+    // A damaged history must not stand in the way of the newest state.
+    let reach =
+        past.as_ref().map_or_else(|error| format!("is unknown: {error}"), |past| reach(past, &source));
+    let mut text = format!("{}  reach       {reach}\n", summary(&source, old));
+    if let Some(until) = options.until {
+        let beyond = || {
+            Usage::flag(
+                "until",
+                format!(
+                    "{} does not have that moment, only {reach}; try another node or a backup",
+                    old.display()
+                ),
+            )
+        };
+        source.replay = past
+            .and_then(|it| it.at(until))
+            .map_err(|error| Usage::flag("data-dir", error))?
+            .ok_or_else(beyond)?;
+        let (it, index) = (&source.replay, source.last().index);
+        let (time, keys) = (timestamp(it.unix_ms(it.stamp())), it.state().size().keys);
+        text += &format!(
+            "\nThe result ends with index {index} of {time}, and has {keys} keys. It has no later write.\n"
+        );
+    } else {
+        text += ALL_ENTRIES;
+    }
+    Ok((source, if options.backup.is_some() { text } else { text + OLD_MEMBERS }))
+}
+
+/// The moments that `--until` can name.
+fn reach<S: StateMachine>(past: &Past, source: &SourceDisk<S>) -> String {
+    let moment = |index| {
+        let time = |it: &quorate::replica::Replay<S>| timestamp(it.unix_ms(it.stamp()));
+        match index {
+            0 => "index 1 (the cluster's start)".into(),
+            _ if index == source.last().index => format!("index {index} ({})", time(&source.replay)),
+            _ => match past.at(Until::Index(index)) {
+                Ok(state) => format!("index {index} ({})", state.as_ref().map(time).unwrap_or_default()),
+                Err(error) => format!("index {index} ({error})"),
+            },
+        }
+    };
+    past.reach
+        .iter()
+        .map(|it| format!("from {} to {}", moment(*it.start()), moment(*it.end())))
+        .collect::<Vec<_>>()
+        .join(", and ")
+}
+
+fn output(file: &Path, old: &Path) -> Result<Output, Usage> {
+    let place = file.canonicalize().or_else(|_| file.with_file_name(".").canonicalize()).unwrap_or_default();
+    if file != Path::new("-") && old.canonicalize().is_ok_and(|old| place.starts_with(old)) {
+        return Err(Usage::flag("backup", "is inside the old directory, which must not change"));
+    }
+    Output::create(file, true)
+}
+
+fn save<S: StateMachine>(source: &SourceDisk<S>, found: &str, mut output: Output) -> Result<(), Failure> {
+    let point = SnapshotPoint {
+        last: source.last(),
+        stamp: source.replay.stamp(),
+        configuration: source.configuration.clone(),
+    };
+    let (mut backup, mut piece) =
+        (Backup::new(source.identity.cluster.unwrap_or(0), &point, source.replay.view()), Vec::new());
+    while backup.read(1 << 20, &mut piece) {
+        output.write(piece.drain(..).as_slice());
+    }
+    let report = if output.is_file() { say } else { super::complain };
+    output.commit()?;
+    report(format!("{found}\ndone: a backup of index {}; the node can be started again", point.last.index));
+    Ok(())
+}
+
+fn until(value: OsString) -> Result<Until, Usage> {
+    let text = flags::text("until", value)?;
+    let time = || u64::try_from(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()).ok();
+    let wrong = || {
+        Usage::flag(
+            "until",
+            format!("'{text}' is no index, and no time with a zone such as 2026-01-31T23:59:59Z"),
+        )
+    };
+    text.parse().ok().map(Until::Index).or_else(|| time().map(Until::Time)).ok_or_else(wrong)
 }
 
 pub(super) fn failure(flag: &str, error: RecoveryError) -> Failure {
@@ -109,6 +216,10 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
             Arg::Long("yes") => options.yes = true,
             Arg::Long("dry-run") => dry_run = true,
+            Arg::Long("until") => options.until = Some(until(parser.value().map_err(refused)?)?),
+            Arg::Long("backup") => {
+                options.backup = Some(flags::file("backup", parser.value().map_err(refused)?)?)
+            }
             Arg::Long("data-dir") => {
                 data_dir = Some(directory("data-dir", parser.value().map_err(refused)?)?)
             }
@@ -124,8 +235,10 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     }
     options.data_dir = data_dir.ok_or_else(|| Usage::missing(COMMAND, "data-dir"))?;
     if dry_run {
-        options.into = None;
-    } else if options.into.is_none() {
+        (options.into, options.backup) = (None, None);
+    } else if options.into.is_some() && options.backup.is_some() {
+        return Err(Usage::flag("backup", "cannot be combined with --into"));
+    } else if options.into.is_none() && options.backup.is_none() {
         return Err(Usage::missing(COMMAND, "into"));
     }
     Ok(Some(options))
@@ -199,17 +312,18 @@ fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
     for note in &source.notes {
         line("note", note);
     }
-    text.push_str(WARNING);
     text
 }
 
-const WARNING: &str = "
+const ALL_ENTRIES: &str = "
 All of its entries are kept. Entries that may not be committed can include writes that were refused or
 never acknowledged. Writes that were acknowledged but never reached this disk are lost.
 
 Run this with --dry-run for every surviving disk, and choose the one whose last entry has the highest
 term and, if terms are equal, the highest index.
+";
 
+const OLD_MEMBERS: &str = "
 Never start the other members again, nor this one in its old directory: enough of them together would
 continue the old cluster beside the new one. Delete the data of each, and add it to the new cluster as a
 new node ('quorate serve --join').

@@ -10,15 +10,18 @@ use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, say};
 use crate::flags::{LOCAL_NODES, Usage};
 use crate::os::json::quoted;
-use crate::tools::connector::Connector;
-use crate::tools::node_info::{Crawl, NodeInfo};
+use crate::os::stderr::timestamp;
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::crawl::Crawl;
+use crate::tools::node_info::NodeInfo;
 
 const COMMAND: &str = "status";
 
 const HELP: &str = "\
 usage: quorate status [--connect HOST:PORT,…] [--timeout-ms N] [--json]
 
-Shows the state of each node: those given and all members that they know.
+Shows the state of each node: those given and all members that they know. Lines below the table say
+why writes are refused and what else is wrong, with the elections and stalls of the last minute.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101)
   --timeout-ms N    how long to wait for each node (1000)
@@ -55,6 +58,12 @@ const BUILD: &str = "build";
 /// To what a node's log was raised. Release 0.1.0 knows of one version only, and does not name it.
 const VERSION: &str = "cluster_version";
 
+/// Why a node was not reached, in the row of one for which another node speaks.
+const ERROR: &str = "error";
+
+/// Elections and stalls are shown for so many milliseconds.
+const RECENT: u64 = 60_000;
+
 /// Digits of a digest in the table.
 const DIGEST_DIGITS: usize = 8;
 
@@ -78,6 +87,9 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         say(hint);
     }
     let infos: Vec<&NodeInfo> = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()).collect();
+    if !options.json {
+        findings(&infos).iter().for_each(|line| say(super::printable(line)));
+    }
     let can_be_limited =
         |info: &NodeInfo| info.number(VERSION) >= Some(quorate::replica::Catalog::SINCE.into());
     let is_unlimited =
@@ -92,22 +104,35 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
             "the nodes refuse this client: check --user, and QUORATE_PASSWORD or --password-file",
         ));
     }
-    match leaderless(&infos) {
-        Some(text) => Err(Failure::Failed { code: NOT_DONE, text }),
-        None => {
-            let leader = infos.iter().filter(|info| info.leads()).max_by_key(|info| info.number("term"));
-            if let Some(id) = leader
-                .filter(|leader| leader.text("disk") == Some("full"))
-                .and_then(|leader| leader.text("node_id"))
-                && !options.json
-            {
-                say(format_args!(
-                    "writes are refused: the disk of the leader, node {id}, is full; free some space there"
-                ));
-            }
-            Ok(())
-        }
-    }
+    leaderless(&infos).map_or(Ok(()), |text| Err(Failure::Failed { code: NOT_DONE, text }))
+}
+
+/// What is wrong, as the best informed node sees it.
+fn findings(infos: &[&NodeInfo]) -> Vec<String> {
+    let rank = |info: &&&NodeInfo| {
+        (info.text(ERROR).is_none(), info.leader().is_some(), info.number("term"), info.leads())
+    };
+    let Some(info) = infos.iter().max_by_key(rank) else { return Vec::new() };
+    // Builds before cluster version 6 say only this.
+    let of_old =
+        (info.leads() && info.text("disk") == Some("full")).then_some("the disk of the leader is full");
+    let refusal = info.text("writes_refused").or(of_old).map(|why| format!("writes are refused: {why}"));
+    let all = |name: &'static str| (0..).map_while(move |n| info.text(&format!("{name}{n}")));
+    let incidents = all("incident").filter(|it| !it.contains("first leader")).filter_map(|line| {
+        let (at, text) = line.split_once(' ')?;
+        let at = at.parse().ok().filter(|at| crate::os::clock::unix_ms().abs_diff(*at) < RECENT)?;
+        Some(format!("{} {text}", timestamp(at)))
+    });
+    let relayed = infos.iter().filter_map(|it| {
+        let (id, error) = (it.text("node_id")?, it.text(ERROR)?);
+        Some(format!("node {id} is shown as the others see it, because its address fails from here: {error}"))
+    });
+    refusal
+        .into_iter()
+        .chain(all("warning").map(|text| format!("warning: {text}")))
+        .chain(incidents)
+        .chain(relayed)
+        .collect()
 }
 
 /// Why there is no leader, and what to do about it. `None` if there is one.
@@ -149,8 +174,10 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
 
 /// What `quorate upgrade` would do, if there is anything to do or to wait for.
 fn upgrade(answers: &[Answer]) -> Option<String> {
-    let infos: Vec<&NodeInfo> =
-        answers.iter().map(|(_, answer)| answer.as_ref().ok()).collect::<Option<_>>()?;
+    let infos: Vec<&NodeInfo> = answers
+        .iter()
+        .map(|(_, answer)| answer.as_ref().ok().filter(|it| it.text(ERROR).is_none()))
+        .collect::<Option<_>>()?;
     let number = |info: &NodeInfo, name| info.number(name).unwrap_or(1);
     let current = infos.iter().map(|info| number(info, VERSION)).max()?;
     let can_do = |info: &&&NodeInfo| number(info, "newest_cluster_version");
@@ -182,18 +209,49 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             other => return Err(refused(other.unexpected())),
         }
     }
+    options.target.complete()?;
     Ok(Some(options))
 }
 
 /// Asks the nodes named, and those that they name in turn.
 fn ask_all(connector: &Connector, target: &ConnectFlags) -> Vec<Answer> {
-    let mut answers: Vec<_> =
-        Crawl::new(connector, &target.connect, || Instant::now() + target.timeout).collect();
-    // The same node may be reached by two names.
-    let id = |answer: &Answer| answer.1.as_ref().ok().and_then(|info| info.number("node_id"));
-    answers.sort_by_key(|answer| (id(answer).unwrap_or(u64::MAX), answer.0.clone()));
-    answers.dedup_by(|a, b| id(a).is_some() && id(a) == id(b));
+    let (mut answers, mut witness) = (Vec::<Answer>::new(), None);
+    for visit in Crawl::new(connector, &target.connect, target.timeout) {
+        let answer = match visit.answer {
+            Ok((info, connection)) => {
+                witness = witness.filter(|_| !info.leads()).or(Some((info.clone(), connection)));
+                Ok(info)
+            }
+            Err(error) => {
+                witness.as_mut().zip(visit.id).and_then(|(it, id)| hearsay(it, id, &error)).ok_or(error)
+            }
+        };
+        answers.push((visit.address, answer));
+    }
+    answers.sort_by_key(|(_, answer)| {
+        answer.as_ref().ok().and_then(|info| info.number("node_id")).unwrap_or(u64::MAX)
+    });
     answers
+}
+
+/// What a witness says of node `id`, if it has heard that node since its `first` answer or does so soon.
+fn hearsay(
+    (first, witness): &mut (NodeInfo, BlockingConnection),
+    id: u64,
+    error: &io::Error,
+) -> Option<NodeInfo> {
+    let (name, until) = (format!("peer{id}"), Instant::now() + Duration::from_millis(1200));
+    loop {
+        let info = NodeInfo::ask(witness, until).ok()?;
+        let fields = info.text(&name)?;
+        if Some(fields) != first.text(&name) {
+            return Some(NodeInfo::parse(&format!(
+                "{ERROR}:{error}\n{}",
+                fields.replace(',', "\n").replace('=', ":")
+            )));
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }
 
 fn table(answers: &[Answer]) -> Vec<String> {

@@ -2,6 +2,8 @@
 
 pub mod blocking_client;
 pub(crate) mod connector;
+pub(crate) mod crawl;
 pub mod fleet;
 pub mod node_info;
+pub(crate) mod past;
 pub(crate) mod recovery;

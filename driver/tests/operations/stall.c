@@ -1,4 +1,5 @@
 // Preloaded into a node: its syncs wait while the file $STALL_SYNC exists, and its reads while $STALL_READ does.
+// While $SLOW_SYNC exists, a sync takes 130 ms.
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -11,6 +12,7 @@ static void stall(const char *variable) {
 
 int fdatasync(int file) {
     stall("STALL_SYNC");
+    if (getenv("SLOW_SYNC") && access(getenv("SLOW_SYNC"), F_OK) == 0) usleep(130000);
     return syscall(SYS_fdatasync, file);
 }
 

@@ -10,6 +10,7 @@ use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
 use quorate::node::Fault;
 use quorate::raft::NodeId;
+use quorate::storage::{FileName, Identity};
 
 use self::address_change::AddressChange;
 use self::reload::Reloader;
@@ -166,7 +167,20 @@ fn serve<S: Service>(options: Options) -> Result<(), Failure> {
 /// Prints each setting with its origin, after reading all files that they name.
 fn check<S: Service>(Options { site, chosen, .. }: &Options) -> Result<(), Failure> {
     Checked::new(site, &chosen.settings, S::commands())?;
-    ignored_variables().for_each(|text| super::complain(super::printable(&format!("warning: {text}"))));
+    let identity = std::fs::read(site.directory.join(FileName::Identity.to_string())).unwrap_or_default();
+    if let Some(other) =
+        Identity::from_bytes(&identity.into()).map(|it| it.node).filter(|node| *node != site.id)
+    {
+        let (directory, id) = (site.directory.display(), site.id);
+        return Err(Usage::flag(
+            "data-dir",
+            format!("{directory} belongs to node {other}, and --id is {id}"),
+        )
+        .into());
+    }
+    ignored_variables()
+        .chain(site.hidden_by_name())
+        .for_each(|text| super::complain(super::printable(&format!("warning: {text}"))));
     for row in settings::ROWS {
         let value = match row.name {
             "listen-client" => site.listen_client.to_string(),
@@ -183,7 +197,7 @@ fn drive<S: Service>(options: Options, stop: StopSignal, stderr: &Stderr) -> Res
     let Options { ref site, chosen, sources, founds, .. } = options;
     let prepared = Prepared::new(site.clone(), &chosen.settings, S::commands())?;
     stderr.note(format_args!("quorate {}", super::build()));
-    ignored_variables().for_each(|text| stderr.warn(text));
+    ignored_variables().chain(site.hidden_by_name()).for_each(|text| stderr.warn(text));
     let notifier = Notifier::of_environment().map_err(|error| Usage(format!("NOTIFY_SOCKET: {error}")))?;
     let here = site.members.get(&site.id).filter(|_| founds);
     let moved = here.and_then(|here| AddressChange::find(&site.directory, here));

@@ -47,6 +47,11 @@ impl Reloader {
             self.stderr.audit("audit: SIGHUP reloaded the users of the aclfile");
             self.mailbox.post(users);
         }
+        for (name, value) in
+            [Changes::Set, Changes::Reload].into_iter().flat_map(|by| new.differences(&self.last, by))
+        {
+            self.stderr.note(format_args!("SIGHUP changes {name} to '{value}'"));
+        }
         // What CONFIG SET has changed stays, unless the file says something new.
         self.mailbox.post(Message::Settings(new.differences(&self.last, Changes::Set)));
         self.last = new;

@@ -202,7 +202,8 @@ impl Contents {
     fn table(&self) -> String {
         let all =
             self.texts().into_iter().chain(self.numbers().map(|(name, number)| (name, number.to_string())));
-        all.map(|(name, value)| format!("  {name:<10}{}", value.escape_debug()))
+        let remark = |name| if name == "time" { " (of its last write)" } else { "" };
+        all.map(|(name, value)| format!("  {name:<10}{}{}", value.escape_debug(), remark(name)))
             .collect::<Vec<_>>()
             .join("\n")
     }

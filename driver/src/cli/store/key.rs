@@ -108,6 +108,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
             other => return Err(refused(other.unexpected())),
         }
     }
+    target.complete()?;
     let missing = match words.len() {
         0 => "KEY",
         n if n < wanted => "VALUE",

@@ -35,12 +35,14 @@ pub(super) fn page() -> String {
 pub(super) fn completions(mut parser: Parser) -> Result<(), Failure> {
     let names = commands().map(|(name, _)| name).collect::<Vec<_>>().join(" ");
     let flags = "--help 2>/dev/null | grep -oE -- '--[a-z][a-z-]+' | sort -u";
+    let verbs = r"--help 2>/dev/null | sed -nE 's/^(usage:| ) +quorate [a-z]+ ([a-z]+) .*/\2/p'";
     say(match parser.value().unwrap_or_default().to_str() {
         Some("bash") => format!(
             r#"_quorate() {{
   local words=
   if [ "$COMP_CWORD" = 1 ]; then words="{names}"
-  elif [[ $2 == -* ]]; then words=$("$1" "${{COMP_WORDS[1]}}" {flags}); fi
+  elif [[ $2 == -* ]]; then words=$("$1" "${{COMP_WORDS[1]}}" {flags})
+  elif [ "$COMP_CWORD" = 2 ]; then words=$("$1" "${{COMP_WORDS[1]}}" {verbs}); fi
   COMPREPLY=($(compgen -W "$words" -- "$2"))
 }}
 complete -o default -F _quorate quorate"#
@@ -49,7 +51,7 @@ complete -o default -F _quorate quorate"#
             "#compdef quorate
 if (( CURRENT == 2 )); then compadd {names}
 elif [[ $PREFIX == -* ]]; then compadd -- $($words[1] $words[2] {flags})
-else _files; fi"
+else (( CURRENT == 3 )) && compadd -- $($words[1] $words[2] {verbs}) || _files; fi"
         ),
         Some("fish") => format!(
             r#"complete -c quorate -n __fish_use_subcommand -f -a "{names}"

@@ -29,7 +29,7 @@ usage: quorate COMMAND [FLAGS]
   append    append to a value      quorate append KEY VALUE
   del       delete a key           quorate del KEY
   status    show the state of each node
-  health    test whether the cluster commits a write to its log
+  health    test whether the cluster accepts writes
   member    add, promote or remove a node
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it
@@ -37,7 +37,7 @@ usage: quorate COMMAND [FLAGS]
   snapshot  save, check or restore a backup
   import    write the keys of Redis's RDB or AOF, or of JSON, to the cluster
   export    convert a backup to RDB or JSON
-  recover   create a new cluster from one disk after the majority is lost for ever
+  recover   go on from one disk after a lost majority, or from an earlier moment
   sim       test whole clusters with faults, in simulated time
   bench     measure throughput and latency of any server that speaks RESP
   help      show this text

@@ -225,7 +225,7 @@ fn draw(report: &Report<'_>, file: &Path) -> Result<(), Failure> {
 
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let mut options = Options {
-        addresses: vec![LOCAL_NODES[0].to_owned()],
+        addresses: Vec::new(),
         credentials: Credentials::default(),
         connections: 64,
         pipeline: 1,
@@ -285,6 +285,12 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         (None, Some(requests)) => Until::Requests(requests),
         (seconds, None) => Until::Seconds(seconds.unwrap_or(10)),
     };
+    if let Some(nodes) = options.credentials.complete(!options.addresses.is_empty())? {
+        options.addresses = nodes;
+    }
+    if options.addresses.is_empty() {
+        options.addresses.push(LOCAL_NODES[0].into());
+    }
     Ok(Some(options))
 }
 

@@ -1,0 +1,78 @@
+"""How the commands find a cluster, that they can be repeated, and the certificates that people bring."""
+
+import json
+import signal
+import subprocess
+
+from nodes import Nodes, quorate, until
+from recipe import certificates
+
+
+def test_changes_of_members_can_be_repeated():
+    with Nodes() as nodes:
+        nodes.start(4, among=["--join", f"1={nodes.address(1)}"])
+        changes = (
+            f"member add 4={nodes.address(4)}",
+            "member promote 4",
+            "transfer 4",
+            "member demote 3",
+            "member remove 3",
+        )
+        for line in changes:
+            assert ["done already" in nodes.run(*line.split()) for _ in range(2)] == [False, True], line
+        assert "member move" in nodes.run("member", "add", f"4={nodes.address(3)}", code=3)
+        assert [json.loads(it)["id"] for it in nodes.run("member", "list", "--json").splitlines()] == [1, 2, 4]
+        other = "--id=2", "--data-dir", nodes.data_dir(1), "--cluster", f"2={nodes.address(2)}"
+        assert "belongs to node 1" in quorate("serve", "--check", *other, code=2)
+
+
+def test_address_and_tls_come_from_variables_a_file_or_the_settings_of_a_node(tmp_path):
+    files = "".join(f'{name} = "{path.rsplit("/")[-1]}"\n' for name, path in certificates(tmp_path).items())
+    settings, own = tmp_path / "quorate.toml", tmp_path / "client.toml"
+    # The CA that counts is the second one, and the first lacks its last newline.
+    (tmp_path / "other").mkdir()
+    certificates(tmp_path / "other")
+    both = [(tmp_path / it / "client-ca.crt").read_text().strip() for it in ("other", ".")]
+    (tmp_path / "client-ca.crt").write_text("".join(both))
+    nodes = Nodes(1, f"--config={settings}")
+    settings.write_text(f'id = 1\ncluster = "1={nodes.address(1)}"\n{files}')
+    with nodes:
+        at = f"127.0.0.1:{nodes.client[1]}"
+        quorate("put", "k", "v", QUORATE_CONFIG=str(settings), HOME=str(tmp_path))
+        own.write_text('tls-ca-cert-file = "client-ca.crt"\ntls-cert-file = "app.crt"\ntls-key-file = "missing"')
+        variables = {"QUORATE_CONNECT": at, "QUORATE_CLIENT_TLS_KEY_FILE": f"{tmp_path}/app.key"}
+        assert quorate("get", "k", "--config", own, **variables) == "v\n"
+        assert "gone cannot be read" in quorate("health", "--config", own, "--tls-key-file=gone", code=2, **variables)
+        own.write_text('conect = "x"')
+        assert "line 1: a client's file has no 'conect'" in quorate("status", "--config", own, code=2, **variables)
+
+        settings.write_text(settings.read_text() + "max-clients = 77")
+        nodes.processes[1].send_signal(signal.SIGHUP)
+        until(lambda: "changes max-clients to '77'" in nodes.whole_log(1))
+
+
+def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
+    def openssl(line):
+        subprocess.run(f"openssl {line}", shell=True, cwd=tmp_path, check=True, capture_output=True)
+
+    def health(ca, code):
+        with Nodes(1, *flags) as nodes:
+            return nodes.run("health", f"--tls-ca-cert-file={tmp_path}/{ca}", code=code)
+
+    flags = f"--tls-cert-file={tmp_path}/crt", f"--tls-key-file={tmp_path}/key"
+    new = "req -newkey rsa:2048 -nodes -subj /CN=db -keyout key"
+    openssl(f"{new} -x509 -out crt")
+    assert "-addext basicConstraints=critical,CA:FALSE" in health("crt", 3)
+    openssl(f"{new} -x509 -out crt -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1")
+    health("crt", 0)
+
+    openssl("req -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -x509 -out ca")
+    sign = f"{new} | openssl x509 -req -CA ca -CAkey ca.key -out crt"
+    openssl(sign)
+    # From OpenSSL 3.2 on, this line makes version 3.
+    if b"Version: 1" in subprocess.check_output(["openssl", "x509", "-text", "-in", tmp_path / "crt"]):
+        node = "--id=1", "--data-dir=d", "--cluster=1=127.0.0.1:1/127.0.0.1:2"
+        assert "-extfile" in quorate("serve", "--check", *node, *flags, code=2)
+    (tmp_path / "names").write_text("subjectAltName=IP:127.0.0.1")
+    openssl(f"{sign} -extfile names")
+    health("ca", 0)
