@@ -17,6 +17,11 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.job }} has no leader and takes no writes"}
+      - alert: QuorateWritesRefused
+        expr: max by (job, reason) (quorate_writes_refused{reason!="no-leader"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.job }} refuses writes ({{ $labels.reason }})"}
       - alert: QuorateMemberAbsent
         expr: quorate_members_connected < quorate_members
         for: 5m
@@ -68,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "the {{ $labels.use }} certificate of {{ $labels.instance }} expires within 14 days"}
       - alert: QuorateTlsReloadFails
-        expr: increase(quorate_tls_reload_failures_total[1h]) > 0
+        expr: quorate_tls_reload_failing == 1
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has refused new certificates"}

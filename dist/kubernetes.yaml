@@ -1,5 +1,5 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
-# - an image quorate:0.1.4: any with glibc and sh, and the command `quorate` in its PATH;
+# - the image quorate:0.1.4 of dist/Dockerfile, in a registry that the cluster reaches;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
 #   (src/docs/security.md);
 # - the Secret q-users with the file users.acl (src/docs/users.md), and backup-password for its line
@@ -43,6 +43,8 @@ spec:
   replicas: 3
   # No pod is ready alone.
   podManagementPolicy: Parallel
+  # A rolling update would delete q-2 while q-0 is down. Use dist/rollout.sh.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: quorate}
   template:
@@ -52,6 +54,12 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: quorate}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -73,6 +81,7 @@ spec:
             - --listen-peer=0.0.0.0:7201
             - --listen-http=0.0.0.0:7301
             - --log-format=json
+            - --election-timeout-ms=1000
             - --aclfile=/secrets/users/users.acl
             - --tls-cert-file=/secrets/client/tls.crt
             - --tls-key-file=/secrets/client/tls.key

@@ -70,6 +70,8 @@ def test_prometheus_takes_the_metrics_the_rules_and_the_dashboard(tmp_path):
             nodes.run("config", "maxmemory=100")
             nodes.run("snapshot", "save", tmp_path / "b")
             until(lambda: alerts() - {"SlowSync"} == {"MemoryHigh"})
+            nodes.run("put", "more", "v")
+            until(lambda: "WritesRefused" in alerts())
             panels = json.loads((DIST / "dashboard.json").read_text())["panels"]
             until(lambda: all(query(target["expr"]) for panel in panels for target in panel["targets"]))
             nodes.kill(1)
@@ -101,10 +103,19 @@ def test_redis_exporter_fills_its_usual_panels(tmp_path):
 
 
 def test_the_unit_and_the_manifest_are_valid(tmp_path):
-    unit = tmp_path / "quorate.service"
-    unit.write_text((DIST / unit.name).read_text().replace("/usr/local/bin/quorate", BINARY))
-    assert "quorate" not in run("systemd-analyze", "verify", unit, check=True).stderr
-    run(Path(sys.executable).with_name("kubernetes-validate"), "--strict", DIST / "kubernetes.yaml", check=True)
+    for unit in DIST.glob("quorate*"):
+        (tmp_path / unit.name).write_text(unit.read_text().replace("/usr/local/bin/quorate", BINARY))
+    assert "quorate" not in run("systemd-analyze", "verify", *tmp_path.iterdir(), check=True).stderr
+    run(Path(sys.executable).with_name("kubernetes-validate"), "--strict", *DIST.glob("kubernetes*"), check=True)
+
+
+@pytest.mark.parametrize("down, deleted", [("none", "210"), ("q-0", ""), ("q-2", "2")])
+def test_a_rollout_deletes_no_pod_while_another_is_down(down, deleted, tmp_path):
+    cases = f'*get*) echo 3;; *Ready*{down}*) exit 1;; *delete*) printf "${{4#pod/q-}}";;'
+    (tmp_path / "kubectl").write_text(f'#!/bin/sh\ncase "$*" in {cases} esac\n')
+    (tmp_path / "kubectl").chmod(0o755)
+    done = run("env", f"PATH={tmp_path}:{os.environ['PATH']}", DIST / "rollout.sh")
+    assert (done.stdout, done.returncode) == (deleted, down != "none")
 
 
 class Pods:
@@ -151,7 +162,8 @@ class Pods:
         space = self.space(f"link add wire type veth peer name pod{self.count} netns {self.hub}")
         run("ip", "-n", self.hub, "link", "set", f"pod{self.count}", "master", "wire", "up", check=True)
         self.addresses[n] = f"10.9.0.{self.count}"
-        (self.directory / "hosts").write_text("".join(f"{at} q-{i}.q.prod.svc\n" for i, at in self.addresses.items()))
+        hosts = (f"{at} q-{i}.q.prod.svc q{i + 1}\n" for i, at in self.addresses.items())
+        (self.directory / "hosts").write_text("".join(hosts))
         self.running[n] = self.stack.enter_context(subprocess.Popen(self.line(space, f"q-{n}", self.serve)))
         self.stack.callback(self.running[n].kill)
 
@@ -181,7 +193,7 @@ class Pods:
         assert self.quorate("get k", n) == "v\n"
 
 
-def test_pods_with_the_same_flags_start_restart_lose_a_disk_and_grow(tmp_path):
+def test_pods_with_the_same_flags_start_restart_lose_a_disk_grow_and_are_restored(tmp_path):
     with contextlib.ExitStack() as stack:
         pods = Pods(stack, tmp_path)
         for n in 2, 0, 1:

@@ -1,0 +1,14 @@
+# From the top of the checkout: docker build -f dist/Dockerfile -t quorate:0.1.4 .
+FROM rust:1-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN cargo build --release --locked
+
+FROM debian:bookworm-slim
+COPY --from=build /src/target/release/quorate /usr/local/bin/quorate
+RUN install -d -o 1000 -g 1000 -m 700 /data
+USER 1000:1000
+VOLUME /data
+EXPOSE 7101 7201 7301
+ENTRYPOINT ["quorate"]
+CMD ["help"]

@@ -1,0 +1,33 @@
+# Makes the first node of a new cluster from a backup of kubernetes.yaml. src/docs/operations.md has the steps.
+apiVersion: batch/v1
+kind: Job
+metadata: {name: q-restore, namespace: prod}
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+      containers:
+        - name: restore
+          image: quorate:0.1.4
+          env:
+            - {name: BACKUP, value: hour-00.qs}
+          command:
+            - sh
+            - -ec
+            # The old directory stays, under another name.
+            - |
+              quorate snapshot restore "/backups/$BACKUP" --into /data/restored --id 1 \
+                --peer q-0.q.prod.svc:7201 --client q-0.q.prod.svc:7101
+              if [ -e /data/node ]; then mv /data/node "/data/before-`date +%s`"; fi
+              mv /data/restored /data/node
+              sync /data/
+          volumeMounts:
+            - {name: data, mountPath: /data}
+            - {name: backups, mountPath: /backups, readOnly: true}
+      volumes:
+        - {name: data, persistentVolumeClaim: {claimName: data-q-0}}
+        - {name: backups, persistentVolumeClaim: {claimName: q-backups}}
