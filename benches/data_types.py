@@ -1,18 +1,20 @@
 #!/usr/bin/env python3
 """Hashes, lists, sets and sorted sets beside one Valkey node. Keys, fields and members have 16 bytes.
 
-  speed    Three nodes of Quorate and one of Valkey with appendfsync always, in turns. Collections are 100 keys of
-           1,000 elements, strings 100,000 keys. Ratios are those of the same round. The last column divides by
-           Quorate's own SET or GET.
-  large    A write to one key of 10,000,000 elements, divided by the same write to one key of 1,000. One node that
-           saves no snapshots, and one connection with 512 commands in flight, so that the store's share is large.
-  memory   Growth of the resident memory of one new node. Quorate's log in memory is subtracted, and shown.
-           Valkey keeps no log here. Scores are random integers of up to 12 digits.
+speed    Three nodes of Quorate and one of Valkey with appendfsync always, in turns. Collections are 100 keys of
+         1,000 elements, strings 100,000 keys. Ratios are those of the same round. The last column divides by
+         Quorate's own SET or GET.
+others   The same servers with HyperLogLogs, places, functions and DUMP. Needs redis-benchmark.
+large    A write to one key of 10,000,000 elements, divided by the same write to one key of 1,000. One node that
+         saves no snapshots, and one connection with 512 commands in flight, so that the store's share is large.
+memory   Growth of the resident memory of one new node. Quorate's log in memory is subtracted, and shown.
+         Valkey keeps no log here. Scores are random integers of up to 12 digits.
 """
 
 import argparse
 import os
 import shutil
+import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
@@ -109,6 +111,39 @@ def speed(options: argparse.Namespace) -> Result:
     return measure.table(["a second", "quorate", "valkey", "÷ valkey", "÷ SET or GET"], rows), rates
 
 
+# A drawn number has twelve digits, and is below 100,000.
+OTHERS = {
+    "PFADD": "PFADD seen __rand_int__",
+    "PFCOUNT": "PFCOUNT seen",
+    "GEOADD": "GEOADD places __rand_int__e-4 __rand_int__e-4 __rand_int__",
+    "GEOSEARCH": "GEOSEARCH places FROMLONLAT __rand_int__e-4 __rand_int__e-4 BYRADIUS 10 km ASC",
+    "FCALL": "FCALL count 1 __rand_int__",
+    "DUMP": "DUMP hash",
+}
+LIBRARY = "#!lua name=bench\nredis.register_function('count', function(keys) return redis.call('incr', keys[1]) end)"
+
+
+def others(options: argparse.Namespace) -> Result:
+    rates: dict[str, list[float]] = defaultdict(list)
+    with Cluster(3) as cluster, valkey(options.valkey, "--appendonly", "yes", "--appendfsync", "always") as (port, _):
+        settle(cluster)
+        ports = {"quorate": port_of(cluster), "valkey": port}
+        for each in ports.values():
+            command(each, "FUNCTION", "LOAD", LIBRARY)
+            command(each, "HSET", "hash", *(f"{n:016}" for n in range(20)))
+        for number in range(options.rounds):
+            for name, words in OTHERS.items():
+                for server in measure.order(list(ports), number):
+                    line = f"redis-benchmark --csv -h 127.0.0.1 -p {ports[server]} -c 64 -P 16 -n 60000 -r 100000"
+                    said = subprocess.check_output([*line.split(), *words.split()], text=True)
+                    rates[f"{server} {name}"].append(float(said.splitlines()[-1].split('","')[1]))
+    rows = []
+    for name in OTHERS:
+        ours, theirs = (rates[f"{server} {name}"] for server in ports)
+        rows.append([name, f"{Spread.of(ours).median:,.0f}", ratio(ours, theirs)])
+    return measure.table(["64 connections, 16 deep", "a second", "÷ valkey"], rows), rates
+
+
 def lone_node() -> Cluster:
     return Cluster(1, "--snapshot-log-bytes", "none")
 
@@ -182,7 +217,7 @@ def memory(options: argparse.Namespace) -> Result:
     return measure.table(head, rows), figures
 
 
-PARTS = {"speed": speed, "large": large, "memory": memory}
+PARTS = {"speed": speed, "others": others, "large": large, "memory": memory}
 
 
 def main() -> None:
@@ -191,7 +226,7 @@ def main() -> None:
     parser.add_argument("--value-bytes", type=int, default=16, help="speed: of strings, hashes and lists (16)")
     parser.add_argument("--commands", nargs="+", choices=COMMANDS, default=list(COMMANDS), help="speed: only these")
     parser.add_argument("--million", type=int, default=1_000_000, help="large, memory: a smaller number, for a trial")
-    run_parts(parser, PARTS, with_valkey={"speed", "memory"})
+    run_parts(parser, PARTS, with_valkey={"speed", "others", "memory"})
 
 
 if __name__ == "__main__":
