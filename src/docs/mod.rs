@@ -54,10 +54,12 @@ page!(security);
 #[cfg(feature = "sim")]
 page!(service);
 page!(settings);
+page!(setup);
 page!(storage_rows);
 #[cfg(feature = "sim")]
 page!(testing);
 page!(time);
+page!(troubleshooting);
 page!(upgrading);
 page!(users);
 

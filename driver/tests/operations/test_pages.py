@@ -16,6 +16,7 @@ from tls import group
         ("users", "no permissions to run the 'flushall'"),
         ("backup", "imported 1 keys"),
         ("operations", "ok caught-up"),
+        ("troubleshooting", "imported 1 keys"),
         ("scripts", "OK\n0\n1\n"),
     ],
 )
@@ -34,4 +35,6 @@ def test_completions_and_the_manual_page_know_the_settings():
         quorate("completions", "bash") + 'COMP_WORDS=(q serve); COMP_CWORD=2; _quorate "$0" --log; echo ${COMPREPLY[*]}'
     )
     assert subprocess.check_output(["bash", "-c", script, BINARY]) == b"--log-format --log-level\n"
+    script += '; COMP_WORDS=(q member); _quorate "$0" pr; echo ${COMPREPLY[*]}'
+    assert subprocess.check_output(["bash", "-c", script, BINARY]).endswith(b"\npromote priority\n")
     assert ".B \\-\\-max\\-clients N\n" in quorate("help", "--man")
