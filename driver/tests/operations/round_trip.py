@@ -220,7 +220,7 @@ def restore_each_key(path: str, what: str, nodes: Nodes, has_streams: bool) -> N
                 send(origin, "SELECT", db)
                 send(target, "SELECT", db)
                 payload = origin("DUMP", key)
-                assert "checksum are wrong" in target("RESTORE", key, 0, payload[:1] + payload, "REPLACE")
+                assert "checksum are wrong" in target("RESTORE", key, 0, b"x" + payload, "REPLACE")
                 if target is ours or "Valkey" not in what or not key.startswith(b"expiring"):
                     send(target, "RESTORE", key, max(date, 0), payload, "REPLACE", "ABSTTL")
             compare(f"{what}, DUMP -> {way}", target, keys, fields)

@@ -91,10 +91,10 @@ def test_what_cannot_come_in_is_named_before_anything_is_written(nodes, tmp_path
         source("FUNCTION LOAD", "#!lua name=f\nredis.register_function('f', function() end)")
         source("MSET", "k" * 70_000, 1, "big", "v" * (9 << 20), "a", 1, "b", 2)
         dump, client = saved(source), nodes.connect()
-        said, kinds = nodes.run("import", dump, code=2), "libraries (1;64 KiB (1;values longer than 8 MiB (1"
+        said, kinds = nodes.run("import", dump, code=2), "64 KiB (1;values longer than 8 MiB (1"
         assert [kind for kind in kinds.split(";") if kind not in said] == [] and "lists" not in said
         said = nodes.run("import", dump, "--strings-only", "--dry-run")
-        kinds += ";streams (1;lists (2;, sets (3;sorted sets (2;hashes (2;database 3 (1"
+        kinds += ";libraries (1;streams (1;lists (2;, sets (3;sorted sets (2;hashes (2;database 3 (1"
         assert [kind for kind in kinds.split(";") if kind not in said] == []
         send(client, "CONFIG SET maxmemory 100")
         assert "needs 196 bytes, and maxmemory is 100" in nodes.run("import", dump, "--strings-only", code=3)
@@ -135,7 +135,8 @@ def test_an_aof_gives_the_state_at_its_end(preamble, nodes, tmp_path):
         ):
             assert why in nodes.run("import", "-", "--strings-only", stdin=whole + end, code=2)
         send(source, "PFADD n a")
-        assert "PFADD, cannot be replayed" in nodes.run("import", directory, "--strings-only", code=2)
+        nodes.run("import", directory, "--strings-only")
+        assert nodes.connect()("PFCOUNT n") == 1
 
 
 def test_a_dump_that_is_cut_short_or_damaged_is_refused_with_the_cause():

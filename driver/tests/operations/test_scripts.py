@@ -58,7 +58,7 @@ def abort_all(nodes):
     client.socket.sendall(b'EVAL "while true do end" 0\r\n' * 8)
     assert all(LONG in client.reply() for _ in range(8))
     assert nodes.info(leader)["term"] == term
-    assert [b"EVAL", ENDLESS[0].encode(), b"0"] in [entry[3] for entry in nodes.connect(leader)("SLOWLOG GET")]
+    assert [b"EVAL", ENDLESS[0].encode(), b"0"] in [entry[3] for entry in client("SLOWLOG GET")]
 
 
 def test_a_script_reaches_nothing_outside_and_leaves_nothing_for_the_next():
@@ -76,7 +76,7 @@ def test_a_script_reaches_nothing_outside_and_leaves_nothing_for_the_next():
             ("table.insert(redis, 1)", "readonly"),
             ("rawset(cjson, 'encode', 1)", "readonly"),
             ("getmetatable('').__index.len = 1", "readonly"),
-            ("setmetatable(_G, nil)", "protected"),
+            ("setmetatable(_G, nil)", "readonly"),
             ("return unpack({}, -2^31, 2^31 - 1)", "too many results"),
             ("table.insert({}, -2^31, 1)", "out of bounds"),
             ("local function f() f() end f()", "stack overflow"),

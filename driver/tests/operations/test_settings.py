@@ -61,8 +61,9 @@ def test_every_line_is_json_and_no_level_hides_the_audit():
         assert json.loads(second)["level"] == "error"
         nodes.stop(1)
         lines = [json.loads(line) for line in nodes.whole_log(1).splitlines() if not line.startswith("ready ")]
-    assert all(list(line) == ["time", "level", "node", "message"] and line["node"] == 1 for line in lines)
+    assert all(list(line)[:4] == ["time", "level", "node", "message"] and line["node"] == 1 for line in lines)
     assert [line["message"][:14] for line in lines if line["level"] != "warn"] == ["audit: allowed", "audit: denied "]
+    assert [line["audit"]["command"] for line in lines if len(line) > 4] == ["CONFIG SET log-level error", "AUTH"]
 
 
 @pytest.mark.parametrize("kind", ["rsa:2048", "ed25519"])
