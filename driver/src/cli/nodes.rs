@@ -75,14 +75,14 @@ impl<'a> Nodes<'a> {
         mut task: impl FnMut(&str, Option<&NodeInfo>) -> io::Result<Result<T, Failure>>,
     ) -> Result<T, Failure> {
         loop {
-            let mut nodes: Vec<_> = Crawl::new(&self.connector, &self.known.take(), GREETING)
-                .map(|it| (it.address, it.answer.map(|(info, _)| info)))
-                .collect();
+            let mut crawl = Crawl::new(&self.connector, &self.known.take(), GREETING);
+            let mut nodes: Vec<_> =
+                crawl.by_ref().map(|it| (it.address, it.answer.map(|(info, _)| info))).collect();
             let rank = |info: &NodeInfo| {
                 (info.leader().is_some(), info.leads() == leads, info.number("applied_index"))
             };
             nodes.sort_by_key(|(_, info)| Reverse(info.as_ref().ok().map(rank)));
-            self.known.set(nodes.iter().map(|(address, _)| address.clone()).collect());
+            self.known.set(crawl.addresses());
             let mut errors = Vec::new();
             for (address, info) in &nodes {
                 match task(address, info.as_ref().ok()) {

@@ -59,6 +59,11 @@ impl Crawl {
         crawl
     }
 
+    /// All addresses that were given or named so far.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        self.dialled.keys().cloned().collect()
+    }
+
     fn dial(&mut self, address: String, id: Option<u64>) {
         if self.dialled.len() == MAX_NODES
             || self.dialled.insert(address.clone(), id).is_some()
