@@ -102,6 +102,20 @@ def test_redis_cli_saves_an_rdb_and_finds_large_and_hot_keys(tmp_path):
         assert nodes.connect(nodes.leader())("FCALL f 0") == 7
 
 
+def test_only_a_client_that_expects_a_sentinel_is_told_that_role():
+    def roles(first):
+        clients = [nodes.connect(i) for i in (leader, leader % 3 + 1)]
+        return b" ".join(it("ROLE")[0] for it in clients if it(first) == "+OK")
+
+    with Nodes() as nodes:
+        leader = nodes.leader()
+        assert roles("CLIENT SETINFO LIB-NAME redis-py") == b"master slave"
+        assert roles("CLIENT SETINFO LIB-NAME redis-rs") == b"master sentinel"
+        nodes.connect(leader)("ACL SETUSER sentinel on >p +sentinel +role")
+        until(lambda: roles("AUTH sentinel p") == b"sentinel sentinel")
+        assert roles("CLIENT SETINFO LIB-NAME redis-rs") == b"master slave"
+
+
 def test_a_unix_socket_outlasts_a_kill(tmp_path):
     with Nodes(1, f"--unixsocket={tmp_path}/s", "--unixsocketperm=770") as nodes:
         for count in "12":

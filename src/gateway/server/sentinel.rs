@@ -39,7 +39,7 @@ pub(super) const ROLE: ServerCommand =
     describe("role", 1, &["noscript", "loading", "stale", "fast"], "", "Returns whether this node leads.")
         .since(Group::Server, "2.8.12")
         .also_in(Categories::ADMIN.and(Categories::DANGEROUS))
-        .runs(|_, _, step| answer(Reply::of(|out| role(step.context.node, out))))
+        .runs(role)
         .unreserved();
 
 /// Applications need these, so they are not in `@admin` as those of Redis are.
@@ -169,7 +169,34 @@ fn check_quorum(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer 
     })
 }
 
-fn role(node: &Status, out: &mut Vec<u8>) {
+fn role(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    if !expects_sentinel(connection, step) {
+        return answer(Reply::of(|out| role_of_node(step.context.node, out)));
+    }
+    answer(Reply::of(|out| {
+        write::array(out, 2);
+        write::bulk(out, b"sentinel");
+        write::request(out, &step.context.process.master_names().collect::<Vec<_>>());
+    }))
+}
+
+/// redis-rs greets a Sentinel and a master alike, and demands another role of each. A user for Sentinels tells the two
+/// apart. Without one, the followers serve that library as its Sentinels.
+fn expects_sentinel(connection: &Connection, step: &Step<'_>) -> bool {
+    const USER: &[u8] = b"sentinel";
+    /// A login, SELECT, and CLIENT SETINFO twice.
+    const GREETING: u64 = 4;
+    match step.context.process.access.user(USER) {
+        Some(_) => connection.login.name() == USER,
+        None => {
+            connection.client.library.starts_with(b"redis-rs")
+                && connection.commands_answered() <= GREETING
+                && !leads(step.context.node)
+        }
+    }
+}
+
+fn role_of_node(node: &Status, out: &mut Vec<u8>) {
     if leads(node) {
         let followers = node.members.keys().filter(|id| **id != node.id && is_online(node, **id));
         write::array(out, 3);
