@@ -31,6 +31,25 @@ SHIM = Path(__file__).parent.parent.parent / "driver/tests/cluster/clocks/shim.c
 KEYS = [f"key:{n}" for n in range(12)] + ["a", "{tag}b", "\x01\xff"]
 
 
+# The writes of level 1. Each # becomes a digit, and each ? one of two keys of its type.
+LEVEL_1 = """HSET h? f# # f# #; HSETNX h? f# #; HDEL h? f#; HINCRBY h? f# #; HINCRBYFLOAT h? g 0.#
+HEXPIRE h? 9# FIELDS 1 f#; HPEXPIRE h? # FIELDS 1 f#; HPERSIST h? FIELDS 1 f#; HGETDEL h? FIELDS 1 f#
+HGETEX h? EX 9# FIELDS 1 f#; HSETEX h? PXAT 410244480000# FIELDS 1 f# #
+RPUSH l? # # # # # # # #; LPUSH l? # # #; LPUSHX l? #; LPOP l?; RPOP l? 2; LSET l? 1 #; LINSERT l? BEFORE # #
+LREM l? 1 #; LTRIM l? 1 -1; LMOVE l? l? LEFT RIGHT; LMPOP 2 l0 l1 LEFT; BLPOP l? 0.01; SORT l? STORE sorted
+SADD s? # ## ## ##; SREM s? #; SPOP s?; SPOP s? 2; SMOVE s? s? #; SUNIONSTORE s s0 s1; SINTERSTORE s s0 s1
+SDIFFSTORE s s0 s1; ZADD z? #.# m# # m# # m## 1# m##; ZADD z? GT CH # m#; ZINCRBY z? 0.# m#; ZREM z? m#; ZPOPMIN z?
+ZMPOP 2 z0 z1 MAX; ZREMRANGEBYRANK z? 1 1; ZREMRANGEBYSCORE z? # 5; ZREMRANGEBYLEX z [m# +; ZRANGESTORE z z? 0 #
+ZUNIONSTORE z 2 z? s? WEIGHTS 0.# 2; ZINTERSTORE z 2 z0 z1 AGGREGATE MAX; ZDIFFSTORE z 2 z0 z1
+XADD x? 1-* f #; XADD x? MAXLEN ~ 1# 1-* f # g #; XADD x * f #; XGROUP CREATE x? g 0 MKSTREAM
+XREADGROUP GROUP g c# COUNT 2 STREAMS x? >; XACK x? g 1-#; XCLAIM x? g c# 0 1-#; XAUTOCLAIM x? g c# 0 0; XDEL x? 1-#
+XTRIM x MAXLEN 2; XGROUP SETID x? g 1-#; XGROUP CREATECONSUMER x? g c#; XGROUP DELCONSUMER x? g c#
+XGROUP CREATE x g $; XGROUP DESTROY x g; XSETID x 410244480000#-0; PFADD p? ## ##; PFMERGE p p0 p1
+GEOADD g #.## #.## m##; GEOSEARCHSTORE near g FROMLONLAT # # BYRADIUS 900 km STOREDIST; GEORADIUS g # # 900 km STORE z
+BITFIELD b? INCRBY i7 ## ##; BITOP XOR b b0 b1; COPY h? h DB 1# REPLACE; MOVE z #; SWAPDB 1 #; FCALL push 1 l? #"""
+LIBRARY = "#!lua name=gold\nredis.register_function('push', function(k, a) return redis.call('rpush', k[1], a[1]) end)"
+
+
 class Connection:
     """A client that sends commands and reads whole replies."""
 
@@ -112,6 +131,23 @@ def write(connection: Connection, draw: random.Random, turns: int, put: Callable
     connection.send(["SESSION", "CLOSE", session])
 
 
+def write_level_1(connection: Connection, draw: random.Random) -> None:
+    """Collections, small and large, and in the last turns as a full cache."""
+    connection.send(["CONFIG", "SET", "maxmemory", "1gb"], ["FUNCTION", "LOAD", LIBRARY])
+    connection.send(["MEMBER", "PRIORITY", "1", "2"], ["SESSION", "KILL", "ALL"])
+    many = [str(n) for n in range(1200)]
+    connection.send(["HSET", "h1", *many], ["RPUSH", "l1", *many], ["SADD", "s1", *many], ["ZADD", "z1", *many])
+    for turn, policy in enumerate(["", "", "allkeys-lru", "allkeys-lfu", "allkeys-random", "", ""]):
+        limit = f"{60_000 // turn}" if policy else "1gb"
+        connection.send(["CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy or "noeviction"])
+        drawn = re.sub("[#?]", lambda sign: str(draw.randrange(10 if sign[0] == "#" else 2)), LEVEL_1)
+        commands = [line.split() for line in re.split("[;\n]", drawn)]
+        for batch in [[[it] for it in commands], [commands], [[["MULTI"], *commands, ["EXEC"]]]][turn % 3]:
+            connection.send(*batch)
+        payload = connection.send(["DUMP", "hlszxpb"[turn] + "0"])[0].split(b"\r\n", 1)[1][:-2]
+        connection.send(["RESTORE", "restored", "90000", payload.decode("latin-1"), "REPLACE"])
+
+
 def free_ports(count: int) -> list[int]:
     sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
     ports = [each.getsockname()[1] for each in sockets]
@@ -145,6 +181,7 @@ def record(quorate: str, name: str, into: Path) -> None:
         for process in running:
             assert process.stdout and process.stdout.readline().startswith("ready ")
         write(Connection(clients[kept - 1]), random.Random(name), 40, put)
+        write_level_1(Connection(clients[kept - 1]), random.Random(name))
         if name == "snapshot":
             save = [quorate, "snapshot", "save", f"{into}/backup.qs", f"--connect=127.0.0.1:{clients[0]}"]
             subprocess.run(save, check=True, stdout=subprocess.DEVNULL)
