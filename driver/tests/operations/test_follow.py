@@ -111,6 +111,18 @@ def test_a_key_that_expires_here_before_its_prolongation_arrives_is_not_lost(tmp
         compare("a late prolongation", nodes.connect(), *state(source))
 
 
+def test_commands_that_quorate_lacks_bring_their_keys_or_stop_the_import(tmp_path):
+    with server("redis-server-8", tmp_path, *AT_ONCE) as source, Nodes(1) as nodes, Import(source, nodes) as follower:
+        follower.says("caught up")
+        for line in "XADD x 1-0 a b", "XADD x 2-0 a b", "XDELEX x IDS 1 1-0", "SET a 7", "BITOP ANDOR b a a":
+            assert not str(source(line)).startswith("-")
+        source("SET long", bytes(3 << 20))
+        until(lambda: state(nodes.connect()) == state(source))
+        source("SET longer", bytes(9 << 20))
+        follower.says("values longer than 8 MiB, which cannot come in")
+        assert follower.wait(30) == 3
+
+
 FILL = """for k = tonumber(ARGV[1]), ARGV[1] + 5999, 6 do
   redis.call('set', 'k' .. k, k, 'ex', 9000) redis.call('rpush', 'k' .. k + 1, k, 'b')
   redis.call('sadd', 'k' .. k + 2, k, 'b') redis.call('zadd', 'k' .. k + 3, k, 'a', 1, 'b')
