@@ -128,7 +128,7 @@ fn each_server_restores_the_dumps_of_the_other() {
         let dumps = wires.each_mut().map(|wire| wire.ask(&["DUMP", "k"]).unwrap());
         for (wire, dump) in wires.iter_mut().zip(dumps.iter().rev()) {
             let reply =
-                wire.ask(&[b"RESTORE", &b"k"[..], b"4102444800123", text(dump), b"REPLACE", b"ABSTTL"]);
+                wire.ask(&[&b"RESTORE"[..], b"k", b"4102444800123", text(dump), b"REPLACE", b"ABSTTL"]);
             assert_eq!(shown(&reply.unwrap()), "+OK\\r\\n", "{writes}");
         }
         both(wires, "PEXPIRETIME k");
