@@ -21,7 +21,7 @@ pub(super) fn number(value: &Value) -> Option<f64> {
 
 /// A number as C prints it with `%.{precision}g`.
 pub(super) fn digits(number: f64, precision: usize) -> String {
-    if number.abs() < 1e14 && number == (number as i64) as f64 {
+    if precision >= 14 && number.abs() < 1e14 && number == (number as i64) as f64 {
         return (number as i64).to_string();
     }
     let scientific = format!("{number:.*e}", precision - 1);

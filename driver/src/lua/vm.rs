@@ -150,6 +150,7 @@ impl Vm {
         };
         let Some(function) = found else { return Ok(false) };
         budget::relax(&self.lua)?;
+        cjson::settings::reset();
         let list = |words: &[Bytes]| {
             let table = self.lua.create_table_with_capacity(words.len(), 0)?;
             for (at, word) in words.iter().enumerate() {

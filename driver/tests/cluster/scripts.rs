@@ -91,3 +91,30 @@ fn a_script_has_the_same_result_whether_or_not_it_fits_into_a_step() {
         }
     }
 }
+
+#[test]
+fn settings_of_cjson_end_with_their_script() {
+    let cluster = Cluster::start(1, &[]);
+    let mut connection = cluster.connection(1);
+    let mut encode = |setting: &str, value: &str| {
+        ask(&mut connection, &["EVAL", &format!("cjson.{setting} return cjson.encode({value})"), "0"])
+    };
+    for (setting, value, json) in [
+        ("encode_sparse_array(true)", "{[99] = 1}", r#"{"99":1}"#),
+        ("encode_sparse_array(nil, 3)", "{cjson.encode_sparse_array()}", "[false,3,10]"),
+        ("encode_number_precision(3)", "{[1.2345] = 12345}", r#"{"1.23":1.23e+04}"#),
+        ("encode_invalid_numbers(true)", "{1/0, -1/0, 0/0}", "[inf,-inf,nan]"),
+        ("encode_invalid_numbers('null')", "{1/0, 12345}", "[null,12345]"),
+    ] {
+        assert_eq!(encode(setting, value), Value::from(json), "{setting}");
+    }
+    for (setting, value, why) in [
+        ("encode_keep_buffer(false)", "1/0", "must not be NaN or Inf"),
+        ("encode_number_precision(0)", "1", "expected integer between 1 and 14"),
+        ("encode_max_depth(1)", "{{1}}", "excessive nesting"),
+        ("decode_max_depth(1)", "cjson.decode('[[1]]')", "too many nested"),
+        ("decode_max_depth(1e9)", "cjson.decode(('['):rep(9000))", "too many nested"),
+    ] {
+        assert!(error(encode(setting, value)).contains(why), "{setting}");
+    }
+}

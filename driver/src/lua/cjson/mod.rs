@@ -1,9 +1,12 @@
 //! `cjson`: `encode`, `decode` and `null`. Encoded texts are those of Redis to the byte, because they are stored
 //! and compared.
 
+pub(super) mod settings;
+
 use json_event_parser::{JsonEvent, SliceJsonParser};
 use mlua::{Lua, Result, String, Table, Value};
 
+use self::settings::{OFF, ON, Setting};
 use super::values::{MAX_DEPTH, digits, number};
 use super::{budget, fail};
 
@@ -24,6 +27,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         ("decode", lua.create_function(of_text)?),
     ])?;
     library.set("null", Value::NULL)?;
+    settings::add_to(lua, &library)?;
     Ok(library)
 }
 
@@ -36,7 +40,9 @@ fn decode(lua: &Lua, parser: &mut SliceJsonParser<'_>, depth: usize) -> Result<O
         JsonEvent::Number(text) => Value::Number(text.parse().or_else(fail)?),
         JsonEvent::String(text) | JsonEvent::ObjectKey(text) => Value::String(lua.create_string(&*text)?),
         JsonEvent::EndArray | JsonEvent::EndObject | JsonEvent::Eof => return Ok(None),
-        _ if depth >= MAX_DEPTH => return fail("Found too many nested data structures"),
+        _ if depth >= MAX_DEPTH.min(Setting::DecodeDepth.get()) => {
+            return fail("Found too many nested data structures");
+        }
         start @ (JsonEvent::StartArray | JsonEvent::StartObject) => {
             let table = lua.create_table()?;
             while let Some(first) = decode(lua, parser, depth + 1)? {
@@ -64,12 +70,17 @@ pub(super) fn shape(table: &Table) -> Result<(usize, Option<usize>)> {
 fn encode(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
     budget::check_with(out.len())?;
     match (value, number(value)) {
-        (_, Some(number)) if number.is_finite() => out.extend(digits(number, 14).bytes()),
-        (_, Some(_)) => return fail("Cannot serialise number: must not be NaN or Inf"),
+        (_, Some(number)) => match if number.is_finite() { ON } else { Setting::EncodesInvalid.get() } {
+            OFF => return fail("Cannot serialise number: must not be NaN or Inf"),
+            ON => out.extend(digits(number, Setting::Precision.get()).bytes()),
+            _ => out.extend(b"null"),
+        },
         (Value::Nil | Value::LightUserData(_), _) => out.extend(b"null"),
         (Value::Boolean(value), _) => out.extend(value.to_string().bytes()),
         (Value::String(text), _) => quote(&text.as_bytes(), out)?,
-        (Value::Table(_), _) if depth >= MAX_DEPTH => return fail("Cannot serialise, excessive nesting"),
+        (Value::Table(_), _) if depth >= MAX_DEPTH.min(Setting::EncodeDepth.get()) => {
+            return fail("Cannot serialise, excessive nesting");
+        }
         (Value::Table(table), _) => encode_table(table, depth + 1, out)?,
         (other, _) => return fail(format!("Cannot serialise {}: type not supported", other.type_name())),
     }
@@ -77,25 +88,27 @@ fn encode(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
 }
 
 fn encode_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    match shape(table)? {
-        (0, _) => out.extend(b"{}"),
-        (count, Some(len)) if len > 10 && len > 2 * count => {
-            return fail("Cannot serialise table: excessively sparse array");
-        }
-        (_, Some(len)) => {
+    let ((count, highest), ratio) = (shape(table)?, Setting::SparseRatio.get());
+    let is_sparse = ratio > 0 && highest > Some(count.saturating_mul(ratio).max(Setting::SparseSafe.get()));
+    if is_sparse && Setting::ConvertsSparse.get() == OFF {
+        return fail("Cannot serialise table: excessively sparse array");
+    }
+    match highest.filter(|_| !is_sparse) {
+        Some(0) => out.extend(b"{}"),
+        Some(len) => {
             for at in 1..=len {
                 out.push(if at == 1 { b'[' } else { b',' });
                 encode(&table.raw_get(at)?, depth, out)?;
             }
             out.push(b']');
         }
-        (_, None) => {
+        None => {
             for (at, pair) in table.pairs::<Value, Value>().enumerate() {
                 let (key, value) = pair?;
                 out.push(if at == 0 { b'{' } else { b',' });
                 match (&key, number(&key)) {
                     (Value::String(text), _) => quote(&text.as_bytes(), out)?,
-                    (_, Some(number)) => quote(digits(number, 14).as_bytes(), out)?,
+                    (_, Some(number)) => quote(digits(number, Setting::Precision.get()).as_bytes(), out)?,
                     _ => {
                         return fail(format!(
                             "Cannot serialise {}: table key must be a number or string",

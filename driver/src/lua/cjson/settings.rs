@@ -1,0 +1,122 @@
+//! The settings of `cjson`. They end with their script: the next one may run on another leader, which never saw them.
+
+use std::cell::Cell;
+use std::ops::RangeInclusive;
+
+use mlua::{IntoLua, Lua, MultiValue, Result, Table, Value};
+
+use crate::lua::fail;
+
+#[derive(Clone, Copy)]
+pub(super) enum Setting {
+    /// Whether a sparse array becomes an object, and not an error.
+    ConvertsSparse,
+    /// An array is sparse if its highest index exceeds so many times its values. 0 means never.
+    SparseRatio,
+    /// An array up to this index is never sparse.
+    SparseSafe,
+    EncodeDepth,
+    DecodeDepth,
+    /// The significant digits of a number.
+    Precision,
+    /// What becomes of NaN and infinities: [`OFF`], [`ON`] or `null`.
+    EncodesInvalid,
+    // These two have no effect.
+    DecodesInvalid,
+    KeepsBuffer,
+}
+
+pub(super) const OFF: usize = 0;
+pub(super) const ON: usize = 1;
+const MOST: usize = i32::MAX as usize;
+
+enum Kind {
+    Number(RangeInclusive<usize>),
+    /// The place of a word. `false` and `true` stand for the first two.
+    Choice(&'static [&'static str]),
+}
+
+const SWITCH: Kind = Kind::Choice(&["off", "on"]);
+
+/// Each function sets the settings for which it has an argument, and returns all of them.
+const FUNCTIONS: &[(&str, &[(Setting, Kind)])] = &[
+    (
+        "encode_sparse_array",
+        &[
+            (Setting::ConvertsSparse, SWITCH),
+            (Setting::SparseRatio, Kind::Number(0..=MOST)),
+            (Setting::SparseSafe, Kind::Number(0..=MOST)),
+        ],
+    ),
+    ("encode_max_depth", &[(Setting::EncodeDepth, Kind::Number(1..=MOST))]),
+    ("decode_max_depth", &[(Setting::DecodeDepth, Kind::Number(1..=MOST))]),
+    ("encode_number_precision", &[(Setting::Precision, Kind::Number(1..=14))]),
+    ("encode_invalid_numbers", &[(Setting::EncodesInvalid, Kind::Choice(&["off", "on", "null"]))]),
+    ("decode_invalid_numbers", &[(Setting::DecodesInvalid, SWITCH)]),
+    ("encode_keep_buffer", &[(Setting::KeepsBuffer, SWITCH)]),
+];
+
+/// In the order of [`Setting`].
+const DEFAULTS: [usize; 9] = [OFF, 2, 10, 1000, 1000, 14, OFF, ON, ON];
+
+thread_local! {
+    static VALUES: Cell<[usize; 9]> = const { Cell::new(DEFAULTS) };
+}
+
+/// A script begins.
+pub(in crate::lua) fn reset() {
+    VALUES.set(DEFAULTS);
+}
+
+impl Setting {
+    pub(super) fn get(self) -> usize {
+        VALUES.get()[self as usize]
+    }
+
+    fn set(self, value: usize) {
+        let mut all = VALUES.get();
+        all[self as usize] = value;
+        VALUES.set(all);
+    }
+}
+
+impl Kind {
+    /// The error says what is expected.
+    fn parse(&self, lua: &Lua, value: &Value) -> std::result::Result<usize, String> {
+        match (self, value) {
+            (Self::Number(range), _) => (lua.convert(value).ok().filter(|it| range.contains(it)))
+                .ok_or_else(|| format!("integer between {} and {}", range.start(), range.end())),
+            (Self::Choice(_), Value::Boolean(is_on)) => Ok((*is_on).into()),
+            (Self::Choice(words), _) => {
+                (words.iter().position(|word| value.as_string().is_some_and(|it| it == word)))
+                    .ok_or_else(|| format!("a boolean, or one of {}", words.join(", ")))
+            }
+        }
+    }
+
+    fn show(&self, lua: &Lua, value: usize) -> Result<Value> {
+        match self {
+            Self::Number(_) => value.into_lua(lua),
+            Self::Choice(_) if value <= ON => Ok(Value::Boolean(value == ON)),
+            Self::Choice(words) => words[value].into_lua(lua),
+        }
+    }
+}
+
+pub(super) fn add_to(lua: &Lua, library: &Table) -> Result<()> {
+    FUNCTIONS.iter().try_for_each(|&(name, settings)| {
+        let function = move |lua: &Lua, given: MultiValue| {
+            for ((setting, kind), (value, at)) in settings.iter().zip(given.iter().zip(1..)) {
+                if !value.is_nil() {
+                    let refuse = |what| fail(format!("bad argument #{at} to '{name}' (expected {what})"));
+                    setting.set(kind.parse(lua, value).or_else(refuse)?);
+                }
+            }
+            settings
+                .iter()
+                .map(|(setting, kind)| kind.show(lua, setting.get()))
+                .collect::<Result<MultiValue>>()
+        };
+        library.set(name, lua.create_function(function)?)
+    })
+}
