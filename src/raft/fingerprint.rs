@@ -64,6 +64,7 @@ impl Raft {
             offsets: _,
             prolongs: _,
             heard: _,
+            started: _,
             read_time: _,
             election_after: _,
             election_at: _,

@@ -14,7 +14,8 @@
 //! Heartbeats carry log time. Every voter remembers the last one, and reports it with its vote, and
 //! how long ago that was. A new leader goes on from the latest time that a voter has heard. So time
 //! goes on during an election, and no earlier than what a majority has heard. If nobody has heard
-//! anything, because all were restarted, the wall clocks tell how long that took.
+//! anything, because all were restarted, the wall clocks tell how long that took. They may be behind
+//! those that the last leader followed, so the time since the new leader's own start counts at least.
 //!
 //! A voter that was paused reads heartbeats late, and takes them for new. So among the reports of the
 //! last leader's clock, the one counts by which most time has passed.
@@ -288,10 +289,15 @@ impl Raft {
         let heard = Heard::better(votes.heard, self.heard, self.last_clock_since(), now.mono);
         let State::Leader(lead) = &mut self.state else { return };
         let wall = || lead.median(me, now, self.membership.latest());
+        let (end, at) = self.started;
+        let running = (end == self.log.last()).then(|| now.mono.saturating_sub(at) / 1_000);
+        let at_least = running.map(|ms| self.log.last_stamp().unix_ms.saturating_add(ms));
         let resumed = match heard {
             Some(heard) => Some(heard.now(now.mono)),
             // All were restarted.
-            None => wall().map(|wall| wall.saturating_add_signed(self.offsets.latest().saturating_neg())),
+            None => wall()
+                .map(|wall| wall.saturating_add_signed(self.offsets.latest().saturating_neg()))
+                .max(at_least),
         };
         planted!("time-stands-still-without-a-leader" => return);
         if let Some(time) = resumed {

@@ -286,6 +286,8 @@ pub struct Raft {
     prolongs: fn(&[u8]) -> bool,
     /// The last log time that this node heard or sent.
     heard: Option<Heard>,
+    /// The end of the log with which this node started, and when it did.
+    started: (LogId, Micros),
     /// The time by which reads are judged.
     read_time: ReadTime,
 
@@ -392,6 +394,7 @@ impl Raft {
             writes: Writes::new(log.last().index),
             commit,
             applied: base.index,
+            started: (log.last(), now.mono),
             log,
             membership,
             snapshot,

@@ -109,6 +109,17 @@ pub(super) fn after_a_restart_of_all_the_wall_clocks_tell_how_long_it_took() {
     assert_eq!(time(&one), WALL + 3_600_040);
 }
 
+/// Counterexample: all nodes lost power just after a read had seen a key dead. The next majority had slower clocks, so
+/// time went on from the last entry, and the key was alive again.
+#[test]
+fn after_a_restart_of_all_the_time_since_the_start_counts_whatever_wall_clocks_say() {
+    let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
+    // The wall clocks are two seconds behind the last entry.
+    one.raft.settle_offset(1, WALL as i64 + 2_000);
+    one.lead();
+    assert_eq!(time(&one), 2 * ET / 1_000);
+}
+
 #[test]
 pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
     let mut one = steady();
