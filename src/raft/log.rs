@@ -434,8 +434,10 @@ impl Log {
         if end != self.end_offset || self.pieces.iter().any(miscounted) {
             return Some("the log's bytes are miscounted");
         }
-        let is_held = |entry: &Entry| self.entry(entry.id.index).is_some_and(|held| is_same(held, entry));
-        let stale = |run: &Run| !run.entries.iter().all(is_held);
+        let stale = |run: &Run| {
+            let mut held = self.between(run.entries.first().map_or(0, |it| it.id.index), LogIndex::MAX);
+            !run.entries.iter().all(|entry| held.next().is_some_and(|held| is_same(held, entry)))
+        };
         self.cache.iter().any(stale).then_some("a remembered run is not the log's")
     }
 
