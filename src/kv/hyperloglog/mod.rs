@@ -131,10 +131,7 @@ impl Operation for Count {
 impl Read for Count {
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
         let count = match keys.last() {
-            Some(Key(key)) if keys.len() == 1 => {
-                let sketch = Sketch::of(db.string(key)?)?;
-                sketch.cached().map_or_else(|| sketch.registers().map(|all| all.estimate()), Ok)?
-            }
+            Some(Key(key)) if keys.len() == 1 => Sketch::of(db.string(key)?)?.count()?,
             _ => union(keys, |key| db.string(key))?.0.estimate(),
         };
         reply::integer(out, count);

@@ -34,20 +34,30 @@ pub(super) struct Registers(pub(super) [u8; REGISTERS]);
 impl Registers {
     pub(super) const ZERO: Self = Self([0; REGISTERS]);
 
-    /// The improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches".
     pub(super) fn estimate(&self) -> i64 {
-        const HIGHEST: usize = 65 - INDEX_BITS as usize;
-        // Neighbours are often equal, and would wait for each other in one histogram.
-        let mut lanes = [[0_u16; 64]; 4];
-        for four in self.0.as_chunks::<4>().0 {
-            lanes.iter_mut().zip(four).for_each(|(lane, value)| lane[usize::from(value & 63)] += 1);
-        }
-        let (m, count) =
-            (REGISTERS as f64, |value: usize| f64::from(lanes.iter().map(|it| it[value]).sum::<u16>()));
-        let sum =
-            (1..HIGHEST).rfold(m * tau((m - count(HIGHEST)) / m), |sum, value| (sum + count(value)) * 0.5);
-        libm::round(core::f64::consts::LOG2_E / 2.0 * m * m / (sum + m * sigma(count(0) / m))) as i64
+        estimate(&histogram(self.0.as_chunks().0.iter().copied()))
     }
+}
+
+/// How many registers have each value.
+type Histogram = [u16; 64];
+
+/// Only the low 6 bits of a register count.
+fn histogram(registers: impl Iterator<Item = [u8; 8]>) -> Histogram {
+    // Neighbours are often equal, and would wait for each other in one histogram.
+    let mut lanes = [[0_u32; 64]; 8];
+    for eight in registers {
+        lanes.iter_mut().zip(eight).for_each(|(lane, value)| lane[usize::from(value & 63)] += 1);
+    }
+    core::array::from_fn(|value| lanes.iter().map(|it| it[value] as u16).sum())
+}
+
+/// The improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches".
+fn estimate(histogram: &Histogram) -> i64 {
+    const HIGHEST: usize = 65 - INDEX_BITS as usize;
+    let (m, count) = (REGISTERS as f64, |value: usize| f64::from(histogram[value]));
+    let sum = (1..HIGHEST).rfold(m * tau((m - count(HIGHEST)) / m), |sum, value| (sum + count(value)) * 0.5);
+    libm::round(core::f64::consts::LOG2_E / 2.0 * m * m / (sum + m * sigma(count(0) / m))) as i64
 }
 
 /// Adds the terms of a series until they no longer count.
@@ -146,8 +156,25 @@ impl<'a> Sketch<'a> {
     }
 
     /// The count that a Redis has left in it, unless that is marked as outdated.
-    pub(super) fn cached(&self) -> Option<i64> {
+    fn cached(&self) -> Option<i64> {
         self.0[8..].first_chunk().copied().map(i64::from_le_bytes).filter(|count| *count >= 0)
+    }
+
+    /// Estimates its elements without unpacking the registers.
+    pub(super) fn count(&self) -> Result<i64, CommandError> {
+        if let Some(count) = self.cached() {
+            return Ok(count);
+        }
+        let mut counts = [0; 64];
+        if self.is_dense() {
+            counts = histogram(self.0[HEAD..].as_chunks().0.iter().map(|&[a, b, c, d, e, f]| {
+                let bits = u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+                core::array::from_fn(|at| (bits >> (6 * at)) as u8)
+            }));
+        } else {
+            self.each_run(|_, run| counts[usize::from(run.value)] += run.len as u16)?;
+        }
+        Ok(estimate(&counts))
     }
 
     /// The string to store.
@@ -168,12 +195,19 @@ impl<'a> Sketch<'a> {
             }
             return Ok(());
         }
-        let (mut rest, mut at) = (&mut all.0[..], HEAD);
-        while let Some((Run { value, len }, next)) = Run::at(&self.0, at) {
-            rest.split_off_mut(..len).ok_or(DAMAGED)?.iter_mut().for_each(|it| *it = value.max(*it));
-            at = next;
+        self.each_run(|first, run| {
+            all.0[first..][..run.len].iter_mut().for_each(|it| *it = run.value.max(*it))
+        })
+    }
+
+    /// Visits the runs of a sparse sketch, each with its first register. None reaches beyond the last register.
+    fn each_run(&self, mut visit: impl FnMut(usize, Run)) -> Result<(), CommandError> {
+        let (mut first, mut at) = (0, HEAD);
+        while let Some((run, next)) = Run::at(&self.0, at).filter(|(run, _)| first + run.len <= REGISTERS) {
+            visit(first, run);
+            (first, at) = (first + run.len, next);
         }
-        if rest.is_empty() && at == self.0.len() { Ok(()) } else { Err(DAMAGED) }
+        if first == REGISTERS && at == self.0.len() { Ok(()) } else { Err(DAMAGED) }
     }
 
     pub(super) fn registers(&self) -> Result<Registers, CommandError> {
