@@ -205,3 +205,16 @@ fn the_guards_of_snapshots_are_felt() {
         assert!(not_felt_by(guard, &[("lost pieces", test)]).is_empty(), "{guard}");
     }
 }
+
+/// A snapshot does not say which keys have changed.
+#[test]
+fn an_installed_snapshot_empties_the_caches_of_clients() {
+    let (mut world, leader, away) = catching_up();
+    world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
+    let interest = crate::pubsub::Interest::Track { prefixes: Vec::new(), skips_own: false };
+    world.tell(away, Event::Observe { connection: 7, interest });
+    // A node that lags for longer empties them anyway.
+    let within = world.machines[&away].config.raft.election_timeout;
+    world.run_until(within, |world| world.node(away).status().digest == world.node(leader).status().digest);
+    assert_eq!(world.machines[&away].invalidated, [(7, None)]);
+}

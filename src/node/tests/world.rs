@@ -128,6 +128,7 @@ pub(super) struct Machine {
     pub(super) stopped: bool,
     pub(super) notes: Vec<String>,
     pub(super) dismissed: Vec<u64>,
+    pub(super) invalidated: Vec<(u64, Option<Vec<Bytes>>)>,
     /// Whether its driver asks for replies in pieces when it starts.
     pub(super) takes_pieces: bool,
     /// The views of long replies that it was given to drop.
@@ -435,7 +436,9 @@ impl World {
                 }
                 Action::WakeAt(at) => self.machine(id).wake = Some(at),
                 Action::Deliver { .. } => unreachable!("nobody publishes"),
-                Action::Invalidate { .. } => panic!("no client tracks keys"),
+                Action::Invalidate { connection, keys } => {
+                    self.machine(id).invalidated.push((connection, keys))
+                }
                 Action::Dismiss { connection } => self.machine(id).dismissed.push(connection),
                 Action::Note(note) | Action::Warn(note) => self.machine(id).notes.push(note.0),
                 Action::Stopped => self.machine(id).stopped = true,
@@ -543,6 +546,7 @@ impl Machine {
             stopped: false,
             notes: Vec::new(),
             dismissed: Vec::new(),
+            invalidated: Vec::new(),
             takes_pieces: true,
             discarded_views: 0,
             disk_stalls: false,
