@@ -34,7 +34,7 @@ Defaults
   --config FILE            a node's settings, or lines such as connect = \"db1:7101\" for --connect, the login
                            and TLS (QUORATE_CLIENT_CONFIG). Without an address, the first of these is read:
                            ~/.config/quorate/client.toml, /etc/quorate/client.toml, QUORATE_CONFIG,
-                           /etc/quorate/quorate.toml
+                           /etc/quorate/quorate.toml. The last two yield to a node at a default address
   Variables count more than the file: QUORATE_CONNECT, QUORATE_CLIENT_TLS_CA_CERT_FILE and so on.
 
 ";
@@ -72,7 +72,7 @@ impl Credentials {
     /// Fills in what no flag has given. Returns the addresses that it has found, unless a flag `has_address`.
     pub(super) fn complete(&mut self, has_address: bool) -> Result<Option<Vec<String>>, Usage> {
         let mut nodes = None;
-        for (flag, value, place) in super::defaults::find(self.config.clone(), has_address)? {
+        for (flag, value, place) in super::defaults::find(self.config.clone(), has_address, self.uses_tls)? {
             let done = match flag {
                 "connect" => address::connect(flag, &value.to_string_lossy()).map(|all| nodes = Some(all)),
                 _ if self.given.iter().any(|it| it == flag) => Ok(()),

@@ -1,14 +1,15 @@
 //! Where a command finds what its flags do not say about connecting: in variables, in a file, or at this machine's node.
 
 use std::ffi::OsString;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{env, fs};
 
 use quorate::raft::NodeId;
 
 use crate::address;
-use crate::flags::Usage;
+use crate::flags::{LOCAL_NODES, Usage};
 use crate::settings::sources::{self, Sources};
 use crate::tls::{AuthClients, Side};
 
@@ -32,23 +33,19 @@ fn variable(name: &str) -> Option<OsString> {
 
 /// Later values count more. A file that nobody has named is read only if nobody has named a node either, so that its
 /// password goes to no other cluster.
-pub(super) fn find(file: Option<PathBuf>, has_address: bool) -> Result<Vec<Found>, Usage> {
+pub(super) fn find(file: Option<PathBuf>, has_address: bool, has_tls: bool) -> Result<Vec<Found>, Usage> {
     let looks_around = !has_address && variable("QUORATE_CONNECT").is_none();
     let own = variable("HOME").map(|home| Path::new(&home).join(".config/quorate/client.toml"));
-    let usual = [
-        own,
-        Some("/etc/quorate/client.toml".into()),
-        variable("QUORATE_CONFIG").map(Into::into),
-        Some("/etc/quorate/quorate.toml".into()),
-    ];
-    let usual = usual.into_iter().flatten().find(|path| looks_around && fs::File::open(path).is_ok());
+    let usual = first_readable(own, "/etc/quorate/client.toml").filter(|_| looks_around);
     let mut all = match file.or(variable("QUORATE_CLIENT_CONFIG").map(Into::into)).or(usual) {
         Some(path) => of_file(&path)?,
+        None if looks_around => of_this_machine(has_tls),
         None => Vec::new(),
     };
     if looks_around && all.iter().all(|(flag, ..)| *flag != "connect") {
         let table = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-        all.extend(listener(&table).map(|at| ("connect", at.to_string().into(), "this machine".into())));
+        let at = listener(&table).filter(|_| !default_answers());
+        all.extend(at.map(|at| ("connect", at.to_string().into(), "this machine".into())));
     }
     all.retain(|(flag, ..)| *flag != "password-file" || variable("QUORATE_PASSWORD").is_none());
     all.extend(FLAGS.into_iter().filter_map(|flag| {
@@ -60,11 +57,36 @@ pub(super) fn find(file: Option<PathBuf>, has_address: bool) -> Result<Vec<Found
     Ok(all)
 }
 
+fn first_readable(first: Option<PathBuf>, second: &str) -> Option<PathBuf> {
+    first.into_iter().chain([second.into()]).find(|path| fs::File::open(path).is_ok())
+}
+
+fn default_nodes() -> impl Iterator<Item = SocketAddr> {
+    LOCAL_NODES.iter().flat_map(|it| it.parse())
+}
+
+fn default_answers() -> bool {
+    default_nodes().any(|at| TcpStream::connect_timeout(&at, Duration::from_millis(200)).is_ok())
+}
+
+/// The settings of this machine's node, but only where the default addresses would fail: scripts rely on those.
+fn of_this_machine(has_tls: bool) -> Vec<Found> {
+    let path = first_readable(variable("QUORATE_CONFIG").map(Into::into), "/etc/quorate/quorate.toml");
+    match path.map(|path| of_node(&path)) {
+        Some(Ok(node)) if !has_tls && node.demands_tls_at_default() || !default_answers() => node.flags,
+        Some(Err(Usage(why))) if !default_answers() => {
+            super::complain(format_args!("{why}; going on without these settings"));
+            Vec::new()
+        }
+        _ => Vec::new(),
+    }
+}
+
 fn of_file(path: &Path) -> Result<Vec<Found>, Usage> {
     let lines = sources::lines(path)?;
     let is_of_node = |name: &str| !FLAGS.contains(&name) && crate::settings::find(name).is_some();
     if lines.iter().any(|(name, ..)| is_of_node(name)) {
-        return of_node(path);
+        return of_node(path).map(|node| node.flags);
     }
     let take = |(name, value, place): (String, String, String)| match FLAGS
         .into_iter()
@@ -77,8 +99,23 @@ fn of_file(path: &Path) -> Result<Vec<Found>, Usage> {
     lines.into_iter().map(take).collect()
 }
 
-/// How to reach the node that has these settings, or else the others that they name.
-fn of_node(path: &Path) -> Result<Vec<Found>, Usage> {
+/// What the settings of a node mean for a command.
+struct Node {
+    /// How to reach it, or else the others that it names.
+    flags: Vec<Found>,
+    /// Where it listens for clients, if they need TLS.
+    tls_at: Option<String>,
+}
+
+impl Node {
+    fn demands_tls_at_default(&self) -> bool {
+        self.tls_at.iter().flat_map(|it| it.to_socket_addrs()).flatten().any(|at| {
+            default_nodes().any(|it| it == at || it.port() == at.port() && at.ip().is_unspecified())
+        })
+    }
+}
+
+fn of_node(path: &Path) -> Result<Node, Usage> {
     let chosen = Sources { config: Some(path.into()), given: Vec::new() }.gather()?;
     let mut members = chosen
         .cluster
@@ -87,22 +124,23 @@ fn of_node(path: &Path) -> Result<Vec<Found>, Usage> {
         .transpose()?
         .unwrap_or_default();
     let own = chosen.id.and_then(|id| members.remove(&NodeId(id))).map(|it| it.client);
+    let listens_at = chosen.settings.listen_client.clone().or(own.clone());
     let own = own.or(chosen.settings.listen_client.filter(|it| address::reachable("", it).is_ok()));
     let nodes = own
         .into_iter()
         .chain(members.into_values().map(|it| it.client))
         .reduce(|all, it| format!("{all},{it}"));
     let (tls, mut all) = (chosen.settings.tls, vec![("connect", nodes.map(PathBuf::from))]);
+    let tls_at = listens_at.filter(|_| tls.requires(Side::Clients));
     if tls.requires(Side::Clients) {
         all.push(("tls-ca-cert-file", tls.clients.ca.clone().or(tls.clients.certificate.clone())));
         if tls.auth_clients() == AuthClients::Yes {
             all.extend([("tls-cert-file", tls.clients.certificate), ("tls-key-file", tls.clients.key)]);
         }
     }
-    Ok(all
-        .into_iter()
-        .filter_map(|(flag, value)| Some((flag, value?.into(), path.display().to_string())))
-        .collect())
+    let flags =
+        all.into_iter().filter_map(|(flag, value)| Some((flag, value?.into(), path.display().to_string())));
+    Ok(Node { flags: flags.collect(), tls_at })
 }
 
 /// Where this machine listens on the usual port, by Linux's table of sockets, unless 127.0.0.1 leads there.

@@ -4,6 +4,8 @@ import json
 import signal
 import subprocess
 
+import pytest
+from cluster import BINARY
 from nodes import Nodes, quorate, until
 from recipe import certificates
 
@@ -38,7 +40,7 @@ def test_address_and_tls_come_from_variables_a_file_or_the_settings_of_a_node(tm
     settings.write_text(f'id = 1\ncluster = "1={nodes.address(1)}"\n{files}')
     with nodes:
         at = f"127.0.0.1:{nodes.client[1]}"
-        quorate("put", "k", "v", QUORATE_CONFIG=str(settings), HOME=str(tmp_path))
+        quorate("put", "k", "v", "--config", settings)
         own.write_text('tls-ca-cert-file = "client-ca.crt"\ntls-cert-file = "app.crt"\ntls-key-file = "missing"')
         variables = {"QUORATE_CONNECT": at, "QUORATE_CLIENT_TLS_KEY_FILE": f"{tmp_path}/app.key"}
         assert quorate("get", "k", "--config", own, **variables) == "v\n"
@@ -49,6 +51,28 @@ def test_address_and_tls_come_from_variables_a_file_or_the_settings_of_a_node(tm
         settings.write_text(settings.read_text() + "max-clients = 77")
         nodes.processes[1].send_signal(signal.SIGHUP)
         until(lambda: "changes max-clients to '77'" in nodes.whole_log(1))
+
+
+DEFAULTS = """ip link set lo up
+export HOME=$PWD QUORATE_CONFIG=$PWD/node.toml
+settings() { printf 'id = 1\\ncluster = "1=127.0.0.1:%s/%s"\\n' $1 $2; }
+serve() { $0 serve --config $1.toml --data-dir $1 >&2 & $0 put name $1 --config $1.toml >&2; }
+settings 7201 127.0.0.2:7101 >node.toml; serve node
+$0 get name
+settings 7202 127.0.0.1:7102 >default.toml; serve default
+$0 get name
+echo broken >node.toml; $0 get name
+settings 7203 127.0.0.1:7103 >>tls.toml; serve tls
+QUORATE_CONFIG=tls.toml $0 get name
+"""
+
+
+@pytest.mark.long
+def test_the_settings_of_a_node_count_only_where_the_default_addresses_would_fail(tmp_path):
+    (tmp_path / "tls.toml").write_text("".join(f'{name} = "{path}"\n' for name, path in certificates(tmp_path).items()))
+    line = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", DEFAULTS, BINARY]
+    said = subprocess.check_output(line, cwd=tmp_path, text=True, timeout=90)
+    assert said.split() == ["node", "default", "default", "tls"]
 
 
 def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
