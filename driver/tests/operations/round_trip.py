@@ -57,8 +57,8 @@ Fields = dict[tuple[int, bytes, bytes], int]
 
 
 @contextlib.contextmanager
-def server(path: str, directory: Path, *flags: str) -> Iterator[Client]:
-    [port] = free_ports(1)
+def server(path: str, directory: Path, *flags: str, port: int = 0) -> Iterator[Client]:
+    port = port or free_ports(1)[0]
     line = [path, "--bind", "127.0.0.1", "--port", str(port), "--save", "", "--dir", str(directory), *flags]
     process = subprocess.Popen(line, stdout=subprocess.DEVNULL)
     try:

@@ -14,6 +14,7 @@ from nodes import Client, Nodes, until
 from round_trip import change, compare, fill, fill_streams, server, state
 
 AT_ONCE = "--repl-diskless-sync-delay", "0"
+GONE = "#!lua name=gone\nredis.register_function('gone', function() end)"
 
 
 def port(client):
@@ -21,10 +22,10 @@ def port(client):
 
 
 class Import(subprocess.Popen):
-    def __init__(self, source, nodes, login=""):
+    def __init__(self, source, nodes, login="", flags=()):
         every = ",".join(f"127.0.0.1:{nodes.client[i]}" for i in nodes.ids)
         line = [BINARY, "import", "--follow", f"redis://{login}127.0.0.1:{port(source)}", "--connect", every]
-        super().__init__(line, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        super().__init__([*line, *flags], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
     def __exit__(self, *error):
         self.kill()
@@ -76,13 +77,16 @@ def test_all_types_arrive_through_the_loss_of_the_leader_of_the_source_and_of_th
         fill_streams(source)
         rights = "+psync +replconf +info +time +@transaction +select +dump +pttl +pexpiretime +command +function ~*"
         assert source(f"ACL SETUSER mover on >p@ss {rights}") == "+OK"
+        source("FUNCTION LOAD", GONE)
         with Import(source, nodes) as killed:
             killed.says("caught up")
+        assert source("FUNCTION DELETE gone") == "+OK"
         source("DEL string:small")
         source("CONFIG SET repl-diskless-sync no")
         with Import(source, nodes, "mover:p%40ss@") as follower:
             with writing(source):
                 follower.says("caught up")
+                assert nodes.connect()("FUNCTION LIST LIBRARYNAME gone") == []
                 nodes.kill(nodes.leader())
                 change(source)
                 source("FUNCTION LOAD", "#!lua name=late\nredis.register_function('late', function() return 8 end)")
@@ -121,6 +125,33 @@ def test_commands_that_quorate_lacks_bring_their_keys_or_stop_the_import(tmp_pat
         source("SET longer", bytes(9 << 20))
         follower.says("values longer than 8 MiB, which cannot come in")
         assert follower.wait(30) == 3
+
+
+def test_long_values_are_copied_a_few_at_a_time_and_partial_leaves_out_the_longest(tmp_path):
+    with server("redis-server", tmp_path, *AT_ONCE) as source, Nodes(1, "--segment-bytes=64MiB") as nodes:
+        with Import(source, nodes, flags=["--partial"]) as follower:
+            follower.says("caught up")
+            source("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 100000")
+            source("EVAL", "for n = 1, 9 do redis.call('set', n, ('x'):rep(2^20):rep(n < 9 and 6 or 9)) end", 0)
+            follower.says("left out: values longer than 8 MiB")
+            follower.switch()
+        assert [nodes.connect()("STRLEN", n) >> 20 for n in range(1, 10)] == [6] * 8 + [0]
+        rounds = b" ".join(it[3][0] for it in source("SLOWLOG GET -1")).split(b"MULTI")
+        assert max(it.count(b"DUMP") for it in rounds) == 3
+
+
+def test_neither_functions_nor_the_copy_of_a_source_that_has_restarted_are_wiped(tmp_path):
+    with Nodes(1) as nodes, contextlib.ExitStack() as stack:
+        with server("redis-server", tmp_path, *AT_ONCE) as source:
+            source("SET k v")
+            nodes.connect()("FUNCTION LOAD", GONE)
+            stack.enter_context(Import(source, nodes)).says("this one has functions")
+            nodes.connect()("FUNCTION FLUSH")
+            follower, at = stack.enter_context(Import(source, nodes)), port(source)
+            follower.says("caught up")
+        with server("redis-server", tmp_path, *AT_ONCE, port=at):
+            follower.says("the source has restarted")
+        assert (follower.wait(30), nodes.connect()("GET k")) == (3, b"v")
 
 
 FILL = """for k = tonumber(ARGV[1]), ARGV[1] + 5999, 6 do

@@ -24,7 +24,7 @@ use self::doubts::Doubts;
 pub(super) use self::source::Source;
 use self::source::{Feed, Position, Replication};
 use super::census::Census;
-use super::link::Link;
+use super::link::{Batch, Link};
 use super::sender::{Existing, Sender};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::store::dump::{DATABASES, Dump, Entry};
@@ -200,7 +200,7 @@ impl Follower<'_> {
         self.sender.link.expect(census.bytes);
         self.check_target()?;
         self.open_session()?;
-        self.mark()?;
+        self.replace_functions(&[b"FUNCTION", b"FLUSH"])?;
         self.sender.link.ask(0, &[b"FLUSHALL"])?;
         let mut done = Ok(());
         self.sender.sent = 0;
@@ -243,11 +243,17 @@ impl Follower<'_> {
         )
     }
 
-    fn mark(&mut self) -> Result<(), Failure> {
-        self.sender
-            .link
-            .ask(0, &["FUNCTION", "LOAD", "REPLACE", &self.text_of_mark()].map(str::as_bytes))
+    /// Runs a command that removes all libraries, and marks the cluster in the same transaction.
+    fn replace_functions(&mut self, command: &[&[u8]]) -> Result<(), Failure> {
+        let mut batch = Batch::default();
+        batch.add(&[b"MULTI"]);
+        batch.add(command);
+        batch.add(&["FUNCTION", "LOAD", "REPLACE", &self.text_of_mark()].map(str::as_bytes));
+        batch.add(&[b"EXEC"]);
+        let results = self.sender.link.send(0, &batch)?.pop().unwrap_or(Value::Null);
+        rounds::elements(results)
             .map(drop)
+            .map_err(|why| Failure::not_done(format!("the cluster refuses the functions: {why}")))
     }
 
     fn check_target(&mut self) -> Result<(), Failure> {
@@ -255,11 +261,22 @@ impl Follower<'_> {
         let marks = link.ask(0, &["FUNCTION", "LIST", "LIBRARYNAME", MARK, "WITHCODE"].map(str::as_bytes))?;
         let is_marked =
             matches!(marks, Value::Array(all) if matches!(&all[..], [Value::Array(it)] if it.contains(&own)));
-        for db in (0..DATABASES).filter(|_| !is_marked) {
+        if is_marked {
+            return Ok(());
+        }
+        let refuse = |what, cure| {
+            let why = format!(
+                "needs an empty cluster, and this one has {what}; nothing was written. {cure} removes them"
+            );
+            Err(Usage::flag("follow", why).into())
+        };
+        for db in 0..DATABASES {
             if link.ask(db, &[b"DBSIZE"])? != Value::Integer(0) {
-                let why = "needs an empty cluster, and this one has keys; nothing was written. FLUSHALL removes them";
-                return Err(Usage::flag("follow", why).into());
+                return refuse("keys", "FLUSHALL");
             }
+        }
+        if link.ask(0, &[b"FUNCTION", b"LIST"])? != Value::Array(Vec::new()) {
+            return refuse("functions", "FUNCTION FLUSH");
         }
         Ok(())
     }
@@ -287,7 +304,7 @@ impl Follower<'_> {
 
     fn finish(&mut self) -> Result<(), Failure> {
         // A retry after a failover marks again, so that there is something to delete.
-        let mut batch = super::link::Batch::default();
+        let mut batch = Batch::default();
         batch.add(&["FUNCTION", "LOAD", "REPLACE", &self.text_of_mark()].map(str::as_bytes));
         batch.add(&["FUNCTION", "DELETE", MARK].map(str::as_bytes));
         batch.add(&["SESSION", "CLOSE", &self.next_number()?[0].to_string()].map(str::as_bytes));

@@ -25,6 +25,9 @@ use crate::tools::blocking_client::BlockingConnection;
 const MOST: usize = 1000;
 const MOST_BYTES: usize = 512 << 10;
 
+/// About the most bytes that a round copies. The source serves nobody while it dumps them.
+const MOST_COPIED: u64 = 16 << 20;
+
 const ANSWER: Duration = Duration::from_secs(30);
 
 /// Commands, each with its database.
@@ -33,7 +36,8 @@ type Commands = Vec<(u64, Vec<Bytes>)>;
 impl Follower<'_> {
     /// Returns whether the cluster equals what the source was when the round began.
     pub(super) fn round(&mut self, source: &mut BlockingConnection, feed: &Feed) -> Result<bool, Trouble> {
-        let (keys, mut questions): (Vec<_>, _) = (self.doubts.keys().take(MOST).collect(), Batch::default());
+        let keys = within_budget(source, self.doubts.keys().take(MOST).collect())?;
+        let mut questions = Batch::default();
         questions.add(&[b"MULTI"]);
         questions.add(&[b"INFO", b"replication"]);
         questions.add(&[b"TIME"]);
@@ -82,8 +86,7 @@ impl Follower<'_> {
         }
         self.sender.finish()?;
         if let [Value::Bulk(all)] = functions {
-            self.sender.link.ask(0, &[b"FUNCTION", b"RESTORE", all, b"FLUSH"])?;
-            self.mark()?;
+            self.replace_functions(&[b"FUNCTION", b"RESTORE", all, b"FLUSH"])?;
             self.has_new_functions = false;
         }
         feed.confirm(self.position.offset);
@@ -214,7 +217,33 @@ fn is_repeatable(name: &[u8], words: &[Bytes]) -> bool {
         && matches!(kv::parse_in(0, words), Ok(kv::Call::Write(_)))
 }
 
-fn elements(reply: Value) -> io::Result<Vec<Value>> {
+/// The first keys, up to the one that fills [`MOST_COPIED`]. A key whose size the source does not tell counts 1 MiB.
+fn within_budget(
+    source: &mut BlockingConnection,
+    mut keys: Vec<(u64, Bytes)>,
+) -> io::Result<Vec<(u64, Bytes)>> {
+    let (mut questions, until) = (Batch::default(), Instant::now() + ANSWER);
+    for (db, key) in &keys {
+        questions.add(&[b"SELECT", db.to_string().as_bytes()]);
+        questions.add(&[b"MEMORY", b"USAGE", key]);
+    }
+    source.send(&questions.bytes, until)?;
+    let (mut room, mut fitting) = (MOST_COPIED, 0);
+    for _ in &keys {
+        accepted(source.reply(until)?)?;
+        fitting += usize::from(room > 0);
+        room = room.saturating_sub(match source.reply(until)? {
+            Value::Integer(bytes) => bytes.unsigned_abs(),
+            Value::Error(_) => 1 << 20,
+            _ => 0,
+        });
+    }
+    keys.truncate(fitting);
+    Ok(keys)
+}
+
+/// The results of a transaction, unless one is an error.
+pub(super) fn elements(reply: Value) -> io::Result<Vec<Value>> {
     let Value::Array(all) = reply else { return Err(io::ErrorKind::InvalidData.into()) };
     all.into_iter().map(accepted).collect()
 }
