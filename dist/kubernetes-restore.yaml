@@ -12,7 +12,7 @@ spec:
       securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
       containers:
         - name: restore
-          image: quorate:0.1.4
+          image: quorate:0.1.5
           env:
             - {name: BACKUP, value: hour-00.qs}
           command:

@@ -1,5 +1,5 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
-# - the image quorate:0.1.4 of dist/Dockerfile, in a registry that the cluster reaches;
+# - the image quorate:0.1.5 of dist/Dockerfile, in a registry that the cluster reaches;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
 #   (src/docs/security.md);
 # - the Secret q-users with the file users.acl (src/docs/users.md), and backup-password for its line
@@ -68,7 +68,7 @@ spec:
                 matchLabels: {app: quorate}
       containers:
         - name: quorate
-          image: quorate:0.1.4
+          image: quorate:0.1.5
           command:
             - quorate
             - serve
@@ -146,7 +146,7 @@ spec:
           securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
           containers:
             - name: backup
-              image: quorate:0.1.4
+              image: quorate:0.1.5
               command:
                 - sh
                 - -c

@@ -27,7 +27,7 @@ impl StateMachine for KvStore {
         Self::new(seed)
     }
 
-    /// Level 1 has all commands that release 0.1.4 lacks. It is not frozen, and has no golden files yet.
+    /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6.
     ///
     /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
     /// agree on any bytes in the log, and none has to halt at a client's malformed command.

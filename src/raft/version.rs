@@ -96,8 +96,7 @@ impl Version {
         self.cluster >= 5
     }
 
-    /// Version 6: identities of users, and owners of 128 bits. This version is not frozen, and has no golden
-    /// files yet.
+    /// Version 6: identities of users, and owners of 128 bits.
     pub(crate) const fn has_identities(self) -> bool {
         self.cluster >= 6
     }

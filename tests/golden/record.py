@@ -4,8 +4,8 @@
 usage: record.py QUORATE DIRECTORY
 
 It starts clusters on loopback, writes the same commands each time, sets their wall clocks, stops the nodes, and keeps
-what no start makes anew. Then `QUORATE_UPDATE=0.1.4 cargo test -p quorate --lib golden` on the code of that build, with
-its release for 0.1.4, writes down what each entry does.
+what no start makes anew. Then `QUORATE_UPDATE=0.1.5 cargo test -p quorate --lib golden` on the code of that build, with
+its release for 0.1.5, writes down what each entry does.
 """
 
 import os
@@ -132,14 +132,17 @@ def write(connection: Connection, draw: random.Random, turns: int, put: Callable
 
 
 def write_level_1(connection: Connection, draw: random.Random) -> None:
-    """Collections, small and large, and in the last turns as a full cache."""
+    """Collections, small and large, and for some turns as a full cache."""
     connection.send(["CONFIG", "SET", "maxmemory", "1gb"], ["FUNCTION", "LOAD", LIBRARY])
     connection.send(["MEMBER", "PRIORITY", "1", "2"], ["SESSION", "KILL", "ALL"])
     many = [str(n) for n in range(1200)]
-    connection.send(["HSET", "h1", *many], ["RPUSH", "l1", *many], ["SADD", "s1", *many], ["ZADD", "z1", *many])
+    large = ["HSET", "h1", *many], ["RPUSH", "l1", *many], ["SADD", "s1", *many], ["ZADD", "z1", *many]
     for turn, policy in enumerate(["", "", "allkeys-lru", "allkeys-lfu", "allkeys-random", "", ""]):
         limit = f"{60_000 // turn}" if policy else "1gb"
         connection.send(["CONFIG", "SET", "maxmemory", limit, "maxmemory-policy", policy or "noeviction"])
+        # Again after the evictions, so that the snapshot and the backup have them.
+        if turn in (0, 5):
+            connection.send(*large, ["SET", "text", "golden"])
         drawn = re.sub("[#?]", lambda sign: str(draw.randrange(10 if sign[0] == "#" else 2)), LEVEL_1)
         commands = [line.split() for line in re.split("[;\n]", drawn)]
         for batch in [[[it] for it in commands], [commands], [[["MULTI"], *commands, ["EXEC"]]]][turn % 3]:

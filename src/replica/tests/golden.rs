@@ -23,7 +23,8 @@ use crate::storage::{
 };
 
 /// The releases, each with the cluster version that it brought.
-const RELEASES: [(&str, u16); 5] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5)];
+const RELEASES: [(&str, u16); 6] =
+    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5), ("0.1.5", 6)];
 
 fn golden(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
