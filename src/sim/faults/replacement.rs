@@ -22,6 +22,10 @@ pub(super) struct Replacement {
 impl Replacement {
     /// Does the next thing, if it is time; `true` when the node votes again.
     pub(super) fn go_on<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) -> Checked<bool> {
+        // Nobody else starts this node, and from its promotion on there may be no leader without it.
+        if self.member.is_some() {
+            cluster.start(node)?;
+        }
         if self.asked.is_some_and(|asked| cluster.take_answer(asked).is_none()) {
             return Ok(false);
         }
@@ -53,19 +57,43 @@ impl Replacement {
                 self.member = Some(member.clone());
                 MemberChange::AddLearner { id: node, member }
             }
-            Some(member) => {
-                cluster.start(node)?;
-                match configuration.members.get(&node) {
-                    Some(known) if known.disk == member.disk && configuration.is_voter(node) => {
-                        cluster.machine(node).provoked.remove(&Fault::FENCED);
-                        return Ok(true);
-                    }
-                    Some(known) if known.disk == member.disk => MemberChange::Promote(node),
-                    _ => MemberChange::AddLearner { id: node, member: member.clone() },
+            Some(member) => match configuration.members.get(&node) {
+                Some(known) if known.disk == member.disk && configuration.is_voter(node) => {
+                    cluster.machine(node).provoked.remove(&Fault::FENCED);
+                    return Ok(true);
                 }
-            }
+                Some(known) if known.disk == member.disk => MemberChange::Promote(node),
+                _ => MemberChange::AddLearner { id: node, member: member.clone() },
+            },
         };
         self.asked = Some(cluster.request(leader, Request::Reconfigure(Change::one(step))));
         Ok(false)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::nemesis::tests::formed;
+    use super::*;
+    use crate::sim::cluster::Crash;
+
+    /// Seed 310 of ten minutes: its start waited for a leader, who could not be elected without it.
+    #[test]
+    fn a_new_voter_that_loses_power_is_started_without_a_leader() {
+        let (mut cluster, mut replacement) = (formed(2), Replacement::default());
+        let node = cluster.nodes().into_iter().find(|node| Some(*node) != cluster.leader()).unwrap();
+        let mut has_crashed = false;
+        let is_replaced = (0..20_000).any(|_| {
+            cluster.run_for(1_000).expect("keeps its promises");
+            let votes = replacement.member.is_some() && cluster.configurations().any(|it| it.is_voter(node));
+            if votes && !std::mem::replace(&mut has_crashed, true) {
+                cluster.crash(node, Crash::Power);
+                cluster.run_for(10 * PAUSE).expect("keeps its promises");
+                assert_eq!(cluster.leader(), None);
+            }
+            replacement.go_on(node, &mut cluster).expect("keeps its promises")
+        });
+        assert!(has_crashed);
+        assert!(is_replaced);
     }
 }
