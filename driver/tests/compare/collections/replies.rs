@@ -68,6 +68,7 @@ pub(super) fn way_to_compare(command: &Command) -> Compare {
         "spop" => Compare::Free(Freedom::Pop),
         "scan" => Compare::Scan,
         "httl" | "hexpiretime" => Compare::Near(SKEW),
+        _ if command.is_sub("object", "idletime") => Compare::Near(SKEW),
         "hpttl" | "hpexpiretime" | "pexpiretime" => Compare::Near(1000 * SKEW),
         _ => Compare::Exact,
     }
