@@ -106,7 +106,7 @@ def measure(port, pid, count):
     after = latencies(reader)
     for s in connections:
         large(s)
-    time.sleep(1)
+    time.sleep(11)
     found["KiB after 16 KiB"] = (kib(pid, "status", "VmRSS:") - resident) / count
     for share in (0.5, 0.99):
         at = int(share * len(before))

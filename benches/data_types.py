@@ -194,7 +194,8 @@ def growth(port: int, pid: int, writes: str, keys: int, elements: int) -> int:
     before = resident(pid)
     bench(port, keys=keys, elements=elements, **flags)
     assert int(command(port, "DBSIZE")) == keys
-    time.sleep(1)
+    # The command returns freed memory every 10 s.
+    time.sleep(11)
     return resident(pid) - before
 
 

@@ -9,12 +9,17 @@ use std::time::Duration;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// How long freed memory stays with the process at most. A busy node needs it again at its next snapshot, and pays a page
+/// fault for each page that it has returned.
+const KEEP_FREED: Duration = Duration::from_secs(10);
+
 fn main() -> std::process::ExitCode {
-    // By itself mimalloc returns memory only while it is called, and then on the event loop. The command works without
-    // this thread too.
+    // By itself mimalloc returns memory only while it is called, and then on the event loop. With this delay the thread
+    // comes first. The command works without it too.
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, KEEP_FREED.as_millis() as _);
     let _ = thread::Builder::new().name("allocator".into()).spawn(|| {
         loop {
-            thread::sleep(Duration::from_secs(1));
+            thread::sleep(KEEP_FREED);
             mimalloc::collect(true);
         }
     });
