@@ -168,7 +168,8 @@ impl Follower<'_> {
                 return Ok(self.finish()?);
             }
             let (lag, writes) = (began.elapsed(), self.writes);
-            if lag < CAUGHT_UP && !self.has_many_doubts() && !std::mem::replace(&mut was_caught_up, true) {
+            if !was_caught_up && lag < CAUGHT_UP && self.doubts_fit_a_round(&mut source)? {
+                was_caught_up = true;
                 say(
                     "caught up, and safe to switch: stop the writers, press Ctrl-C, and start them on the cluster after 'done'",
                 );

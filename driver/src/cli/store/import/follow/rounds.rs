@@ -93,9 +93,10 @@ impl Follower<'_> {
         Ok(self.doubts.keys().next().is_none() && !self.has_new_functions)
     }
 
-    /// Whether more keys are in doubt than one round copies.
-    pub(super) fn has_many_doubts(&self) -> bool {
-        self.doubts.keys().nth(MOST).is_some()
+    /// Whether the next round copies all keys that are in doubt.
+    pub(super) fn doubts_fit_a_round(&self, source: &mut BlockingConnection) -> io::Result<bool> {
+        let copied = within_budget(source, self.doubts.keys().take(MOST).collect())?;
+        Ok(self.doubts.keys().nth(copied.len()).is_none())
     }
 
     fn replace(
