@@ -69,18 +69,19 @@ impl Credentials {
         self.set(flag, || parser.value().map_err(|error| Usage::refused(command, &error)))
     }
 
-    /// Fills in what no flag has given. Returns the addresses that it has found, unless a flag `has_address`.
-    pub(super) fn complete(&mut self, has_address: bool) -> Result<Option<Vec<String>>, Usage> {
-        let mut nodes = None;
-        for (flag, value, place) in super::defaults::find(self.config.clone(), has_address, self.uses_tls)? {
+    /// Fills in what no flag has given. Unless a flag `has_address`, `nodes` are defaults, which it may replace.
+    pub(super) fn complete(&mut self, nodes: &mut Vec<String>, has_address: bool) -> Result<(), Usage> {
+        let defaults = (!has_address).then_some(&nodes[..]);
+        for (flag, value, place) in super::defaults::find(self.config.clone(), defaults, self.uses_tls)? {
             let done = match flag {
-                "connect" => address::connect(flag, &value.to_string_lossy()).map(|all| nodes = Some(all)),
+                "connect" if has_address => Ok(()),
+                "connect" => address::connect(flag, &value.to_string_lossy()).map(|all| *nodes = all),
                 _ if self.given.iter().any(|it| it == flag) => Ok(()),
                 _ => self.set(flag, || Ok(value)),
             };
             done.map_err(|Usage(why)| Usage(format!("{place}: {}", why.trim_start_matches('-'))))?;
         }
-        Ok(nodes.filter(|_| !has_address))
+        Ok(())
     }
 
     fn set(
@@ -170,10 +171,7 @@ impl ConnectFlags {
 
     /// Fills in what no flag has given. Call it after the last one.
     pub(super) fn complete(&mut self) -> Result<(), Usage> {
-        if let Some(nodes) = self.credentials.complete(self.has_address)? {
-            self.connect = nodes;
-        }
-        Ok(())
+        self.credentials.complete(&mut self.connect, self.has_address)
     }
 
     /// A client of the whole cluster.

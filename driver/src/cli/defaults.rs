@@ -1,5 +1,6 @@
 //! Where a command finds what its flags do not say about connecting: in variables, in a file, or at this machine's node.
 
+use std::cell::OnceCell;
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ use std::{env, fs};
 use quorate::raft::NodeId;
 
 use crate::address;
-use crate::flags::{LOCAL_NODES, Usage};
+use crate::flags::Usage;
 use crate::settings::sources::{self, Sources};
 use crate::tls::{AuthClients, Side};
 
@@ -32,19 +33,24 @@ fn variable(name: &str) -> Option<OsString> {
 }
 
 /// Later values count more. A file that nobody has named is read only if nobody has named a node either, so that its
-/// password goes to no other cluster.
-pub(super) fn find(file: Option<PathBuf>, has_address: bool, has_tls: bool) -> Result<Vec<Found>, Usage> {
-    let looks_around = !has_address && variable("QUORATE_CONNECT").is_none();
+/// password goes to no other cluster. `defaults` are the command's default addresses, unless a flag has given others.
+pub(super) fn find(
+    file: Option<PathBuf>,
+    defaults: Option<&[String]>,
+    has_tls: bool,
+) -> Result<Vec<Found>, Usage> {
+    let looks_around = defaults.is_some() && variable("QUORATE_CONNECT").is_none();
+    let defaults = Defaults::new(defaults.unwrap_or_default());
     let own = variable("HOME").map(|home| Path::new(&home).join(".config/quorate/client.toml"));
     let usual = first_readable(own, "/etc/quorate/client.toml").filter(|_| looks_around);
     let mut all = match file.or(variable("QUORATE_CLIENT_CONFIG").map(Into::into)).or(usual) {
         Some(path) => of_file(&path)?,
-        None if looks_around => of_this_machine(has_tls),
+        None if looks_around => of_this_machine(&defaults, has_tls),
         None => Vec::new(),
     };
     if looks_around && all.iter().all(|(flag, ..)| *flag != "connect") {
         let table = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
-        let at = listener(&table).filter(|_| !default_answers());
+        let at = listener(&table).filter(|_| !defaults.answer());
         all.extend(at.map(|at| ("connect", at.to_string().into(), "this machine".into())));
     }
     all.retain(|(flag, ..)| *flag != "password-file" || variable("QUORATE_PASSWORD").is_none());
@@ -61,20 +67,37 @@ fn first_readable(first: Option<PathBuf>, second: &str) -> Option<PathBuf> {
     first.into_iter().chain([second.into()]).find(|path| fs::File::open(path).is_ok())
 }
 
-fn default_nodes() -> impl Iterator<Item = SocketAddr> {
-    LOCAL_NODES.iter().flat_map(|it| it.parse())
+/// The addresses that a command dials if it is given none.
+struct Defaults {
+    nodes: Vec<SocketAddr>,
+    answer: OnceCell<bool>,
 }
 
-fn default_answers() -> bool {
-    default_nodes().any(|at| TcpStream::connect_timeout(&at, Duration::from_millis(200)).is_ok())
+impl Defaults {
+    fn new(nodes: &[String]) -> Self {
+        Self { nodes: nodes.iter().flat_map(|it| it.parse()).collect(), answer: OnceCell::new() }
+    }
+
+    /// Whether one of them takes a connection.
+    fn answer(&self) -> bool {
+        let answers = |at| TcpStream::connect_timeout(at, Duration::from_millis(200)).is_ok();
+        *self.answer.get_or_init(|| self.nodes.iter().any(answers))
+    }
+
+    fn lead_to(&self, listener: &str) -> bool {
+        listener.to_socket_addrs().into_iter().flatten().any(|at| {
+            self.nodes.iter().any(|it| *it == at || it.port() == at.port() && at.ip().is_unspecified())
+        })
+    }
 }
 
 /// The settings of this machine's node, but only where the default addresses would fail: scripts rely on those.
-fn of_this_machine(has_tls: bool) -> Vec<Found> {
+fn of_this_machine(defaults: &Defaults, has_tls: bool) -> Vec<Found> {
+    let demands_tls = |node: &Node| node.tls_at.as_ref().is_some_and(|at| defaults.lead_to(at));
     let path = first_readable(variable("QUORATE_CONFIG").map(Into::into), "/etc/quorate/quorate.toml");
     match path.map(|path| of_node(&path)) {
-        Some(Ok(node)) if !has_tls && node.demands_tls_at_default() || !default_answers() => node.flags,
-        Some(Err(Usage(why))) if !default_answers() => {
+        Some(Ok(node)) if !has_tls && demands_tls(&node) || !defaults.answer() => node.flags,
+        Some(Err(Usage(why))) if !defaults.answer() => {
             super::complain(format_args!("{why}; going on without these settings"));
             Vec::new()
         }
@@ -105,14 +128,6 @@ struct Node {
     flags: Vec<Found>,
     /// Where it listens for clients, if they need TLS.
     tls_at: Option<String>,
-}
-
-impl Node {
-    fn demands_tls_at_default(&self) -> bool {
-        self.tls_at.iter().flat_map(|it| it.to_socket_addrs()).flatten().any(|at| {
-            default_nodes().any(|it| it == at || it.port() == at.port() && at.ip().is_unspecified())
-        })
-    }
 }
 
 fn of_node(path: &Path) -> Result<Node, Usage> {

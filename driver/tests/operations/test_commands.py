@@ -61,6 +61,7 @@ settings 7201 127.0.0.2:7101 >node.toml; serve node
 $0 get name
 settings 7202 127.0.0.1:7102 >default.toml; serve default
 $0 get name
+$0 status | grep -o 127.0.0.2:7101
 echo broken >node.toml; $0 get name
 settings 7203 127.0.0.1:7103 >>tls.toml; serve tls
 QUORATE_CONFIG=tls.toml $0 get name
@@ -72,7 +73,7 @@ def test_the_settings_of_a_node_count_only_where_the_default_addresses_would_fai
     (tmp_path / "tls.toml").write_text("".join(f'{name} = "{path}"\n' for name, path in certificates(tmp_path).items()))
     line = ["unshare", "--net", "--pid", "--kill-child", "--mount-proc", "sh", "-ec", DEFAULTS, BINARY]
     said = subprocess.check_output(line, cwd=tmp_path, text=True, timeout=90)
-    assert said.split() == ["node", "default", "default", "tls"]
+    assert said.split() == ["node", "default", "127.0.0.2:7101", "default", "tls"]
 
 
 def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):

@@ -285,12 +285,11 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
         (None, Some(requests)) => Until::Requests(requests),
         (seconds, None) => Until::Seconds(seconds.unwrap_or(10)),
     };
-    if let Some(nodes) = options.credentials.complete(!options.addresses.is_empty())? {
-        options.addresses = nodes;
-    }
-    if options.addresses.is_empty() {
+    let has_address = !options.addresses.is_empty();
+    if !has_address {
         options.addresses.push(LOCAL_NODES[0].into());
     }
+    options.credentials.complete(&mut options.addresses, has_address)?;
     Ok(Some(options))
 }
 
