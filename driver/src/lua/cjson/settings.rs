@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use mlua::{IntoLua, Lua, MultiValue, Result, Table, Value};
 
 use crate::lua::fail;
+use crate::lua::values::MAX_DEPTH;
 
 #[derive(Clone, Copy)]
 pub(super) enum Setting {
@@ -57,7 +58,7 @@ const FUNCTIONS: &[(&str, &[(Setting, Kind)])] = &[
 ];
 
 /// In the order of [`Setting`].
-const DEFAULTS: [usize; 9] = [OFF, 2, 10, 1000, 1000, 14, OFF, ON, ON];
+const DEFAULTS: [usize; 9] = [OFF, 2, 10, MAX_DEPTH, MAX_DEPTH, 14, OFF, ON, ON];
 
 thread_local! {
     static VALUES: Cell<[usize; 9]> = const { Cell::new(DEFAULTS) };
