@@ -1,5 +1,6 @@
 //! What runs outside a node: clients, local clusters, and the recovery of a cluster from one disk.
 
+pub(crate) mod backup_file;
 pub mod blocking_client;
 pub(crate) mod connector;
 pub(crate) mod crawl;

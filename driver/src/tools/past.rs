@@ -7,10 +7,11 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use quorate::raft::{Entry, LogIndex};
-use quorate::replica::{Replay, ReplicaRestorer, Restorer, StateMachine};
-use quorate::storage::{BackupReader, FileName, HistoryReader, Identity};
+use quorate::replica::{Replay, StateMachine};
+use quorate::storage::{FileName, HistoryReader, Identity};
 use quorate::time::Millis;
 
+use super::backup_file;
 use crate::disk::history;
 
 /// The last entry to keep.
@@ -117,17 +118,12 @@ impl Past {
         let unusable = |why: &dyn std::fmt::Display| {
             io::Error::other(format!("{} {why}; or move it away", path.display()))
         };
-        let (mut file, mut restorer, mut piece) =
-            (File::open(path)?, ReplicaRestorer::<S>::new(), vec![0; 256 << 10]);
-        let mut reader = BackupReader::new(|bytes: &[u8]| restorer.push(bytes));
-        while let len @ 1.. = file.read(&mut piece)? {
-            reader.push(&piece[..len]).map_err(|why| unusable(&why))?;
-        }
-        let meta = reader.finish().map_err(|why| unusable(&why))?;
+        let (meta, restored) =
+            backup_file::restore::<S>(&mut File::open(path)?).map_err(|why| unusable(&why))?;
         if (Some(meta.cluster), meta.point.last.index) != (self.identity.cluster, index) {
             return Err(unusable(&"is not this node's snapshot of that name: put that one back"));
         }
-        restorer.finish().map(Replay::from).map_err(|why| unusable(&why))
+        Ok(restored.into())
     }
 
     /// Shows the entries in order, while `visit` returns `true`.

@@ -13,8 +13,8 @@ use lexopt::Parser;
 use quorate::gateway::{Access, Service};
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
-use quorate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine, Summary};
-use quorate::storage::{BackupError, BackupMeta, BackupReader};
+use quorate::replica::{Restored, StateMachine, Summary};
+use quorate::storage::BackupMeta;
 
 pub(super) use output::Output;
 
@@ -22,10 +22,10 @@ use super::arguments::Arguments;
 use super::connect_flags::{ConnectFlags, print_help};
 use super::nodes::Nodes;
 use super::{Failure, complain, named, recover, say};
-use crate::event_loop::backups::PIECE;
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::os::json::quoted;
 use crate::os::stderr::timestamp;
+use crate::tools::backup_file;
 use crate::tools::recovery::{Destination, Founder};
 
 const HELP: &str = "\
@@ -138,28 +138,8 @@ pub(super) fn with_file<T>(
     done.map_err(|error| Usage(format!("{}: {error}", name.display())))
 }
 
-/// Verifies the checksum of a backup, and hands its state to `push`.
-pub(super) fn verify(
-    file: &mut dyn Read,
-    push: impl FnMut(&[u8]) -> Result<(), RestoreError>,
-) -> io::Result<BackupMeta> {
-    let (mut reader, mut piece) = (BackupReader::new(push), vec![0; PIECE]);
-    loop {
-        match file.read(&mut piece)? {
-            0 => return reader.finish().map_err(io::Error::other),
-            n => reader.push(&piece[..n]).map_err(io::Error::other)?,
-        }
-    }
-}
-
-pub(super) fn refused_state(error: RestoreError) -> io::Error {
-    io::Error::other(BackupError::State(error))
-}
-
 fn load<S: StateMachine>(file: &mut dyn Read) -> io::Result<(Contents, Restored<S>)> {
-    let mut restorer = ReplicaRestorer::<S>::new();
-    let meta = verify(file, |bytes| restorer.push(bytes))?;
-    let restored = restorer.finish().map_err(refused_state)?;
+    let (meta, restored) = backup_file::restore(file)?;
     Ok((Contents { meta, summary: restored.summary() }, restored))
 }
 

@@ -1,0 +1,31 @@
+//! Reads a backup, or the snapshot file of a node.
+
+use std::io::{self, Read};
+
+use quorate::replica::{ReplicaRestorer, RestoreError, Restored, Restorer, StateMachine};
+use quorate::storage::{BackupError, BackupMeta, BackupReader};
+
+/// Verifies the checksum, and hands the state to `push`.
+pub(crate) fn verify(
+    file: &mut dyn Read,
+    push: impl FnMut(&[u8]) -> Result<(), RestoreError>,
+) -> io::Result<BackupMeta> {
+    let (mut reader, mut piece) = (BackupReader::new(push), vec![0; 256 << 10]);
+    loop {
+        match file.read(&mut piece)? {
+            0 => return reader.finish().map_err(io::Error::other),
+            n => reader.push(&piece[..n]).map_err(io::Error::other)?,
+        }
+    }
+}
+
+pub(crate) fn refused_state(error: RestoreError) -> io::Error {
+    io::Error::other(BackupError::State(error))
+}
+
+/// Builds the state, which takes as much memory as a node.
+pub(crate) fn restore<S: StateMachine>(file: &mut dyn Read) -> io::Result<(BackupMeta, Restored<S>)> {
+    let mut restorer = ReplicaRestorer::<S>::new();
+    let meta = verify(file, |bytes| restorer.push(bytes))?;
+    Ok((meta, restorer.finish().map_err(refused_state)?))
+}
