@@ -14,6 +14,9 @@ const QUICK: u64 = 2_000;
 /// The average that is assumed before the first sync, in microseconds.
 const ASSUMED: u64 = 4 * QUICK;
 
+/// A write of the log that takes longer has stalled.
+const STALLED: Duration = Duration::from_secs(5);
+
 /// The number and duration of log syncs. No value ever decreases.
 #[derive(Debug)]
 pub struct SyncTimes {
@@ -90,6 +93,11 @@ impl SyncTimes {
     pub(crate) fn pending(&self) -> Option<Duration> {
         let began = self.began.load(Ordering::Relaxed);
         (began > 0).then(|| Duration::from_micros(self.clock.mono().saturating_sub(began)))
+    }
+
+    /// How long the current group has taken so far, if it has stalled.
+    pub(crate) fn stalled(&self) -> Option<Duration> {
+        self.pending().filter(|time| *time >= STALLED)
     }
 
     /// Whether the last write to a segment bypassed the page cache.

@@ -178,6 +178,7 @@ pub struct EventLoop<S: StateMachine> {
     alarm: Alarm,
     /// Whether the node was notified that the log waits for disk space.
     log_is_full: bool,
+    log_has_stalled: bool,
     now: Now,
     /// What clients see of the process.
     process: Process,
@@ -512,6 +513,12 @@ where
             self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
         }
         self.check_disk_space();
+        let stalled = self.log.times().stalled().filter(|_| !self.log_is_full);
+        if let Some(time) = stalled.filter(|_| !self.log_has_stalled) {
+            self.stderr
+                .warn(format_args!("the disk hangs: a write of the log has waited for {} s", time.as_secs()));
+        }
+        self.log_has_stalled = stalled.is_some();
         let longest = self.log.times().take_recent_max_us();
         if longest >= SLOW_SYNC {
             self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));

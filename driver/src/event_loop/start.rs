@@ -211,6 +211,7 @@ where
             stop,
             alarm: Alarm::default(),
             log_is_full: false,
+            log_has_stalled: false,
             now,
             process,
             measured: None,

@@ -17,9 +17,6 @@ use crate::tls::TlsReloader;
 /// How long the event loop has for an answer. Kubernetes gives a probe one second.
 const ANSWER: Duration = Duration::from_millis(450);
 
-/// A write of the log that takes longer has stalled.
-const STALLED: Duration = Duration::from_secs(5);
-
 /// Looks at a node from another thread.
 #[derive(Debug)]
 pub(crate) struct Probe {
@@ -69,7 +66,7 @@ impl Probe {
     }
 
     pub(crate) fn readiness(&self, facts: Option<&Facts>) -> Vec<Check> {
-        let disk = match self.syncs.pending().filter(|time| *time >= STALLED) {
+        let disk = match self.syncs.stalled() {
             _ if facts.is_some_and(|it| it.process.disk_full) => check(false, "disk full"),
             Some(time) => check(false, format!("disk a sync takes {} s", time.as_secs())),
             None => check(true, "disk"),

@@ -53,6 +53,7 @@ def test_each_probe_in_each_phase(stalling, tmp_path):
     client.socket.sendall(b"INCR n\r\n")
     for i in 4, leader:
         alive_but(i, "disk a sync takes")
+    until(lambda: nodes.whole_log(4).count("the disk hangs") == 1)
     # The clients of a node whose disk hangs are served through the leader.
     stuck = nodes.connect(4)
     assert [stuck(line) for line in ("PING", "SET k v", "GET k")] == ["+PONG", "+OK", b"v"]
