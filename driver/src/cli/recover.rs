@@ -4,6 +4,7 @@
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use lexopt::{Arg, Parser};
@@ -324,9 +325,9 @@ term and, if terms are equal, the highest index.
 ";
 
 const OLD_MEMBERS: &str = "
-Never start the other members again, nor this one in its old directory: enough of them together would
-continue the old cluster beside the new one. Delete the data of each, and add it to the new cluster as a
-new node ('quorate serve --join').
+Once a new cluster is made from it, never start the other members again, nor this one in its old
+directory: enough of them together would continue the old cluster beside the new one. Delete the data of
+each, and add it to the new cluster as a new node ('quorate serve --join').
 ";
 
 /// Asks. Anything but the whole word is a no, and so is an end without an answer.
@@ -343,10 +344,13 @@ pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Config
     // The addresses come from a disk or a backup, and these lines are pasted into a shell.
     let word = |text: &str| quoted(&printable(text));
     let (own, connect) = (word(&format!("{node}={}/{}", at.peer, at.client)), word(&at.client));
-    let mut text = format!(
-        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {} \
-         --cluster {own}\n",
-        quoted(&into.to_string_lossy())
+    let directory = quoted(&into.to_string_lossy());
+    let mut text = other_owner(into).map_or_else(String::new, |(user, group)| {
+    format!("give it to the node's user, if that is the owner of its place:\n  chown -R {user}:{group} {directory}\n\n")
+});
+    let _ = writeln!(
+        text,
+        "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {own}"
     );
     for (id, member) in old.members.iter().filter(|(id, _)| **id != node) {
         let (peer, client) = (&member.peer_address, &member.client_address);
@@ -360,6 +364,13 @@ pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Config
     }
     text.truncate(text.trim_end().len());
     text
+}
+
+/// The user and the group of a directory, or else of its parent, if root has filled it for somebody else.
+fn other_owner(directory: &Path) -> Option<(u32, u32)> {
+    let places = [directory.metadata(), directory.join("..").metadata()];
+    let owner = places.into_iter().flatten().find(|it| it.uid() != 0)?;
+    rustix::process::geteuid().is_root().then(|| (owner.uid(), owner.gid()))
 }
 
 /// A word as a shell takes it.

@@ -55,6 +55,12 @@ impl fmt::Display for LockError {
             Self::Directory { path, error } if error.kind() == io::ErrorKind::AlreadyExists => {
                 write!(f, "the data directory {} is a file; name a directory", path.display())
             }
+            Self::Directory { path, error } if error.kind() == ErrorKind::PermissionDenied => write!(
+                f,
+                "cannot use the data directory {}: {error}; give it and its files to this process's user with chown -R, or \
+                 name a directory that it can make or write to",
+                path.display()
+            ),
             Self::Directory { path, error } => write!(
                 f,
                 "cannot use the data directory {}: {error}; name a directory that this process can make or write to",

@@ -18,7 +18,12 @@ host=${1#root@}; shift; umask 022
 exec nsenter -t "$(cat "$WORLD/$host.pid")" -m -n -u sh -c "$*"
 """,
     "systemctl": f"""#!{sys.executable}
-import re, shlex, subprocess, sys
+import os, re, select, shlex, signal, subprocess, sys
+if sys.argv[1] == "stop":
+    process = os.pidfd_open(int(open("/var/lib/quorate/node/lock").read()))
+    signal.pidfd_send_signal(process, signal.SIGTERM)
+    select.select([process], [], [])
+    sys.exit()
 unit = open("/etc/systemd/system/" + sys.argv[-1]).read()
 values = lambda name: re.findall("^" + name + "=(.*)", unit, re.M)
 for line in values("ExecStart"):
@@ -73,3 +78,4 @@ def test_the_walk_leads_to_a_watched_cluster_with_a_backup(tmp_path):
         said = log.read_text()
         assert "ended with 0" in said and len(re.findall(r"^db\d:7101 .* running", said, re.M)) == 3
         assert "keys      1\n" in said and said.count("db1 is 127.0.1.1 on this machine") == 1
+        assert re.search(r"^  chown -R [1-9]\d*:\d+ /var/lib/quorate/node$", said, re.M)
