@@ -43,7 +43,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     if !arguments.operands.is_empty() {
         ask(&set)?;
     }
-    if let Value::Array(values) = ask(&["CONFIG", "GET", "maxmemory*"])? {
+    if let Value::Array(values) = ask(&["CONFIG", "GET", "maxmemory", "maxmemory-policy"])? {
         let texts: Vec<_> =
             values.iter().filter_map(Value::text).map(|text| String::from_utf8_lossy(text)).collect();
         texts.chunks(2).for_each(|pair| say(pair.join("=")));

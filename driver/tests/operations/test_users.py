@@ -166,7 +166,7 @@ def test_writers_that_do_not_stop_fill_no_node(mib, seconds):
                 first += 1
 
     with Nodes(3, *(["--segment-bytes=64MiB", "--election-timeout-ms=150"] if seconds else [])) as nodes:
-        assert f"maxmemory={mib << 20}\n" in nodes.run("config", f"maxmemory={mib}mb")
+        assert nodes.run("config", f"maxmemory={mib}mb") == f"maxmemory={mib << 20}\nmaxmemory-policy=noeviction\n"
         assert nodes.connect()("SET spare", "v" * 200_000) == "+OK"
         replies, stop = [], threading.Event()
         threads = [threading.Thread(target=write, args=[n], daemon=True) for n in range(6)]
