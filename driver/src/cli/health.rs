@@ -50,7 +50,8 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     while verdicts.recv_timeout(crate::tools::crawl::GRACE).is_ok() {}
     match best.map_or(Some("no node answers".into()), |it| it.refusal) {
         Some(why) => Err(Failure::not_done(format!(
-            "writes are not accepted: {} (asked {})",
+            "writes are not accepted{}: {} (asked {})",
+            if super::nodes::is_denial(&why) { " from this client" } else { "" },
             printable(&why),
             target.connect.join(", ")
         ))),

@@ -255,6 +255,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
         "no node answers (asked {}); is --connect right, and does the cluster run?",
         options.target.connect.join(", ")
     );
+    let mut pause = PAUSE;
     loop {
         match search(options, end) {
             Found::Leader(id, mut connection) => match change(options, id, &mut connection, end)? {
@@ -283,7 +284,9 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
         if Instant::now() + PAUSE >= end {
             return Err(Failure::Failed { code: NOT_DONE, text: last });
         }
-        thread::sleep(PAUSE);
+        thread::sleep(pause.min((end - PAUSE).saturating_duration_since(Instant::now())).max(PAUSE));
+        // Each attempt is a line in the leader's audit log.
+        pause = (pause * 5 / 4).min(20 * PAUSE);
     }
 }
 

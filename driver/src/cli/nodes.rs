@@ -22,9 +22,17 @@ const REPLY: Duration = Duration::from_secs(10);
 /// The time between two rounds.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// A port for TLS answers this to plain text.
+pub(super) const TLS_ONLY: &str = "ERR this port speaks TLS only";
+
+/// Whether a text contains a server's refusal of the connection or its user.
+pub(super) fn is_denial(text: &str) -> bool {
+    ["NOAUTH ", "NOPERM ", "WRONGPASS ", "DENIED ", TLS_ONLY].iter().any(|code| text.contains(code))
+}
+
 /// Whether a text contains an error of a server that no retry cures.
 pub(super) fn is_final(text: &str) -> bool {
-    ["NOAUTH ", "NOPERM ", "WRONGPASS ", "DENIED ", "OOM ", "MISCONF "].iter().any(|code| text.contains(code))
+    is_denial(text) || ["OOM ", "MISCONF "].iter().any(|code| text.contains(code))
 }
 
 /// Makes an error of an error reply.

@@ -362,6 +362,9 @@ pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Config
              quorate member promote {id} --connect {connect}\n"
         );
     }
+    if old.members.keys().any(|id| *id != node) {
+        text += "\nwith TLS or users, give the member commands your --config FILE too";
+    }
     text.truncate(text.trim_end().len());
     text
 }
@@ -440,7 +443,8 @@ mod tests {
              quorate serve --id 3 --data-dir '/a b' --cluster 3=p:1/p:2\n\n\
              add node 1, with an empty directory:\n  \
              quorate serve --id 1 --data-dir EMPTY --join 3=p:1/p:2 --listen-client h1:2 --listen-peer h1:1\n  \
-             quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2"
+             quorate member add 1=h1:1/h1:2 --connect p:2\n  quorate member promote 1 --connect p:2\n\n\
+             with TLS or users, give the member commands your --config FILE too"
         );
         assert_eq!(quoted("/data/new-1"), "/data/new-1");
         assert_eq!(quoted("it's"), r"'it'\''s'");

@@ -98,10 +98,10 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         super::complain(super::named(&format!("warning: {}", crate::settings::NO_MAXMEMORY)));
     }
     let refuses =
-        |(_, answer): &Answer| answer.as_ref().is_err_and(|why| super::nodes::is_final(&why.to_string()));
+        |(_, answer): &Answer| answer.as_ref().is_err_and(|why| super::nodes::is_denial(&why.to_string()));
     if infos.is_empty() && answers.iter().any(refuses) {
         return Err(Failure::not_done(
-            "the nodes refuse this client: check --user, and QUORATE_PASSWORD or --password-file",
+            "the nodes refuse this client: check the flags for TLS, --user, and QUORATE_PASSWORD or --password-file",
         ));
     }
     leaderless(&infos).map_or(Ok(()), |text| Err(Failure::Failed { code: NOT_DONE, text }))

@@ -72,6 +72,8 @@ fn every_tool_speaks_tls_and_says_why_it_is_refused() {
         assert_says(&run(&hasty, &plain), 3, "this port speaks TLS only");
         assert_says(&run(&hasty, &anonymous), 3, "it requires a certificate");
     }
+    // No retry cures this, so the command does not wait for its timeout.
+    assert_says(&run("member promote 1 --timeout-ms=3600000", &plain), 3, "give --tls-ca-cert-file");
     assert_says(&run("get a --tls-server-name server.test", &nodes.app), 0, "1");
     assert_says(
         &run("status --tls-server-name other.test", &nodes.app),
