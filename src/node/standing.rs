@@ -71,7 +71,17 @@ impl<S: StateMachine> Node<S> {
         is_legacy: bool,
         out: &mut Actions<S>,
     ) {
-        self.notices.warn_once(format!("node {peer} refuses this node: {text}"), out);
+        let warning = match severity {
+            // Every member answers a new node so, and one line is enough.
+            Severity::Stranger(_) if self.member.is_none() && self.founding.is_joining() => {
+                format!(
+                    "this node is not a member yet; to add it: quorate member add {}=PEER/CLIENT",
+                    self.config.raft.id
+                )
+            }
+            _ => format!("node {peer} refuses this node: {text}"),
+        };
+        self.notices.warn_once(warning, out);
         let fenced = match severity {
             Severity::Retry => false,
             Severity::Stranger(index) => {

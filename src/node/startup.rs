@@ -219,7 +219,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn form(&mut self, identity: Identity, cluster: ClusterId, recovered: Recovered, out: &mut Actions<S>) {
-        out.push(Action::Note(Note(format!("forming cluster {cluster:032x}"))));
+        let verb = if self.is_founder() { "forming" } else { "joining" };
+        out.push(Action::Note(Note(format!("{verb} cluster {cluster:032x}"))));
         if identity.disk.0 >> 64 == 0 {
             let text =
                 "the name of this disk is not random: if the disk is lost, an empty one may be taken for it";

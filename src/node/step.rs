@@ -231,7 +231,10 @@ impl<S: StateMachine> Node<S> {
                 }
             }
             replica::Action::HandingOver { to, trouble } => {
-                out.warn(format!("{trouble}: transferring leadership to node {to}"));
+                // A node with a full disk declines, and is asked again and again.
+                if self.reports().vitals.get(&to).is_none_or(|it| !it.is_disk_full) {
+                    out.warn(format!("{trouble}: transferring leadership to node {to}"));
+                }
             }
             replica::Action::Yielding { to } => {
                 out.push(Action::Note(Note(format!(

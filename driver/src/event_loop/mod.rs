@@ -530,11 +530,6 @@ where
         let is_full = self.log.is_full() || self.jobs.wait_for_room();
         if is_full != self.log_is_full {
             self.log_is_full = is_full;
-            if is_full {
-                self.stderr.warn("the disk is full: free some space");
-            } else {
-                self.stderr.note("the disk has free space again");
-            }
             self.events.push(Event::DiskRoom(!is_full));
         }
     }

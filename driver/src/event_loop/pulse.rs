@@ -33,6 +33,7 @@ pub(super) struct Pulse {
     /// The average of the last period that had syncs, and when it ended.
     sync: Option<(Micros, Micros)>,
     refusal: Option<&'static str>,
+    was_disk_full: bool,
     /// Flushes up to this index were logged, or were in the log at the start.
     flushed: Option<LogIndex>,
     pub(super) past: VecDeque<Arc<Reports>>,
@@ -79,6 +80,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         pulse.past.drain(..pulse.past.len().saturating_sub(KEPT));
 
         self.retain_history();
+        self.log_disk_space();
         self.log_refusal();
     }
 
@@ -86,6 +88,15 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         let (time, maxmemory) = (self.settings.history, self.process.access.catalog().memory_limit().bytes);
         self.history.set(Retention { time, bytes: self.settings.history_bytes, maxmemory });
         self.node.keep_segments(time.is_some());
+    }
+
+    fn log_disk_space(&mut self) {
+        let is_full = self.log_is_full || self.process.disk_full;
+        match (mem::replace(&mut self.pulse.was_disk_full, is_full), is_full) {
+            (false, true) => self.stderr.warn("the disk is full: free some space"),
+            (true, false) => self.stderr.note("the disk has free space again"),
+            (false, false) | (true, true) => {}
+        }
     }
 
     /// A missing leader has its own lines.

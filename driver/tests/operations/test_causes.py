@@ -137,6 +137,7 @@ def test_full_disks(nodes):
     until(lambda: "not ok disk full" in nodes.get(1, "/readyz")[1])
     until(lambda: nodes.metric(2, 'quorate_writes_refused{reason="disk-full"}'))
     until(lambda: "writes are refused" in nodes.whole_log(1))
+    until(lambda: "the disk is full" in nodes.whole_log(2))
     for file in files:
         file.unlink()
     nodes.are_well()

@@ -770,7 +770,7 @@ fn a_stranger_is_turned_away_and_stays_unformed() {
     world.start(4);
     world.run_for(5_000_000);
     assert_eq!(world.machines[&4].phase(), Some(Phase::Forming));
-    assert!(world.machines[&4].notes.iter().any(|note| note.contains("is not a member")));
+    assert_eq!(world.machines[&4].notes.iter().filter(|note| note.contains("is not a member")).count(), 1);
     assert!(world.machines[&4].notes.len() < 10, "it is not said again and again");
     let leader = world.leader();
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
