@@ -4,7 +4,7 @@
 #   (src/docs/security.md);
 # - the Secret q-users with the file users.acl (src/docs/users.md), and backup-password for its line
 #   `user backup on #HASH +snapshot +info +cluster|nodes`.
-# After the first start: quorate config maxmemory=1gb
+# After the first start, set maxmemory to 1gb: src/docs/operations.md has the command.
 apiVersion: v1
 kind: Service
 metadata: {name: q, namespace: prod}
