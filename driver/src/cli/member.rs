@@ -285,8 +285,10 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
             return Err(Failure::Failed { code: NOT_DONE, text: last });
         }
         thread::sleep(pause.min((end - PAUSE).saturating_duration_since(Instant::now())).max(PAUSE));
-        // Each attempt is a line in the leader's audit log.
-        pause = (pause * 5 / 4).min(20 * PAUSE);
+        // A new node may take long to start, and each attempt is a line in the leader's audit log.
+        if options.command.get(1).is_some_and(|verb| verb == "add") {
+            pause = (pause * 5 / 4).min(20 * PAUSE);
+        }
     }
 }
 

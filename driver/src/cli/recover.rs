@@ -345,9 +345,11 @@ pub(super) fn next_steps(node: NodeId, into: &Path, at: &Addresses, old: &Config
     let word = |text: &str| quoted(&printable(text));
     let (own, connect) = (word(&format!("{node}={}/{}", at.peer, at.client)), word(&at.client));
     let directory = quoted(&into.to_string_lossy());
-    let mut text = other_owner(into).map_or_else(String::new, |(user, group)| {
-    format!("give it to the node's user, if that is the owner of its place:\n  chown -R {user}:{group} {directory}\n\n")
-});
+    let mut text = String::new();
+    if let Some((user, group)) = other_owner(into) {
+        let _ = writeln!(text, "unless the node runs as root, give it to the node's user:");
+        let _ = writeln!(text, "  chown -R {user}:{group} {directory}\n");
+    }
     let _ = writeln!(
         text,
         "start it, with its other flags as before:\n  quorate serve --id {node} --data-dir {directory} --cluster {own}"
