@@ -41,6 +41,8 @@ pub(super) struct Ledger {
     /// By index from 1: the terms in which an entry was seen there, each with its chain.
     seen: Vec<SmallVec<[(Term, Chain); 1]>>,
     committed: Vec<Committed>,
+    /// The entries that were seen beyond the committed ones.
+    uncommitted: BTreeMap<(LogIndex, Term), Entry>,
     configurations: BTreeMap<LogId, Configuration>,
     /// Committed entries that set by how much Unix time is ahead of log time.
     pub(super) offsets: Vec<(LogIndex, i64)>,
@@ -178,6 +180,7 @@ impl Ledger {
         }
         if known.is_none() {
             self.seen[place].push((entry.id.term, chain));
+            self.uncommitted.insert((entry.id.index, entry.id.term), entry.clone());
             if entry.kind == EntryKind::Configuration
                 && let Ok(configuration) = Configuration::from_cbor(&entry.data)
             {
@@ -261,6 +264,18 @@ impl Ledger {
             .map(|(_, configuration)| configuration)
     }
 
+    /// Takes the entries that a node has committed, applied and dropped from memory in one step from its log as it was
+    /// before. They must still be in the log on its disk.
+    pub(super) fn commit_dropped(&mut self, log: &Log, status: &Status, now: Micros) {
+        let dropped = status.first_index.saturating_sub(1).min(status.applied).min(status.persisted);
+        for index in self.last_committed() + 1..=dropped.min(status.commit) {
+            let is_in_log = status.snapshot.is_none_or(|it| it.last.index < index);
+            let entry = self.uncommitted.get(&(index, log.position(index).term)).filter(|_| is_in_log);
+            let (Some(entry), Some(chain)) = (entry.cloned(), log.chain(self, index)) else { return };
+            self.push_committed(&entry, chain, now);
+        }
+    }
+
     /// Holds a node's commit index against what is committed. State Machine Safety (§5.4.3): what is committed at an index is
     /// one entry for ever.
     pub(super) fn commit(
@@ -290,6 +305,9 @@ impl Ledger {
     }
 
     fn push_committed(&mut self, entry: &Entry, chain: Chain, now: Micros) {
+        while let Some(decided) = self.uncommitted.first_entry().filter(|it| it.key().0 <= entry.id.index) {
+            decided.remove();
+        }
         let command = (entry.kind == EntryKind::Command).then(|| entry.data.clone());
         let offset = offset_set_by(entry, !self.offsets.is_empty());
         self.offsets.extend(offset.map(|offset| (entry.id.index, offset)));
@@ -313,6 +331,7 @@ impl Ledger {
         now: Micros,
     ) {
         self.committed.truncate(kept as usize);
+        self.uncommitted.clear();
         self.offsets.retain(|(index, _)| *index <= kept);
         for entry in entries {
             self.push_committed(entry, link(self.committed.last().map_or(0, |last| last.chain), entry), now);

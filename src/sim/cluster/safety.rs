@@ -141,6 +141,7 @@ impl Safety {
         let held = self.disks.entry(raft.disk()).or_default();
         held.goes_on(status.persisted, known.seen)?;
         let has_grown = known.log.last != status.last;
+        self.ledger.commit_dropped(&known.log, status, now);
         self.ledger.look(&mut known.log, raft, status.first_index, status.last)?;
         if has_grown || !known.seen {
             let configured = self.ledger.configured(&known.log, raft, status.first_index)?;
@@ -383,6 +384,27 @@ mod tests {
         assert!(earlier.iter().all(Result::is_ok), "{earlier:?}");
         let error = last.as_ref().expect_err("the last step breaks an invariant");
         assert!(error.starts_with(invariant), "{error}");
+    }
+
+    /// Node 1 has committed entry 2, and dropped it from memory.
+    fn shortened(entries: &[(Term, &'static str)]) -> Shown {
+        let mut raft = core(1, entries);
+        raft.shorten_log(2, 0);
+        let status = Status { commit: 2, applied: 2, ..raft.status() };
+        assert_eq!(status.first_index, 3);
+        Shown(raft, status, 2)
+    }
+
+    /// Seed 758 of ten minutes: the entry was longer than all that memory keeps of the log.
+    #[test]
+    fn an_entry_that_leaves_memory_in_the_step_of_its_commit_is_checked_like_any_other() {
+        let has_it = |id| shown(id, &[(1, "a")], |_| ());
+        for entries in [&[(1, "a")][..], &[(1, "a"), (1, "b")]] {
+            let another = shown(3, &[(2, "c")], committed(2));
+            broken("state machine safety", [has_it(1), has_it(2), shortened(entries), another]);
+            broken("majority persistence", [has_it(1), shortened(entries)]);
+            broken("log matching", [has_it(2), has_it(3), shortened(entries)]);
+        }
     }
 
     fn leads(term: Term) -> impl Fn(&mut Status) {
