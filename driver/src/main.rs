@@ -13,7 +13,20 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// fault for each page that it has returned.
 const KEEP_FREED: Duration = Duration::from_secs(10);
 
+/// mimalloc has switched huge pages off for the whole process, but long writes are faster if the log's buffer has one.
+/// Where the system gives them only on request, the heap gets none anyway.
+#[cfg(target_os = "linux")]
+fn allow_requested_huge_pages() {
+    let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    if mode.is_ok_and(|it| it.contains("[madvise]")) {
+        // The buffer works with small pages too.
+        let _ = rustix::thread::disable_transparent_huge_pages(false);
+    }
+}
+
 fn main() -> std::process::ExitCode {
+    #[cfg(target_os = "linux")]
+    allow_requested_huge_pages();
     // By itself mimalloc returns memory only while it is called, and then on the event loop. With this delay the thread
     // comes first. The command works without it too.
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, KEEP_FREED.as_millis() as _);

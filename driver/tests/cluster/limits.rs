@@ -110,3 +110,15 @@ fn the_memory_of_deleted_keys_returns_to_the_system() {
     run(&cluster, "FLUSHALL");
     cluster.wait_for("the return", || (field(&cluster, "used_memory_rss") < 100 << 20).then_some(()));
 }
+
+/// The allocator had taken the huge page from the log's buffer.
+#[test]
+#[cfg(target_os = "linux")]
+fn huge_pages_are_allowed_where_the_heap_gets_none() {
+    let has = |path: &str, text| std::fs::read_to_string(path).is_ok_and(|it| it.contains(text));
+    let cluster = Cluster::start(1, &[]);
+    assert_eq!(
+        has(&format!("/proc/{}/status", cluster.fleet.pid(1).unwrap()), "THP_enabled:\t1"),
+        has("/sys/kernel/mm/transparent_hugepage/enabled", "[madvise]")
+    );
+}
