@@ -63,6 +63,8 @@ pub enum CommandError {
     TooNew(&'static str),
     /// Another error, with a text of Redis that repeats arguments of the command.
     Quoting(Vec<u8>),
+    /// Another limit that Redis does not have, with its error. A transaction or a script that meets one does nothing.
+    Limit(&'static str),
 }
 
 /// Redis shows at most so many bytes of an unknown command's name, and about as many of its arguments.
@@ -97,6 +99,19 @@ impl CommandError {
             text.extend_from_slice(b"' ");
         }
         Self::Unknown(one_line(text))
+    }
+
+    /// The text of the error, if its cause is a limit that Redis does not have. Programs do not expect those, so
+    /// the commands beside this one in a transaction or a script must not run either.
+    pub(crate) const fn limit(&self) -> Option<&'static str> {
+        const _: () = assert!(MAX_KEY == 65536 && MAX_KEYS == 16384, "the texts name these limits");
+        match self {
+            Self::KeyTooLong => Some("ERR key exceeds maximum allowed size (65536 bytes)"),
+            Self::TooManyKeys => Some("ERR too many keys: at most 16384 in one command"),
+            Self::ValueTooLong => Some("ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
+            Self::Limit(text) => Some(text),
+            _ => None,
+        }
     }
 
     /// Appends the error as a RESP reply. The bytes are those of Redis, and may not be UTF-8.
@@ -150,13 +165,13 @@ impl fmt::Display for CommandError {
             Self::Database => f.write_str("ERR DB index is out of range"),
             Self::SameKey => f.write_str("ERR source and destination objects are the same"),
             Self::Cursor => f.write_str("ERR invalid cursor"),
-            Self::KeyTooLong => write!(f, "ERR key exceeds maximum allowed size ({MAX_KEY} bytes)"),
-            Self::TooManyKeys => write!(f, "ERR too many keys: at most {MAX_KEYS} in one command"),
-            Self::ValueTooLong => f.write_str("ERR string exceeds maximum allowed size (proto-max-bulk-len)"),
+            Self::KeyTooLong | Self::TooManyKeys | Self::ValueTooLong => {
+                f.write_str(self.limit().unwrap_or_default())
+            }
             Self::ExpireTime(name) => write!(f, "ERR invalid expire time in '{name}' command"),
             Self::UnsupportedOption(name) => write!(f, "ERR Unsupported option {}", name.escape_ascii()),
             Self::UnknownArgument(word) => write!(f, "ERR unknown argument: {}", word.escape_ascii()),
-            Self::Text(text) => f.write_str(text),
+            Self::Text(text) | Self::Limit(text) => f.write_str(text),
             Self::Empty => f.write_str("ERR empty command"),
             Self::TooNew(name) => write!(
                 f,

@@ -10,7 +10,7 @@ use super::acl::User;
 use super::reply::{Protocol, Reply};
 use super::settings::Settings;
 use super::table::{Commands, Row};
-use crate::command::{CommandInfo, Flag, Needs};
+use crate::command::{CommandError, CommandInfo, Flag, Needs};
 use crate::time::Millis;
 
 /// The user of a script.
@@ -85,7 +85,11 @@ impl Caller {
             };
             return Err(Reply::error(&alloc::format!("ERR The user executing the script can't {what}")));
         }
-        self.settings.check(&row, words)?;
         Ok(row)
+    }
+
+    /// Checks the limits that the settings have for keys and values.
+    pub(crate) fn check_lengths(&self, info: &CommandInfo, words: &[Bytes]) -> Result<(), CommandError> {
+        self.settings.check(info, words).map(drop)
     }
 }

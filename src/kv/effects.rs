@@ -16,7 +16,7 @@ use core::mem;
 
 use bytes::{Bytes, BytesMut};
 
-use super::encoding::{Done, Malformed, Packer, Unpacker, fields};
+use super::encoding::{Done, Packer, Refused, Unpacker, fields};
 use super::store::{KvStore, Libraries, Library, Shelf, Sources};
 use super::{Prefix, reply, table};
 use crate::command::{Call, CommandError};
@@ -39,10 +39,11 @@ const MAX_STEPS: u64 = 1 << 22;
 
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let mut fields =
-        Unpacker::new(packed).all_bytes().filter(|all| all.len() > 0).ok_or(Malformed::Arguments(OPCODE))?;
+        Unpacker::new(packed).all_bytes().filter(|all| all.len() > 0).ok_or(Refused::Arguments(OPCODE))?;
     let (start, effects) = (out.len(), fields.len() - 1);
     for effect in fields.by_ref().take(effects) {
-        perform(store, at, effect, out);
+        // The script has had its reply.
+        _ = perform(store, at, effect, out);
         out.truncate(start);
     }
     out.extend_from_slice(fields.next().unwrap_or_default());
@@ -50,7 +51,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 }
 
 /// Applies an effect. The leader's fork and the replicated state both go through here.
-fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
+fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -> Done {
     match effect {
         [PUBLISH, scope, rest @ ..] => {
             let mut from = Unpacker::new(rest);
@@ -70,9 +71,10 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) {
         [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);
-            table::write(store, at, write, false, out).unwrap_or_else(|malformed| malformed.reply(out));
+            return table::write(store, at, write, false, out);
         }
     }
+    Ok(())
 }
 
 /// About how many nanoseconds effects take.
@@ -141,18 +143,28 @@ impl<'a> Draft<'a> {
         Self { store, at, had_room: None, effects }
     }
 
-    fn record(&mut self, effect: Bytes, out: &mut Vec<u8>) {
-        perform(self.store, self.at, &effect, out);
+    /// Performs an effect that is no command, and so cannot fail.
+    fn record(&mut self, effect: Bytes) {
+        _ = perform(self.store, self.at, &effect, &mut Vec::new());
         self.effects.push(effect);
     }
 
-    /// Runs an encoded command, whatever `maxmemory` says, and appends its reply.
-    pub(crate) fn run(&mut self, call: Call, out: &mut Vec<u8>) {
-        match call {
-            Call::Write(command) => self.record(command, out),
-            Call::Read(query) => table::read(self.store, self.at, &query, false, out)
-                .unwrap_or_else(|malformed| malformed.reply(out)),
+    /// Runs an encoded command, whatever `maxmemory` says, and appends its reply. Returns the error of a limit.
+    pub(crate) fn run(&mut self, call: Call, out: &mut Vec<u8>) -> Result<(), CommandError> {
+        let done = match call {
+            Call::Write(command) => {
+                let done = perform(self.store, self.at, &command, out);
+                self.effects.push(command);
+                done
+            }
+            Call::Read(query) => table::read_whole(self.store, self.at, &query, out),
+        };
+        match done {
+            Err(Refused::Limit(text)) => return Err(CommandError::Limit(text)),
+            Err(refused) => refused.reply(out),
+            Ok(()) => {}
         }
+        Ok(())
     }
 
     /// About how many nanoseconds an encoded command takes.
@@ -168,26 +180,23 @@ impl<'a> Draft<'a> {
         pattern: &[u8],
         is_unwanted: impl Fn() -> bool,
         out: &mut Vec<u8>,
-    ) {
+    ) -> Result<(), CommandError> {
         let (db, start, mut found) = (prefix.db(self.store).at(self.at.now_ms), out.len(), 0);
         let entries = db.entries_from(0).take_while(|_| !is_unwanted());
         let listed = entries.filter(|(_, entry)| db.is_live(*entry)).try_for_each(|(_, entry)| {
             let mut steps = MAX_STEPS;
             let matches = glob::matches(pattern, entry.key(), &mut steps);
-            if matches.ok_or(CommandError::Text("ERR KEYS pattern is too expensive for a key"))? {
+            if matches.ok_or(CommandError::Limit("ERR KEYS pattern is too expensive for a key"))? {
                 reply::bulk(out, entry.key());
                 found += 1;
             }
             reply::check_length(out, start)
         });
         let keys = out.split_off(start);
-        match listed {
-            Ok(()) => {
-                reply::array(out, found);
-                out.extend(keys);
-            }
-            Err(error) => error.reply(out),
-        }
+        listed?;
+        reply::array(out, found);
+        out.extend(keys);
+        Ok(())
     }
 
     /// Evicts keys for `maxmemory`. Call it before the first command: within a script or a
@@ -218,20 +227,20 @@ impl<'a> Draft<'a> {
     }
 
     pub(crate) fn remember(&mut self, text: &[u8], shelf: Shelf) {
-        self.record([&[REMEMBER, shelf as u8], text].concat().into(), &mut Vec::new());
+        self.record([&[REMEMBER, shelf as u8], text].concat().into());
     }
 
     pub(crate) fn forget_sources(&mut self) {
-        self.record(Bytes::from_static(&[FORGET]), &mut Vec::new());
+        self.record(Bytes::from_static(&[FORGET]));
     }
 
     pub(crate) fn load(&mut self, library: &[u8]) {
-        self.record([&[LOAD], library].concat().into(), &mut Vec::new());
+        self.record([&[LOAD], library].concat().into());
     }
 
     /// Removes a library, or all.
     pub(crate) fn unload(&mut self, name: Option<&[u8]>) {
-        self.record([&[UNLOAD], name.unwrap_or_default()].concat().into(), &mut Vec::new());
+        self.record([&[UNLOAD], name.unwrap_or_default()].concat().into());
     }
 
     /// The Unix time of the entry. It stands still while a script runs.

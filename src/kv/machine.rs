@@ -8,7 +8,7 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::encoding::{Malformed, Operation, READ_BIT, Words, fields, whole};
+use super::encoding::{Operation, READ_BIT, Refused, Words, fields, whole};
 use super::pipeline::Asker;
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
@@ -27,11 +27,12 @@ impl StateMachine for KvStore {
         Self::new(seed)
     }
 
-    /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6.
+    /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6. At level 2 a
+    /// transaction that meets a limit does nothing, and WATCH notices a key that came and went.
     ///
     /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
     /// agree on any bytes in the log, and none has to halt at a client's malformed command.
-    const LEVEL: u64 = 1;
+    const LEVEL: u64 = 2;
 
     fn raised(&mut self, level: u64) {
         self.level = level.min(Self::LEVEL);
@@ -100,9 +101,12 @@ impl StateMachine for KvStore {
             Some((&blocking::PROBE, command)) if self.level >= 1 => {
                 return blocking::answer_probe(self, command, out);
             }
+            Some((&transaction::WATCH, query)) if self.has_tombstones() => {
+                transaction::answer_watch(self, context, query, out)
+            }
             _ => table::read(self, context, query, false, out),
         };
-        done.unwrap_or_else(|malformed| malformed.reply(out));
+        done.unwrap_or_else(|refused| refused.reply(out));
     }
 
     fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
@@ -275,11 +279,11 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
         Some((&pipeline::WRITES, all)) => return pipeline::run(store, at, all, asker, out),
         Some((&effects::OPCODE, all)) if store.has_scripts => effects::run(store, at, all, out),
         Some((&NOMINATION, all)) if store.level >= 1 => {
-            store.accept_victims(all).map(|()| out.extend(b"+OK\r\n")).ok_or(Malformed::Arguments(NOMINATION))
+            store.accept_victims(all).map(|()| out.extend(b"+OK\r\n")).ok_or(Refused::Arguments(NOMINATION))
         }
         _ => table::write(store, at, command, false, out),
     };
-    done.unwrap_or_else(|malformed| malformed.reply(out));
+    done.unwrap_or_else(|refused| refused.reply(out));
     Answer::Appended
 }
 
@@ -309,8 +313,8 @@ fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>
             operation.in_pieces?(prefix.db(store).at(at.now_ms), arguments, out)
         }
     };
-    Some(answer.unwrap_or_else(|malformed| {
-        malformed.reply(out);
+    Some(answer.unwrap_or_else(|refused| {
+        refused.reply(out);
         Answer::Appended
     }))
 }
@@ -325,6 +329,7 @@ fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
         Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
         Some((&effects::OPCODE, all)) => effects::work(store, all),
         Some((&blocking::PROBE, command)) => blocking::work_of_probe(command),
+        Some((&transaction::WATCH, query)) => table::work(store, query),
         _ => table::work(store, command),
     }
 }
@@ -340,6 +345,7 @@ pub fn words(packed: &[u8]) -> Vec<Bytes> {
         Some((&(pipeline::WRITES | pipeline::READS), all)) => {
             pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
         }
+        Some((&transaction::WATCH, query)) if table::find(query).is_some() => return words(query),
         Some((&NOMINATION, _)) => Some(Words::of("EVICT")),
         Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
         _ if scripted::is_script(packed) => return scripted::shown(packed),

@@ -98,7 +98,7 @@ pub use limits::{
 };
 pub use machine::words;
 
-pub(crate) use pipeline::{join, pipelined};
+pub(crate) use pipeline::{hides_entries, is_pop, join, pipelined};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub(crate) use reply::OOM;
@@ -109,7 +109,7 @@ pub use store::{
     StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,
 };
 pub use table::{COMMANDS, parse};
-pub(crate) use transaction::limit_reply;
+pub(crate) use transaction::discarded;
+pub use transaction::{transaction, versions, watch};
 #[cfg(feature = "sim")]
-pub(crate) use transaction::unwatched;
-pub use transaction::{transaction, versions};
+pub(crate) use {keys::presence::Versions, transaction::unwatched};

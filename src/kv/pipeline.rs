@@ -16,12 +16,12 @@ use bytes::{Bytes, BytesMut};
 pub(super) use self::reads::Asker;
 use self::reads::Reads;
 use super::encoding::meter::{STORE, copying};
-use super::encoding::{Fields, Malformed, Packer, READ_BIT, Unpacker};
+use super::encoding::{Fields, Packer, READ_BIT, Refused, Unpacker};
 use super::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use super::prefix::Prefix;
 use super::scripted::is_read;
 use super::store::{KvStore, Placed};
-use super::{lists, reply, table};
+use super::{lists, reply, streams, table};
 use crate::replica::{Answer, Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes, and of one of reads.
@@ -34,8 +34,7 @@ const AHEAD: usize = 32;
 /// Once the replies of a pipeline of reads have this many bytes, the remaining reads are left unanswered.
 const ENOUGH: usize = 1 << 20;
 
-/// Once the replies to the writes of a pipeline have more bytes, its remaining pops are refused. A follower could
-/// not relay a much longer reply, and the popped elements would be lost.
+/// Before level 2: once the replies to the writes of a pipeline have more bytes, its remaining pops are refused.
 const MOST_POPPED: usize = MAX_REPLY - MAX_VALUE;
 
 const POPPED_TOO_MUCH: &[u8] =
@@ -45,6 +44,21 @@ const POPPED_TOO_MUCH: &[u8] =
 /// values, and a write must have a short reply, or be a pop of one element.
 pub fn may_join(packed: &[u8]) -> bool {
     table::find(packed).is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, true))
+}
+
+/// Whether an encoded command pops one element: the only write of a pipeline whose reply may be long.
+#[inline]
+pub(crate) fn is_pop(packed: &[u8]) -> bool {
+    lists::is_pop(Prefix::strip(packed).1)
+}
+
+/// Whether `next` may remove entries that `earlier` commands add to a stream. It then begins another log entry,
+/// because blocked readers see only the states between two.
+#[inline]
+pub(crate) fn hides_entries(earlier: &[Bytes], next: &[u8]) -> bool {
+    let adds =
+        |it: &Bytes| streams::adds(Prefix::strip(it).1) && table::first_key(it) == table::first_key(next);
+    streams::may_remove_newest(Prefix::strip(next).1, earlier.len()) && earlier.iter().any(adds)
 }
 
 /// Joins commands into one. If the first one is a write, all must be writes, and the result is a
@@ -96,7 +110,7 @@ pub(super) fn run(
     out: &mut Vec<u8>,
 ) -> Answer {
     let Some(commands) = unpack(packed) else {
-        Malformed::Arguments(WRITES).reply(out);
+        Refused::Arguments(WRITES).reply(out);
         return Answer::Appended;
     };
     let (mut ahead, mut places) = (commands, [Placed::default(); AHEAD]);
@@ -114,10 +128,10 @@ pub(super) fn run(
         store.placed = places[n % AHEAD];
         // As before each entry, so that expired keys do not pile up when commands are joined.
         store.remove_expired(EXPIRED_BY_ENTRY);
-        if reads.bytes_of_writes(out) > MOST_POPPED && lists::is_pop(Prefix::strip(packed).1) {
+        if reads.bytes_of_writes(out) > MOST_POPPED && store.has_limits_midway() && is_pop(packed) {
             reply::error(out, POPPED_TOO_MUCH);
         } else if store.has_room_for(packed, out) {
-            table::write(store, at, packed, true, out).unwrap_or_else(|malformed| malformed.reply(out));
+            table::write(store, at, packed, true, out).unwrap_or_else(|refused| refused.reply(out));
         }
     }
     store.placed = Placed::default();
@@ -132,8 +146,8 @@ pub(super) fn answer<'a>(
     at: Context,
     packed: &'a [u8],
     out: &mut Vec<u8>,
-) -> Result<Option<&'a [u8]>, Malformed> {
-    let commands = unpack(packed).ok_or(Malformed::Arguments(READS))?;
+) -> Result<Option<&'a [u8]>, Refused> {
+    let commands = unpack(packed).ok_or(Refused::Arguments(READS))?;
     let (mut ahead, start) = (commands, out.len());
     for (n, packed) in commands.enumerate() {
         if out.len().saturating_sub(start) >= ENOUGH {
@@ -148,7 +162,7 @@ pub(super) fn answer<'a>(
         match table::read(store, at, packed, true, out) {
             Ok(()) => {}
             Err(_) if is_joinable_listing(store, packed) => return Ok((n == 0).then_some(packed)),
-            Err(malformed) => malformed.reply(out),
+            Err(refused) => refused.reply(out),
         }
     }
     Ok(None)

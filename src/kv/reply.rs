@@ -122,7 +122,7 @@ pub(super) fn error(out: &mut Vec<u8>, text: &[u8]) {
 /// Fails if the reply that begins at `start` is longer than [`MAX_REPLY`].
 pub(super) fn check_length(out: &[u8], start: usize) -> Result<(), CommandError> {
     if out.len().saturating_sub(start) > MAX_REPLY {
-        return Err(CommandError::Text("ERR reply exceeds maximum allowed size"));
+        return Err(CommandError::Limit("ERR reply exceeds maximum allowed size"));
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::encoding::{Done, Family, Malformed, Meter, Row, Run, Unpacker};
+use super::encoding::{Done, Family, Meter, Refused, Row, Run, Unpacker};
 use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
 use super::{
@@ -169,15 +169,15 @@ pub(super) fn write(
     is_joined: bool,
     out: &mut Vec<u8>,
 ) -> Done {
-    let (&opcode, arguments) = packed.split_first().ok_or(Malformed::Empty)?;
+    let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
     match operation(opcode) {
         Some(Row { run: Run::Write(run), level, .. }) if *level <= store.level => {
             run(&mut store.db_mut(DbIndex::DEFAULT, at.index), arguments, is_joined, out)
         }
         None => {
-            write_prefixed(store, at.index, packed, is_joined, out).unwrap_or(Err(Malformed::Opcode(opcode)))
+            write_prefixed(store, at.index, packed, is_joined, out).unwrap_or(Err(Refused::Opcode(opcode)))
         }
-        Some(_) => Err(Malformed::Opcode(opcode)),
+        Some(_) => Err(Refused::Opcode(opcode)),
     }
 }
 
@@ -197,16 +197,24 @@ fn write_prefixed(
 
 /// Answers an encoded read, as [`write`] runs a write.
 pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
-    let (&opcode, arguments) = packed.split_first().ok_or(Malformed::Empty)?;
+    let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
     match operation(opcode) {
         Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
             run(store.db(DbIndex::DEFAULT).at(at.now_ms), arguments, is_joined, out)
         }
         None => {
-            read_prefixed(store, at.now_ms, packed, is_joined, out).unwrap_or(Err(Malformed::Opcode(opcode)))
+            read_prefixed(store, at.now_ms, packed, is_joined, out).unwrap_or(Err(Refused::Opcode(opcode)))
         }
-        Some(_) => Err(Malformed::Opcode(opcode)),
+        Some(_) => Err(Refused::Opcode(opcode)),
     }
+}
+
+/// Answers a read on which writes may rely. It fails for a limit rather than leave anything out.
+pub(super) fn read_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
+    store.is_all_or_nothing = true;
+    let done = read(store, at, packed, false, out);
+    store.is_all_or_nothing = false;
+    done
 }
 
 #[inline(never)]
@@ -372,15 +380,15 @@ mod tests {
         let set = packer(&mut BytesMut::new(), SET).byte(0).bytes(b"key").bytes(b"value").finish();
         assert_eq!(write(&set), Ok(()));
         for cut in 1..set.len() {
-            assert_eq!(write(&set[..cut]), Err(Malformed::Arguments(SET)));
+            assert_eq!(write(&set[..cut]), Err(Refused::Arguments(SET)));
         }
         let mut more = set.to_vec();
         more.push(0);
-        assert_eq!(write(&more), Err(Malformed::Arguments(SET)));
-        assert_eq!(write(b""), Err(Malformed::Empty));
-        assert_eq!(write(&[GET, 0]), Err(Malformed::Opcode(GET)));
+        assert_eq!(write(&more), Err(Refused::Arguments(SET)));
+        assert_eq!(write(b""), Err(Refused::Empty));
+        assert_eq!(write(&[GET, 0]), Err(Refused::Opcode(GET)));
         let asked = read(&KvStore::new(1), Context::at(1, 1), &set, false, &mut Vec::new());
-        assert_eq!(asked, Err(Malformed::Opcode(SET)));
+        assert_eq!(asked, Err(Refused::Opcode(SET)));
     }
 
     #[test]
@@ -392,11 +400,11 @@ mod tests {
         let value = alloc::vec![0; MAX_VALUE + 1];
         let longer = packer(&mut space, SET).byte(0).bytes(b"k").bytes(&value).finish();
         for packed in [both, unknown, long, longer] {
-            assert_eq!(write(&packed), Err(Malformed::Arguments(SET)));
+            assert_eq!(write(&packed), Err(Refused::Arguments(SET)));
         }
         let half = packer(&mut space, MSET).bytes(b"k").bytes(b"v").bytes(b"k").finish();
-        assert_eq!(write(&half), Err(Malformed::Arguments(MSET)));
-        assert_eq!(write(&[DEL]), Err(Malformed::Arguments(DEL)));
+        assert_eq!(write(&half), Err(Refused::Arguments(MSET)));
+        assert_eq!(write(&[DEL]), Err(Refused::Arguments(DEL)));
     }
 
     #[test]

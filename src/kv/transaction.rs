@@ -2,26 +2,38 @@
 //!
 //! WATCH reads the versions of keys. They are stored in the entry with the commands, and the entry
 //! runs nothing if one of them has changed. So a watch needs no memory on any node, and survives a
-//! change of the leader, a restart and a snapshot.
+//! change of the leader, a restart and a snapshot. The version of a missing key is the index of the WATCH, which
+//! the entry compares with the tombstones of the store.
+//!
+//! An error of Redis fails one command, and the others run. A limit that Redis lacks takes back all of them.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use super::effects::Draft;
 use super::encoding::meter::MOST;
-use super::encoding::{Done, Fields, Malformed, Meter, Operation, Packer, Parser, READ_BIT, Unpacker};
+use super::encoding::{Done, Fields, Meter, Operation, Packer, Parser, READ_BIT, Refused, Unpacker, whole};
 use super::keys::presence::Versions;
 use super::limits::MAX_REPLY;
 use super::reply::{self, OOM};
 use super::store::{DbIndex, KvStore};
-use super::{scripted, table};
+use super::{Prefix, scripted, table};
 use crate::command::{Call, CommandError};
 use crate::replica::Context;
 
 /// The opcode of a transaction, and of one that only reads.
 pub(super) const WRITES: u8 = 0x40;
 pub(super) const READS: u8 = WRITES | READ_BIT;
+
+/// The opcode before a query for [`versions`] that makes it one of [`watch`].
+pub(super) const WATCH: u8 = 0xc9;
+
+/// A [bounded](Operation::IS_BOUNDED) command has fewer bytes than the first, and its reply than the second.
+const BOUNDED: (usize, usize) = (256 << 10, 512);
+
+const REPLIES_TOO_LONG: &str = "ERR the replies exceed 16 MiB together: divide the transaction";
 
 /// Once a transaction has written this many bytes of replies, most of them in vain, its reads do not run. Costs go
 /// by the average element of a collection, and one element can be far longer.
@@ -79,7 +91,7 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
 }
 
 /// The query for the versions of keys, for WATCH. The reply is an array of integers, with 0 for a
-/// key that does not exist.
+/// key that does not exist. So a transaction does not notice a key that came and went: [`watch`] adds that.
 ///
 /// # Errors
 ///
@@ -87,6 +99,21 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
 /// [`MAX_KEYS`](super::MAX_KEYS).
 pub fn versions(keys: &[Bytes]) -> Result<Call, CommandError> {
     Versions::encode(Parser::over(keys).take()?, &mut BytesMut::new())
+}
+
+/// Changes a query for [`versions`], so that a missing key gets a version that ends when the key is created, even
+/// if it is removed again. It needs level 2 of the store.
+pub fn watch(versions: &Call) -> Call {
+    let (Call::Read(query) | Call::Write(query)) = versions;
+    Call::Read(Packer::new(&mut BytesMut::new(), WATCH, query.len()).raw(query).finish())
+}
+
+pub(super) fn answer_watch(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>) -> Done {
+    let (prefix, [Versions::OPCODE, keys @ ..]) = Prefix::strip(query) else {
+        return Err(Refused::Arguments(WATCH));
+    };
+    Versions::answer(prefix.db(store), whole::<Versions>(keys)?, Versions::missing_at(at.index), out);
+    Ok(())
 }
 
 /// What a transaction that writes watches, and the same transaction watching nothing; `None` for any other command.
@@ -135,8 +162,13 @@ pub(super) fn grows(packed: &[u8], level: u64) -> bool {
 
 /// Runs a transaction.
 pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
-    let transaction = unpack(packed, store.level).ok_or(Malformed::Arguments(WRITES))?;
-    if transaction.may_run(store, out) {
+    let transaction = unpack(packed, store.level).ok_or(Refused::Arguments(WRITES))?;
+    if !transaction.may_run(store, out) {
+        return Ok(());
+    }
+    if !store.has_limits_midway() && !planted!("limit-strikes-midway") {
+        transaction.run_all_or_nothing(store, at, out);
+    } else {
         transaction.each(out, |packed, out| match packed.first() {
             Some(opcode) if opcode & READ_BIT != 0 => table::read(store, at, packed, false, out),
             _ => table::write(store, at, packed, false, out),
@@ -148,7 +180,7 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 /// Answers a transaction that only reads.
 #[inline(never)]
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
-    let transaction = unpack(packed, store.level).ok_or(Malformed::Arguments(READS))?;
+    let transaction = unpack(packed, store.level).ok_or(Refused::Arguments(READS))?;
     if transaction.may_run(store, out) {
         transaction.each(out, |packed, out| table::read(store, at, packed, false, out));
     }
@@ -174,7 +206,38 @@ impl Transaction<'_> {
         !is_too_much
     }
 
-    /// Runs each command, and appends an array of their replies.
+    /// Runs all commands and appends an array of their replies, or takes them back at a limit.
+    fn run_all_or_nothing(self, store: &mut KvStore, at: Context, out: &mut Vec<u8>) {
+        let is_bounded = |packed: &[u8]| {
+            packed.len() < BOUNDED.0 && table::find(packed).is_some_and(|(_, row, it)| (row.is_bounded)(it))
+        };
+        let (start, mut rest) = (out.len(), self.commands);
+        let (mut checkpoint, mut has_written) = (None, false);
+        reply::array(out, rest.len());
+        while let Some(packed) = rest.next() {
+            let done = if scripted::is_read(packed) {
+                table::read_whole(store, at, packed, out)
+            } else {
+                if !core::mem::replace(&mut has_written, true) {
+                    // A checkpoint makes the writes copy what they change, and most transactions need none.
+                    let has_room = out.len() - start + (1 + rest.len()) * BOUNDED.1 <= MAX_REPLY;
+                    let is_safe = has_room && is_bounded(packed) && rest.clone().all(is_bounded);
+                    checkpoint = (!is_safe).then(|| store.checkpoint());
+                }
+                table::write(store, at, packed, false, out)
+            };
+            let too_long = || (out.len() - start > MAX_REPLY).then_some(REPLIES_TOO_LONG);
+            if let Some(limit) = done.err().and_then(Refused::limit).or_else(too_long) {
+                debug_assert!(checkpoint.is_some() || !has_written, "a bounded command has met a limit");
+                checkpoint.into_iter().for_each(|it| store.roll_back(it));
+                out.truncate(start);
+                return reply::error(out, discarded(limit).as_bytes());
+            }
+            done.unwrap_or_else(|refused| refused.reply(out));
+        }
+    }
+
+    /// Runs each command whatever becomes of the others: those that only read, and all before level 2.
     fn each(self, out: &mut Vec<u8>, mut run: impl FnMut(&[u8], &mut Vec<u8>) -> Done) {
         let (start, mut written) = (out.len(), 0);
         reply::array(out, self.commands.len());
@@ -185,21 +248,22 @@ impl Transaction<'_> {
                     out,
                     b"ERR the replies before this one are too long together: divide the transaction",
                 );
-            } else if run(packed, out).is_err() {
-                reply::error(out, b"ERR a transaction of reads has a write in it");
+            } else if let Err(refused) = run(packed, out) {
+                let text = refused.limit().unwrap_or("ERR a transaction of reads has a write in it");
+                reply::error(out, text.as_bytes());
             }
             written += out.len() - before;
-            limit_reply(out, start, before);
+            if out.len() - start > MAX_REPLY {
+                out.truncate(before);
+                reply::error(out, b"ERR the command ran, and its reply exceeds maximum allowed size");
+            }
         }
     }
 }
 
-/// Replaces the reply from `last` on by an error, if all of them from `start` on are too long.
-pub(crate) fn limit_reply(out: &mut Vec<u8>, start: usize, last: usize) {
-    if out.len().saturating_sub(start) > MAX_REPLY {
-        out.truncate(last);
-        reply::error(out, b"ERR the command ran, and its reply exceeds maximum allowed size");
-    }
+/// The error of an EXEC that has done nothing because of another error.
+pub(crate) fn discarded(error: &str) -> String {
+    alloc::format!("EXECABORT Transaction discarded because of: {}", error.trim_start_matches("ERR "))
 }
 
 impl Draft<'_> {
@@ -208,7 +272,7 @@ impl Draft<'_> {
         let Some(all) = scripted::behind(scripted::TRANSACTION, packed)
             .and_then(|it| unpack_with(it, self.store.level, scripted::is_script))
         else {
-            Malformed::Arguments(scripted::TRANSACTION).reply(out);
+            Refused::Arguments(scripted::TRANSACTION).reply(out);
             return None;
         };
         if all.commands.clone().any(|command| table::grows(command, self.store.level)) && !self.has_room() {

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 6;
+pub const CLUSTER_VERSION: u16 = 7;
 
 /// What a log may contain, or what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -119,6 +119,11 @@ impl Version {
     /// Version 6, with level 1 of the store: the leader names the victims of `maxmemory`.
     pub(crate) const fn has_nominations(self) -> bool {
         self.cluster >= 6 && self.machine >= 1
+    }
+
+    /// Level 2 of the store: WATCH notices a key that came and went.
+    pub(crate) const fn has_tombstones(self) -> bool {
+        self.machine >= 2
     }
 
     /// Version 6: the catalog has priorities of members.

@@ -9,7 +9,7 @@ use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
 use crate::gateway::Caller;
-use crate::kv::{Draft, OOM, Prefix, TOO_MANY_TO_LIST};
+use crate::kv::{Draft, OOM, Prefix};
 use crate::pubsub::Audience;
 use crate::replica::Context;
 use crate::rng::Rng;
@@ -29,6 +29,8 @@ pub(super) struct Calls<'a> {
     pub(super) may_write: bool,
     /// Whether `maxmemory` is ignored. As in Redis, a script that has begun to write may finish.
     pub(super) may_grow: bool,
+    /// The error behind [`Abort::Limit`].
+    pub(super) limit: Option<&'static str>,
 }
 
 impl<'a> Calls<'a> {
@@ -49,6 +51,7 @@ impl<'a> Calls<'a> {
             database: Prefix::NONE,
             may_write: false,
             may_grow: false,
+            limit: None,
         }
     }
 
@@ -83,7 +86,8 @@ impl<'a> Calls<'a> {
         prefix: Prefix,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
-        let call = info.encode(words, self.draft.level(), self.draft.effects.space());
+        let checked = self.caller.check_lengths(info, words);
+        let call = checked.and_then(|()| info.encode(words, self.draft.level(), self.draft.effects.space()));
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 write::error(out, READ_ONLY);
@@ -101,8 +105,18 @@ impl<'a> Calls<'a> {
                 let pattern = words.get(1).filter(|_| info.name == "keys");
                 self.perform(call, pattern.map(|pattern| (prefix, &pattern[..])), out)?;
             }
-            Err(error) => error.reply(out),
+            Err(error) => self.fail(&error, out)?,
         }
+        Ok(())
+    }
+
+    /// Appends an error. A limit ends the script instead, which would otherwise stop halfway where Redis goes on.
+    fn fail(&mut self, error: &CommandError, out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.limit = error.limit().filter(|_| !planted!("script-goes-on-after-a-limit"));
+        if self.limit.is_some() {
+            return Err(Abort::Limit);
+        }
+        error.reply(out);
         Ok(())
     }
 
@@ -113,35 +127,33 @@ impl<'a> Calls<'a> {
         keys: Option<(Prefix, &[u8])>,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
-        match (self.place, keys) {
+        let done = match (self.place, keys) {
             (Place::OnlyStep, _) => self.draft.run(call, out),
             (Place::Step, _) if self.draft.work(&call) > MOST_WORK_IN_STEP => return Err(Abort::Time),
-            (Place::Step, _) => {
-                let start = out.len();
-                self.draft.run(call, out);
-                if keys.is_some() && out[start..].starts_with(TOO_MANY_TO_LIST) {
-                    return Err(Abort::Time);
-                }
-            }
+            // The thread of long scripts lists any number of keys.
+            (Place::Step, Some(_)) => return self.draft.run(call, out).or(Err(Abort::Time)),
+            (Place::Step, None) => self.draft.run(call, out),
             (Place::Apart(Apart { stop, .. }), Some((prefix, pattern))) => {
-                self.draft.list_keys(prefix, pattern, || stop.is_set(), out);
+                self.draft.list_keys(prefix, pattern, || stop.is_set(), out)
             }
             (Place::Apart(_), None) if matches!(call, Call::Read(_)) => self.draft.run(call, out),
             (Place::Apart(Apart { most_work, clock, .. }), None) => {
                 // The estimate is far too high where a search ends early, and the time where the thread was paused.
                 let (estimate, begun) = (self.draft.work(&call), clock());
-                self.draft.run(call, out);
+                let done = self.draft.run(call, out);
                 self.work = self.work.saturating_add(estimate.min(clock().saturating_sub(begun)));
                 if self.work > *most_work {
                     return Err(Abort::Work);
                 }
+                done
             }
-        }
-        Ok(())
+        };
+        done.or_else(|error| self.fail(&error, out))
     }
 
     /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.
     fn message(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
+        self.caller.check_lengths(info, words).or_else(|error| self.fail(&error, out))?;
         match words {
             [_, subcommand, rest @ ..] if info.channels.is_none() => self.inspect(subcommand, rest, out)?,
             _ if !self.may_write => write::error(out, READ_ONLY),

@@ -97,6 +97,8 @@ pub enum Abort {
     Size,
     /// Its writes would take a node too long to apply: see [`Engine::for_long_script`].
     Work,
+    /// A command or a function of the interpreter has met a limit that Redis does not have.
+    Limit,
 }
 
 /// A language for scripts. It must bound time and memory: the node does nothing else meanwhile.
@@ -254,6 +256,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             }
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
+        let limit = calls.limit;
         let abort =
             ended.err().or((self.effects.len() + out.len() - start > MAX_EFFECTS).then_some(Abort::Size));
         self.needs_more_time =
@@ -264,6 +267,10 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
                 Abort::Memory => "needs too much memory",
                 Abort::Size => "writes and returns too much for one entry of the log (15 MiB)",
                 Abort::Work => "writes more than a node can apply within its election timeout",
+                Abort::Limit => match limit {
+                    Some(error) => &alloc::format!("meets a limit ({})", error.trim_start_matches("ERR ")),
+                    None => "decodes more than 200 nested tables, or passes more than 7600 values at once",
+                },
             };
             self.effects.clear();
             out.truncate(start);
@@ -315,12 +322,13 @@ fn transaction(
     let Some(commands) = calls.draft.open_transaction(packed, out) else { return Ok(()) };
     write::array(out, commands.len());
     for command in commands {
-        let last = out.len();
         match scripted::words(&command, calls.draft.level()) {
             Some((database, words)) => eval::command(interpreter, calls, database, &words, out)?,
             None => calls.perform(scripted::call_of(command), None, out)?,
         }
-        kv::limit_reply(out, start, last);
+        if out.len() - start > MAX_EFFECTS {
+            return Err(Abort::Size);
+        }
         // Scripts may have made values longer than the cost of the transaction has foreseen.
         interpreter.check_time()?;
     }

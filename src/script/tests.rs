@@ -90,7 +90,7 @@ fn run(store: &mut KvStore, call: Call) -> String {
     let mut engine = Engine::new(CallsItsArguments, Settings::default());
     let ran = engine.run(&mut fork, at, &Audience::default(), &script, &mut Vec::new());
     store.apply(at, &ran.effects, &mut reply);
-    assert_eq!(store.digest(), fork.digest());
+    assert!(ran.is_aborted || store.digest() == fork.digest());
     String::from_utf8(reply).unwrap().replace("\r\n", "|")
 }
 
@@ -204,7 +204,9 @@ fn only_a_long_script_lists_more_keys_than_a_step_does() {
         run(store, script(0, &alloc::format!("MSET{}", pairs.replace('#', part))));
     }
     let (refusal, needs_more_time) = tried(store, engine(), "KEYS b750?");
-    assert!(refusal.starts_with("-ERR KEYS looks at no more than") && !needs_more_time);
+    assert!(
+        refusal.starts_with("-ERR the script meets a limit (KEYS looks at no more than") && !needs_more_time
+    );
     assert!(tried(store, engine().deferring(), "KEYS b750?").1);
     let long = engine().for_long_script(StopFlag::default(), 0, || 0);
     assert_eq!(tried(store, long, "KEYS b750?"), ("*1|$5|b7500|".into(), false));
@@ -221,4 +223,17 @@ fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_tim
     };
     assert_eq!([reply(5, paused), reply(50, quick)], ["$1|v|"; 2]);
     assert!(reply(50, paused).starts_with("-ERR the script writes more than a node can apply"));
+}
+
+/// Counterexample: the script ended at the error, and the job that it had popped was gone.
+#[test]
+fn a_script_that_meets_a_limit_does_nothing() {
+    let store = &mut store_at(1);
+    assert_eq!(run(store, script(0, "SETRANGE long 8388607 x / RPUSH jobs job")), ":1|");
+    let long_key = alloc::format!("GET {}", "k".repeat(70_000));
+    for command in ["APPEND long y", "MGET long long long", "SETBIT bits 100000000 1", &long_key] {
+        let reply = run(store, script(0, &alloc::format!("LPOP jobs / {command}")));
+        assert!(reply.starts_with("-ERR the script meets a limit ("), "{reply}");
+        assert_eq!(run(store, script(0, "LLEN jobs")), ":1|");
+    }
 }

@@ -1,6 +1,7 @@
 //! `cmsgpack`: `pack`, and `unpack` with its relatives, for MessagePack.
 
 use mlua::{Lua, MultiValue, Result, String, Table, Value};
+use quorate::script::Abort;
 use rmp::{Marker, decode, encode};
 
 use super::values::MAX_DEPTH;
@@ -22,7 +23,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         while !rest.is_empty() && values.len() < MAX_RESULTS {
             values.push_back(unpack(lua, &mut rest, 0)?);
         }
-        if rest.is_empty() { Ok(values) } else { fail("too many results") }
+        if rest.is_empty() { Ok(values) } else { budget::abort(Abort::Limit) }
     };
     lua.create_table_from([
         ("pack", lua.create_function(pack_all)?),
@@ -82,7 +83,7 @@ fn unpack(lua: &Lua, rest: &mut &[u8], depth: usize) -> Result<Value> {
         lua.create_string(rest.split_off(..len as usize).ok_or(()).or_else(missing)?)
     };
     Ok(match decode::read_marker(&mut &**rest).or_else(missing)? {
-        _ if depth > MAX_DEPTH => return fail("Found too many nested data structures"),
+        _ if depth > MAX_DEPTH => return budget::abort(Abort::Limit),
         Marker::Null => decode::read_nil(rest).map(|()| Value::Nil).or_else(missing)?,
         Marker::True | Marker::False => Value::Boolean(decode::read_bool(rest).or_else(missing)?),
         Marker::F32 => Value::Number(decode::read_f32(rest).or_else(missing)?.into()),

@@ -13,7 +13,7 @@ local READ_ONLY = 'Attempt to modify a readonly table'
 
 local function bounded(f)
   return function(...)
-    if select('#', ...) > MAX_VALUES then error('too many arguments', 2) end
+    if select('#', ...) > MAX_VALUES then native.meet_limit() end
     return f(...)
   end
 end
@@ -180,7 +180,7 @@ local redis = copy(native.redis, {
 redis.command = nil
 
 function redis.call(...)
-  if select('#', ...) > MAX_VALUES then error('too many arguments', 2) end
+  if select('#', ...) > MAX_VALUES then native.meet_limit() end
   local reply, failed = command(...)
   if failed then error(reply) end
   return reply

@@ -35,6 +35,7 @@ impl Vm {
             ("struct", structs::library(&lua)?),
         ])?;
         native.set("check", lua.create_function(|_, ()| budget::check())?)?;
+        native.set("meet_limit", lua.create_function(|_, ()| budget::abort::<()>(Abort::Limit))?)?;
         native.set("check_long", lua.create_function(|_, ()| budget::check_long())?)?;
         native.set("line", lua.create_function(|lua, ()| Ok(line(lua)))?)?;
         native.set("note_string", lua.create_function(budget::note_string)?)?;

@@ -202,7 +202,7 @@ impl Connection {
     }
 
     #[inline(always)]
-    fn request_of(
+    pub(super) fn request_of(
         &self,
         info: &CommandInfo,
         arguments: &[Bytes],

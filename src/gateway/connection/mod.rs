@@ -200,8 +200,8 @@ pub(super) enum Continuation {
     Pass,
     /// The same, and later commands wait for it.
     Resume,
-    /// It contains the versions of these watched keys.
-    Watch(Vec<Bytes>),
+    /// It contains the versions of watched keys.
+    Watch(Box<transaction::Watch>),
     /// It belongs to EXEC.
     Exec(transaction::Assembly),
     /// It belongs to KEYS, and may be only a part of the list.

@@ -70,15 +70,15 @@ pub(crate) struct Batch {
     first: u64,
     commands: Vec<Bytes>,
     bytes: usize,
-    /// Whether it is a write with reads. Its commands are adjacent then, so that one long reply can answer all.
-    has_reads: bool,
+    /// Whether it is a write with reads or pops. Its commands are adjacent then, so that one long reply can answer all.
+    may_be_long: bool,
     /// How many reads stand at its start and follow no pending write.
     leading: usize,
 }
 
 impl Default for Batch {
     fn default() -> Self {
-        Self { mode: Mode::Read, first: 0, commands: Vec::new(), bytes: 0, has_reads: false, leading: 0 }
+        Self { mode: Mode::Read, first: 0, commands: Vec::new(), bytes: 0, may_be_long: false, leading: 0 }
     }
 }
 
@@ -91,12 +91,13 @@ impl Batch {
             Mode::Write => MAX_WRITES,
             Mode::Read | Mode::ReadLocal => kv::MAX_PIPELINE,
         };
-        let is_mixed = self.has_reads || data.kind == Kind::LoggedRead;
+        let may_be_long = || self.may_be_long || data.kind == Kind::LoggedRead || pops(data);
         self.is_empty()
             || (self.mode == mode
                 && self.commands.len() < len
                 && self.bytes + LENGTH + command.len() <= most
-                && (!is_mixed || number.wrapping_sub(self.first) == self.commands.len() as u64))
+                && !kv::hides_entries(&self.commands, command)
+                && (number.wrapping_sub(self.first) == self.commands.len() as u64 || !may_be_long()))
     }
 
     /// The number of the first one and their count, if the commands are linearizable reads.
@@ -106,7 +107,7 @@ impl Batch {
 
     /// Makes the reads the start of a write.
     pub(super) fn log_reads(&mut self) {
-        (self.mode, self.has_reads, self.leading) = (Mode::Write, true, self.commands.len());
+        (self.mode, self.may_be_long, self.leading) = (Mode::Write, true, self.commands.len());
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -118,9 +119,9 @@ impl Batch {
     pub(super) fn add(&mut self, number: u64, data: &NodeRequest) {
         let Some((mode, command)) = Mode::of(&data.request) else { return };
         if self.is_empty() {
-            (self.mode, self.first, self.bytes, self.has_reads, self.leading) = (mode, number, 1, false, 0);
+            (self.mode, self.first, self.bytes, self.may_be_long, self.leading) = (mode, number, 1, false, 0);
         }
-        self.has_reads |= data.kind == Kind::LoggedRead;
+        self.may_be_long |= data.kind == Kind::LoggedRead || pops(data);
         self.bytes += LENGTH + command.len();
         self.commands.push(command.clone());
     }
@@ -180,6 +181,12 @@ pub(super) fn may_join(data: &NodeRequest, joining: Option<&Joining>) -> bool {
     let is_short = |command: &Bytes| command.len() <= SHORT && (joining.may_join)(command);
     matches!(data.continuation, Continuation::Pass)
         && Mode::of(&data.request).is_some_and(|(_, command)| is_short(command))
+}
+
+/// Whether a request that can be joined pops an element. That is lost if the connection has no space for it.
+#[inline]
+pub(super) fn pops(data: &NodeRequest) -> bool {
+    matches!(&data.request, Request::Write(command) if kv::is_pop(command))
 }
 
 /// Whether the reply to a request that is not joined may be much longer than the request.
@@ -262,6 +269,7 @@ impl Connection {
         for later in 1..sent.len as u64 {
             self.queue.answer(sent.first.wrapping_add(later), Reply::Encoded(Bytes::new()));
         }
+        self.queue.narrow_window();
         None
     }
 

@@ -167,6 +167,11 @@ impl Queue {
         self.window.used >= self.window.size
     }
 
+    /// Notes that replies were long although their lengths are not known.
+    pub(super) fn narrow_window(&mut self) {
+        self.window.size = 1;
+    }
+
     /// Notes that the reply to the last request may be long.
     pub(super) fn expect_long_reply(&mut self) {
         if let Some(place) = self.places.back_mut() {

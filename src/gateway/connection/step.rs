@@ -271,7 +271,10 @@ impl Connection {
         let joins = pipeline::may_join(&data, self.commands.joining);
         if self.has_to_wait(data.kind) {
             self.mix(&mut data, joins, step);
-        } else if joins && step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined) {
+        } else if joins
+            && !pipeline::pops(&data)
+            && step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined)
+        {
             return self.collect(&data, step);
         }
         self.start_or_hold(data, joins, step);
@@ -284,7 +287,11 @@ impl Connection {
             self.send_batch(step);
         }
         let blocks = matches!(data.continuation, Continuation::Block(_));
-        let may_be_long = !joins && pipeline::may_have_long_reply(&data, self.commands.joining);
+        let may_be_long = if joins {
+            pipeline::pops(&data)
+        } else {
+            pipeline::may_have_long_reply(&data, self.commands.joining)
+        };
         if self.has_to_wait(data.kind)
             || (blocks && !self.queue.pending().is_empty())
             || (may_be_long && self.queue.is_window_full())
@@ -428,7 +435,9 @@ impl Connection {
             self.explain_failure(waiting.kind, &mut outcome);
         }
         let reply = match (continuation, outcome) {
-            (Continuation::Watch(keys), Outcome::Reply(versions)) => self.begin_watching(keys, versions),
+            (Continuation::Watch(watch), Outcome::Reply(versions)) => {
+                self.begin_watching(watch.keys, versions)
+            }
             (Continuation::Block(_), Outcome::Reply(reply)) if reply.is_empty() => Reply::Encoded(reply),
             (Continuation::Exec(assembly), Outcome::Reply(reply)) => assembly.assemble(&reply),
             (_, outcome) => reply::of_outcome(outcome, waiting.slot, self.settings.redirect, node),

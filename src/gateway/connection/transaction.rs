@@ -14,6 +14,7 @@
 //!
 //! `ONCE session seq ack EXEC` runs the transaction exactly once, however often it is sent.
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -30,7 +31,7 @@ use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
 use crate::gateway::server::{InMulti, ServerCommand};
 use crate::gateway::table::{Row, Transactions};
 use crate::gateway::topology;
-use crate::kv::Prefix;
+use crate::kv::{self, Prefix};
 use crate::replica::{Outcome, Request};
 
 /// The most commands of a transaction. It runs as one entry, and all others wait for it.
@@ -86,6 +87,21 @@ pub(crate) struct Assembly {
     pub(super) subscribes: bool,
     /// The bytes of `parts`.
     pub(super) memory: usize,
+}
+
+/// A WATCH that waits for its versions.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    pub(super) keys: Vec<Bytes>,
+    /// Its query, while that has the form for a store without tombstones.
+    old_query: Option<Call>,
+}
+
+impl Watch {
+    /// The query that replaces the old one. A node that has just started may learn the level only with the reply.
+    pub(super) fn new_query(&mut self, step: &Step<'_>) -> Option<Call> {
+        self.old_query.take_if(|_| step.context.process.version.has_tombstones()).as_ref().map(kv::watch)
+    }
 }
 
 /// The numbers of a ONCE that contains EXEC.
@@ -215,10 +231,7 @@ impl Connection {
     pub(super) fn abort_transaction(&mut self, error: &str) -> Reply {
         self.discard_transaction();
         self.unwatch();
-        Reply::error(&alloc::format!(
-            "EXECABORT Transaction discarded because of: {}",
-            error.trim_start_matches("ERR ")
-        ))
+        Reply::error(&kv::discarded(error))
     }
 
     /// The error for the first queued command whose right was taken away since.
@@ -241,15 +254,23 @@ impl Connection {
         None
     }
 
-    /// The request for the versions of `keys`.
-    pub(in crate::gateway) fn watch(&self, keys: &[Bytes]) -> Result<NodeRequest, Reply> {
-        if self.watched.len() + keys.len() > MAX_WATCHED {
-            return Err(Reply::error("ERR too many keys are watched: at most 1024 by one connection"));
-        }
-        let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
-        let query = self.database().wrap((self.transactions()?.versions)(&keys)?, &mut BytesMut::new());
+    /// The request for the versions of `keys`. If that fails, a transaction that has arrived behind it must not run.
+    pub(in crate::gateway) fn watch(
+        &mut self,
+        keys: &[Bytes],
+        step: &Step<'_>,
+    ) -> Result<NodeRequest, Reply> {
+        let query = match self.watched.len() + keys.len() {
+            ..=MAX_WATCHED => (self.transactions()?.versions)(keys),
+            _ => Err(CommandError::Limit("ERR too many keys are watched: at most 1024 by one connection")),
+        };
+        let query = query.inspect_err(|_| self.begin_refusal())?;
+        let query = self.database().wrap(query, &mut BytesMut::new());
         let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
-        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(keys)))
+        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
+        let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()) });
+        let query = watch.new_query(step).unwrap_or(query);
+        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(watch)))
     }
 
     fn transactions(&self) -> Result<&'static Transactions, Reply> {
@@ -283,7 +304,16 @@ impl Connection {
             let arguments = arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
             return Ok(Queued::Server(command, arguments));
         }
-        let (call, slot) = match self.respond(row, arguments, step) {
+        let response = match row {
+            Row::Data(info) if info.needs != Needs::Help => match self.request_of(info, arguments, step) {
+                Err(error) if error.limit().is_some() && !planted!("command-beyond-a-limit-is-queued") => {
+                    return Err(error.into());
+                }
+                request => request.map(Response::Request).map_err(Reply::from),
+            },
+            _ => self.respond(row, arguments, step),
+        };
+        let (call, slot) = match response {
             Ok(Response::Request(NodeRequest { request: Request::Write(command), slot, .. })) => {
                 (Call::Write(command), slot)
             }

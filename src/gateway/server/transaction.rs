@@ -61,11 +61,11 @@ fn discard(connection: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer
     ok()
 }
 
-fn watch(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+fn watch(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     if connection.is_in_transaction() {
         return Err(Reply::error("ERR WATCH inside MULTI is not allowed"));
     }
-    connection.watch(rest(arguments, 1)).map(Response::Request)
+    connection.watch(rest(arguments, 1), step).map(Response::Request)
 }
 
 fn unwatch(connection: &mut Connection, _: &[Bytes], _: &mut Step<'_>) -> Answer {

@@ -258,3 +258,30 @@ fn clients_of_a_cluster_find_the_keys_of_watch() {
     assert_eq!(h.say("COMMAND GETKEYS WATCH a b\r\n"), "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
     assert!(h.say("COMMAND INFO WATCH\r\n").contains(":1\r\n:-1\r\n:1\r\n"));
 }
+
+/// Counterexample: the error was one of the replies, and the DEL ran.
+#[test]
+fn a_command_beyond_a_limit_fails_its_transaction() {
+    let mut h = Harness::new();
+    let reply = h.say("SET old 1\r\nMULTI\r\nSETBIT new 100000000 1\r\nDEL old\r\nEXEC\r\nEXISTS old\r\n");
+    assert!(reply.ends_with("previous errors.\r\n:1\r\n"), "{reply}");
+}
+
+#[test]
+fn a_transaction_behind_a_watch_of_too_many_keys_does_not_run_unguarded() {
+    let mut h = Harness::new();
+    let reply = h.say(alloc::format!("WATCH{}\r\nMULTI\r\nINCR n\r\nEXEC\r\n", " k".repeat(1_025)));
+    assert!(reply.ends_with("this one was not done\r\n"), "{reply}");
+    assert_eq!(h.say("INCR n\r\n"), ":1\r\n");
+}
+
+#[test]
+fn a_node_that_learns_the_level_during_a_watch_asks_again() {
+    let mut h = Harness::new();
+    h.feed(b"WATCH q\r\n");
+    crate::replica::StateMachine::raised(&mut h.store, 2);
+    h.process.version.machine = 2;
+    h.settle();
+    ["RPUSH q job", "LPOP q"].iter().for_each(|line| h.store_runs(line));
+    assert_eq!(h.say("MULTI\r\nINCR n\r\nEXEC\r\n"), "+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
+}

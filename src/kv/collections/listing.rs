@@ -10,7 +10,7 @@ use core::ops::Range;
 
 use super::write_entry;
 use crate::command::CommandError;
-use crate::kv::encoding::{Done, Malformed, Operation, Replied, Row, Run, admitted, whole};
+use crate::kv::encoding::{Done, Operation, Refused, Replied, Row, Run, admitted, fail, whole};
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
@@ -26,7 +26,7 @@ const FRAME: usize = "$0\r\n\r\n".len();
 /// The most ranks in a piece of a hash with expired fields. These take time and give no bytes.
 const SPARSE_RANKS: usize = 1024;
 
-const TOO_LONG: CommandError = CommandError::Text(
+const TOO_LONG: CommandError = CommandError::Limit(
     "ERR reply exceeds maximum allowed size, which is 16 MiB in a transaction, a script or ONCE: \
      send the command by itself, or read a part",
 );
@@ -45,15 +45,14 @@ impl Row {
 
 /// A long listing refuses to be part of a pipeline, as a command that may not be joined does.
 fn at_once<T: Lists>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    let start = out.len();
     match T::list(db, admitted::<T>(packed, is_joined)?) {
-        Ok(listing) if !is_joined => listing.write(out).unwrap_or_else(|error| error.reply(out)),
-        Ok(listing) => return listing.write_within(SHORT, out).map_err(|_| Malformed::Opcode(T::OPCODE)),
-        Err(error) => error.reply(out),
+        Ok(listing) if is_joined => listing.write_within(SHORT, out).map_err(|_| Refused::Opcode(T::OPCODE)),
+        listing => listing.and_then(|it| it.write(out)).or_else(|error| fail(error, start, out)),
     }
-    Ok(())
 }
 
-fn in_pieces<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Malformed> {
+fn in_pieces<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Refused> {
     let answer = T::list(db, whole::<T>(packed)?).and_then(|listing| listing.answer(out));
     Ok(answer.unwrap_or_else(|error| {
         error.reply(out);

@@ -57,7 +57,7 @@ pub(super) const POPS_TOO_MUCH: &str =
 /// Refuses a pop whose reply, from `start` on, is too long. That of a write cannot travel in pieces, so call
 /// this before the elements are removed.
 pub(super) fn check_popped(out: &[u8], start: usize) -> Result<(), CommandError> {
-    super::reply::check_length(out, start).map_err(|_| CommandError::Text(POPS_TOO_MUCH))
+    super::reply::check_length(out, start).map_err(|_| CommandError::Limit(POPS_TOO_MUCH))
 }
 
 /// The ranks from `start` to `stop`, both included, among `len` elements. A negative one counts from the end.
@@ -73,7 +73,7 @@ pub(super) fn check_work(elements: usize, bytes: usize) -> Result<(), CommandErr
     const TOO_MUCH: &str = "ERR the command would work on more than 1000000 elements or 256 MiB at once, \
                             and nothing was done: divide the work";
     if elements > MAX_ELEMENTS || bytes > MAX_ELEMENT_BYTES {
-        Err(CommandError::Text(TOO_MUCH))
+        Err(CommandError::Limit(TOO_MUCH))
     } else {
         Ok(())
     }

@@ -84,7 +84,7 @@ impl Read for Scan {
         };
         let (next, found) = read(page.count())
             .or_else(|| read(1))
-            .ok_or(CommandError::Text("ERR MATCH pattern is too expensive for these elements"))?;
+            .ok_or(CommandError::Limit("ERR MATCH pattern is too expensive for these elements"))?;
         let has_pairs = kind != Kind::Set && !omits_values;
         reply::array(out, 2);
         reply::bulk(out, Decimal::unsigned(next).as_bytes());

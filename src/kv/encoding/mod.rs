@@ -21,10 +21,10 @@ pub(super) use lifetime::{Lifetime, LifetimeOption, TimeUnit};
 pub(super) use list::List;
 pub(super) use meter::Meter;
 pub(super) use operation::{
-    Awaited, Blocks, Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, metered,
-    positional, whole,
+    Awaited, Blocks, Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, fail,
+    metered, positional, whole,
 };
-pub(super) use packing::{Fields, Malformed, Packer, READ_BIT, Unpacker, fields};
+pub(super) use packing::{Fields, Packer, READ_BIT, Refused, Unpacker, fields};
 pub(super) use parser::{Parse, Parser};
 pub(super) use words::Words;
 

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::argument::Argument;
 use super::meter::Meter;
-use super::packing::{Malformed, Packer, READ_BIT, Unpacker};
+use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
 use super::words::Words;
 use crate::command::{Call, CommandError, CommandInfo};
@@ -27,7 +27,7 @@ pub(crate) type Parsed = Result<Call, CommandError>;
 pub(crate) type Replied = Result<(), CommandError>;
 
 /// An error means that nothing was done or answered.
-pub(crate) type Done = Result<(), Malformed>;
+pub(crate) type Done = Result<(), Refused>;
 
 /// One command with one layout of its arguments.
 pub(crate) trait Operation: 'static {
@@ -45,6 +45,10 @@ pub(crate) trait Operation: 'static {
     /// Whether it may be part of a pipeline. It must be cheap, apart from copying values, and a
     /// write must have a short reply.
     const MAY_JOIN: bool = false;
+
+    /// Whether its reply is one short line, and it meets no limit while its arguments have less than 256 KiB. A
+    /// transaction of such commands needs no checkpoint.
+    const IS_BOUNDED: bool = false;
 
     /// Whether its first argument is a `Draw`, which [`Call::drawing`] fills in.
     const DRAWS: bool = false;
@@ -68,6 +72,11 @@ pub(crate) trait Operation: 'static {
     /// Override it if [`MAY_JOIN`](Self::MAY_JOIN) depends on the arguments.
     fn may_join(_: Self::Arguments<'_>) -> bool {
         Self::MAY_JOIN
+    }
+
+    /// Override it if [`IS_BOUNDED`](Self::IS_BOUNDED) depends on the arguments.
+    fn is_bounded(_packed: &[u8]) -> bool {
+        Self::IS_BOUNDED
     }
 
     /// An estimate of its time in nanoseconds, so that a step knows when to stop. Each node decides
@@ -136,11 +145,11 @@ where
 
 /// Unpacks all arguments. No part of a command runs unless all of it is valid.
 #[inline]
-pub(crate) fn whole<T: Operation + ?Sized>(packed: &[u8]) -> Result<T::Arguments<'_>, Malformed> {
+pub(crate) fn whole<T: Operation + ?Sized>(packed: &[u8]) -> Result<T::Arguments<'_>, Refused> {
     let mut from = Unpacker::new(packed);
     match Argument::unpack(&mut from) {
         Some(arguments) if from.rest().is_empty() && T::is_valid(arguments) => Ok(arguments),
-        _ => Err(Malformed::Arguments(T::OPCODE)),
+        _ => Err(Refused::Arguments(T::OPCODE)),
     }
 }
 
@@ -153,9 +162,9 @@ pub(crate) fn metered<T: Operation + ?Sized>(db: Db<'_>, packed: &[u8]) -> u64 {
 
 /// Unpacks all arguments, and checks that the command may be in a pipeline if it `is_joined`.
 #[inline]
-pub(crate) fn admitted<T: Operation>(packed: &[u8], is_joined: bool) -> Result<T::Arguments<'_>, Malformed> {
+pub(crate) fn admitted<T: Operation>(packed: &[u8], is_joined: bool) -> Result<T::Arguments<'_>, Refused> {
     let arguments = whole::<T>(packed)?;
-    if is_joined && !T::may_join(arguments) { Err(Malformed::Opcode(T::OPCODE)) } else { Ok(arguments) }
+    if is_joined && !T::may_join(arguments) { Err(Refused::Opcode(T::OPCODE)) } else { Ok(arguments) }
 }
 
 /// The commands of one file, and the operations that they are encoded as.
@@ -174,7 +183,7 @@ pub(crate) enum Run {
 }
 
 /// Answers a read, with a view if the reply is long.
-pub(crate) type InPieces = fn(Db<'_>, &[u8], &mut Vec<u8>) -> Result<Answer, Malformed>;
+pub(crate) type InPieces = fn(Db<'_>, &[u8], &mut Vec<u8>) -> Result<Answer, Refused>;
 
 /// An operation in the table.
 pub(crate) struct Row {
@@ -182,6 +191,7 @@ pub(crate) struct Row {
     pub(crate) level: u64,
     pub(crate) key_at: Option<usize>,
     pub(crate) draws: bool,
+    pub(crate) is_bounded: fn(&[u8]) -> bool,
     pub(crate) run: Run,
     /// Only a listing has it.
     pub(crate) in_pieces: Option<InPieces>,
@@ -234,6 +244,7 @@ impl Row {
             level: T::LEVEL,
             key_at: <T::Arguments<'static>>::KEY_AT,
             draws: T::DRAWS,
+            is_bounded: T::is_bounded,
             run,
             in_pieces: None,
             blocking: None,
@@ -249,23 +260,21 @@ impl Row {
 
 fn write<T: Write>(db: &mut DbMut<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     let start = out.len();
-    if let Err(error) = T::run(db, admitted::<T>(packed, is_joined)?, out) {
-        refuse(error, start, out);
-    }
-    Ok(())
+    T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))
 }
 
 fn read<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     let start = out.len();
-    if let Err(error) = T::run(db, admitted::<T>(packed, is_joined)?, out) {
-        refuse(error, start, out);
-    }
-    Ok(())
+    T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))
 }
 
-/// Replaces the reply that begins at `start` by an error.
+/// Replaces the reply that begins at `start` by an error. The caller answers for a limit.
 #[cold]
-fn refuse(error: CommandError, start: usize, out: &mut Vec<u8>) {
+pub(crate) fn fail(error: CommandError, start: usize, out: &mut Vec<u8>) -> Done {
     out.truncate(start);
+    if let Some(text) = error.limit() {
+        return Err(Refused::Limit(text));
+    }
     error.reply(out);
+    Ok(())
 }

@@ -20,24 +20,31 @@ use crate::replica::ENVELOPE_ROOM;
 /// Set in the opcodes of reads.
 pub(crate) const READ_BIT: u8 = 0x80;
 
-/// Why packed bytes are not a command.
+/// Why packed bytes did not run. They have changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Malformed {
+pub(crate) enum Refused {
     /// No command of this build has the opcode.
     Opcode(u8),
     /// The arguments are cut off, too long, or not the opcode's.
     Arguments(u8),
     /// There are no bytes.
     Empty,
+    /// The command has met a [limit](crate::command::CommandError::limit) with this error.
+    Limit(&'static str),
 }
 
-impl Malformed {
+impl Refused {
+    pub(crate) const fn limit(self) -> Option<&'static str> {
+        if let Self::Limit(text) = self { Some(text) } else { None }
+    }
+
     /// The reply to such bytes. Every node must give the same one.
     pub(crate) fn reply(self, out: &mut Vec<u8>) {
         let text = match self {
             Self::Opcode(op) => alloc::format!("ERR no command of this version has the opcode {op:#04x}"),
             Self::Arguments(op) => alloc::format!("ERR malformed arguments of the opcode {op:#04x}"),
             Self::Empty => alloc::string::String::from("ERR empty command"),
+            Self::Limit(text) => text.into(),
         };
         reply::error(out, text.as_bytes());
     }

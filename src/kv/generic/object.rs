@@ -167,7 +167,7 @@ impl Frequency {
         }
     }
 
-    fn at_this_node(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Malformed> {
+    fn at_this_node(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Refused> {
         Self::answer(db, whole::<Self>(packed)?.0, u8::MAX, out);
         Ok(Answer::Appended)
     }

@@ -63,7 +63,7 @@ impl Read for Dump {
         check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
         // Its index is not dumped, and may be half of it.
         if entry.value().size() > 3 * MAX_REPLY {
-            return Err(Text("ERR reply exceeds maximum allowed size"));
+            return Err(CommandError::Limit("ERR reply exceeds maximum allowed size"));
         }
         dump::show(db.stored(entry), &mut |it| reply::bulk(out, &write_payload(&[it.value])));
         reply::check_length(out, start)
@@ -76,7 +76,7 @@ fn restore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let ((key, words), mut room) = (Parser::new(args).take()?, Room(Some(MAX_WEIGHT)));
     // Errors are reported when it runs, because BUSYKEY comes first.
     _ = args.get(3).and_then(|bytes| Payload::open(bytes)).map(|it| it.value(&mut room, &mut |_| {}));
-    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(Text(TOO_LARGE))?, words), space)
+    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(CommandError::Limit(TOO_LARGE))?, words), space)
 }
 
 struct Restore;

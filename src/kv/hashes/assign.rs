@@ -57,6 +57,7 @@ impl Operation for HSet {
     const OPCODE: u8 = 0x20;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HSET";
+    const IS_BOUNDED: bool = true;
     /// The flag is set for HMSET, which replies `OK`.
     type Arguments<'a> = (Key<'a>, bool, Entries<'a>);
 

@@ -39,6 +39,7 @@ impl Operation for HIncrBy {
     const OPCODE: u8 = 0x22;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HINCRBY";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Blob<'a>, i64);
 

@@ -67,6 +67,7 @@ impl Operation for HDel {
     const OPCODE: u8 = 0x24;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "HDEL";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Key<'a>, Names<'a>);
 
     fn cost<'a>(_: &mut Meter<'a>, (_, names): Self::Arguments<'a>) -> u64 {

@@ -54,7 +54,7 @@ fn union<'a>(
     string: impl Fn(&[u8]) -> Result<Option<&'a [u8]>, CommandError>,
 ) -> Result<(Registers, bool), CommandError> {
     if keys.len() > MAX_SKETCHES {
-        return Err(CommandError::Text("ERR at most 4096 HyperLogLogs in one command: merge them in parts"));
+        return Err(CommandError::Limit("ERR at most 4096 HyperLogLogs in one command: merge them in parts"));
     }
     let (mut all, mut is_dense) = (Registers::ZERO, false);
     for Key(key) in keys {

@@ -115,6 +115,7 @@ struct Expire;
 impl Operation for Expire {
     const OPCODE: u8 = 0x0a;
     const NAME: &'static str = "PEXPIRE";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Condition, Lifetime, Key<'a>);
 
     /// A value that a view shares is copied when its deadline changes.
@@ -154,6 +155,7 @@ struct Persist;
 impl Operation for Persist {
     const OPCODE: u8 = 0x0b;
     const NAME: &'static str = "PERSIST";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = Key<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
@@ -178,6 +180,7 @@ struct Ttl;
 impl Operation for Ttl {
     const OPCODE: u8 = 0x88;
     const NAME: &'static str = "TTL";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (TimeUnit, Key<'a>);
 

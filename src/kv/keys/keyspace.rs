@@ -76,6 +76,9 @@ impl Read for ListKeys {
     /// Reads all keys in one step, so their number is limited.
     fn run(db: Db<'_>, Blob(pattern): Blob<'_>, out: &mut Vec<u8>) -> Replied {
         if db.len() > MAX_LISTED_KEYS {
+            if db.is_all_or_nothing() {
+                return Err(CommandError::Limit("ERR KEYS looks at no more than 30000 keys: use SCAN"));
+            }
             out.extend_from_slice(TOO_MANY_TO_LIST);
             let text = alloc::format!("{MAX_LISTED_KEYS} keys, and there are {}: use SCAN\r\n", db.len());
             out.extend_from_slice(text.as_bytes());
@@ -93,7 +96,7 @@ impl Read for ListKeys {
             }
             for key in batch {
                 let matches = glob::matches(pattern, key, &mut steps);
-                if matches.ok_or(CommandError::Text("ERR KEYS pattern is too expensive: use SCAN"))? {
+                if matches.ok_or(CommandError::Limit("ERR KEYS pattern is too expensive: use SCAN"))? {
                     reply::bulk(out, key);
                     reply::check_length(out, start)?;
                     found += 1;

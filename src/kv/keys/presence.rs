@@ -43,6 +43,7 @@ struct Del;
 impl Operation for Del {
     const OPCODE: u8 = 0x05;
     const NAME: &'static str = "DEL";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = Keys<'a>;
 
     /// A removed value is read, to subtract its digest.
@@ -69,6 +70,7 @@ struct Exists;
 impl Operation for Exists {
     const OPCODE: u8 = 0x84;
     const NAME: &'static str = "EXISTS";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Keys<'a>;
 
@@ -104,7 +106,7 @@ impl Read for Type {
     }
 }
 
-/// The versions of keys, with 0 for a missing key of database 0. The gateway sends it for WATCH.
+/// The versions of keys, with 0 for a missing key of database 0.
 ///
 /// The high bits of a version name its database, so one transaction can watch keys of several.
 pub(crate) struct Versions;
@@ -114,14 +116,38 @@ impl Versions {
     /// of a hash, which is drawn, does without them.
     const SHIFT: u32 = 59;
 
-    fn of(db: Db<'_>, key: &[u8]) -> u64 {
-        (db.index().get() as u64) << Self::SHIFT | db.version(key) & ((1 << Self::SHIFT) - 1)
+    /// Marks an even version as "missing since the index in its other bits". Those of hashes are odd.
+    const MISSING: u64 = 1 << (Self::SHIFT - 1);
+
+    /// The version of a key that is missing at a log index.
+    pub(crate) const fn missing_at(index: u64) -> u64 {
+        Self::MISSING | (index << 1) & (Self::MISSING - 1)
+    }
+
+    /// The inverse of [`missing_at`](Self::missing_at).
+    pub(crate) fn missing_since(version: u64) -> Option<u64> {
+        (version & (Self::MISSING | 1) == Self::MISSING).then_some((version & (Self::MISSING - 1)) >> 1)
+    }
+
+    /// Appends the versions of keys, with `missing` in place of 0.
+    pub(in crate::kv) fn answer(db: Db<'_>, keys: Keys<'_>, missing: u64, out: &mut Vec<u8>) {
+        reply::array(out, keys.len());
+        keys.for_each(|Key(key)| reply::integer(out, Self::of(db, key, missing).cast_signed()));
+    }
+
+    fn of(db: Db<'_>, key: &[u8], missing: u64) -> u64 {
+        let version = Some(db.version(key)).filter(|it| *it != 0).unwrap_or(missing);
+        (db.index().get() as u64) << Self::SHIFT | version & ((1 << Self::SHIFT) - 1)
     }
 
     /// Whether `key` still has a version that this query has returned.
     pub(in crate::kv) fn is_current(store: &KvStore, key: &[u8], version: u64) -> bool {
         let index = DbIndex::new(version >> Self::SHIFT).filter(|_| store.level >= 1);
-        Self::of(store.db(index.unwrap_or(DbIndex::DEFAULT)), key) == version
+        let db = store.db(index.unwrap_or(DbIndex::DEFAULT));
+        match Self::missing_since(version).filter(|_| store.has_tombstones()) {
+            Some(since) => db.is_missing_since(key, since),
+            None => Self::of(db, key, 0) == version,
+        }
     }
 }
 
@@ -137,8 +163,7 @@ impl Operation for Versions {
 
 impl Read for Versions {
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::array(out, keys.len());
-        keys.for_each(|Key(key)| reply::integer(out, i64::try_from(Self::of(db, key)).unwrap_or(i64::MAX)));
+        Self::answer(db, keys, 0, out);
         Ok(())
     }
 }

@@ -158,7 +158,7 @@ fn page<'a>(
                     keys.truncate(found_before);
                     return Ok((cursor, keys));
                 }
-                _ => return Err(CommandError::Text("ERR MATCH pattern is too expensive for a key")),
+                _ => return Err(CommandError::Limit("ERR MATCH pattern is too expensive for a key")),
             },
         }
     }

@@ -96,6 +96,7 @@ impl Operation for Len {
     const OPCODE: u8 = 0xac;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LLEN";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
 
@@ -214,6 +215,7 @@ impl Operation for Trim {
     const OPCODE: u8 = 0x30;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LTRIM";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, i64, i64);
 

@@ -45,6 +45,7 @@ impl Operation for Push {
     const OPCODE: u8 = 0x2a;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "LPUSH";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     /// The flag says whether a missing key is created.
     type Arguments<'a> = (End, bool, Key<'a>, List<'a, Blob<'a>>);

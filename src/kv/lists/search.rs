@@ -88,7 +88,7 @@ impl<'a> Search<'a> {
                 if wanted == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
             });
         if ended.is_continue() && self.elements.min(len) > budget {
-            return Err(CommandError::Text(TOO_FAR));
+            return Err(CommandError::Limit(TOO_FAR));
         }
         Ok(())
     }

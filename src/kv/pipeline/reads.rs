@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{ENOUGH, is_joinable_listing};
+use crate::codec::resp::reply_length;
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::store::KvStore;
 use crate::kv::{reply, table};
@@ -82,7 +83,7 @@ impl Reads {
             }
             Asker::Whole | Asker::InPieces => match table::read(store, at, query, true, out) {
                 Ok(()) => {}
-                Err(malformed) if !is_joinable_listing(store, query) => malformed.reply(out),
+                Err(refused) if !is_joinable_listing(store, query) => refused.reply(out),
                 Err(_) if self.asker == Asker::Whole => store.query(at, query, out),
                 Err(_) => self.postpone(store, query, number, before),
             },
@@ -111,7 +112,7 @@ impl Reads {
     #[inline]
     pub(super) fn finish(self, at: Context, out: &mut Vec<u8>) -> Answer {
         // A follower could not relay more.
-        let is_long = self.asker == Asker::InPieces && self.bytes > 0 && out.len() - self.start > MAX_REPLY;
+        let is_long = self.asker == Asker::InPieces && out.len() - self.start > MAX_REPLY;
         if self.postponed.is_empty() && !is_long {
             return Answer::Appended;
         }
@@ -149,8 +150,13 @@ impl View for Replies {
             // A fork may be the last owner of much data, so all are dropped with the view.
             let run = self.postponed.iter_mut().find(|run| !run.queries.is_empty());
             let end = run.as_ref().map_or(self.written.len(), |run| run.offset);
-            out.extend_from_slice(self.written.get(self.taken..end).unwrap_or_default());
-            self.taken = end;
+            if let Some(rest @ [_, ..]) = self.written.get(self.taken..end) {
+                // A piece ends between two replies.
+                let len = reply_length(rest).ok().flatten().unwrap_or(rest.len());
+                out.extend_from_slice(&rest[..len]);
+                self.taken += len;
+                continue;
+            }
             let Some((query, run)) = run.and_then(|run| Some((run.queries.pop_front()?, run))) else {
                 return out.len() > start;
             };

@@ -80,6 +80,7 @@ impl Operation for SAdd {
     const OPCODE: u8 = 0x34;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SADD";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Members<'a>);
 
@@ -105,6 +106,7 @@ impl Operation for SRem {
     const OPCODE: u8 = 0x35;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SREM";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Members<'a>);
 
@@ -166,6 +168,7 @@ impl Operation for SCard {
     const OPCODE: u8 = 0xb4;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SCARD";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
 

@@ -102,6 +102,7 @@ impl Operation for ZAdd {
     const OPCODE: u8 = 0x50;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZADD";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Key<'a>, Flags, Members<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, members): Self::Arguments<'a>) -> u64 {

@@ -52,6 +52,7 @@ impl Operation for ZCard {
     const OPCODE: u8 = 0xd0;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZCARD";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
 
@@ -73,6 +74,7 @@ impl Operation for ZScore {
     const OPCODE: u8 = 0xd1;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZSCORE";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Blob<'a>);
 

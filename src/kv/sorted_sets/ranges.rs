@@ -186,6 +186,7 @@ impl Operation for ZCount {
     const OPCODE: u8 = 0xd4;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZCOUNT";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Interval<'a>);
 

@@ -59,6 +59,7 @@ impl Operation for ZRem {
     const OPCODE: u8 = 0x51;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZREM";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Key<'a>, List<'a, Blob<'a>>);
 
     fn cost<'a>(_: &mut Meter<'a>, (_, members): Self::Arguments<'a>) -> u64 {

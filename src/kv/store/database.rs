@@ -66,6 +66,11 @@ impl Database {
         })
     }
 
+    /// The index of the entry that has written a record, or has brought it here.
+    pub(super) fn version_of(&self, record: &Record) -> u64 {
+        record.meta().version.max(self.swapped_at)
+    }
+
     /// Updates the index of deadlines after the key at `place` has changed. 0 is no deadline.
     pub(super) fn move_deadline(&mut self, place: u64, from: Millis, to: Millis) {
         if from == to {
@@ -195,7 +200,7 @@ impl<'a> Db<'a> {
     /// A number below 2^63 that changes whenever `key` does, or 0 if it does not exist.
     pub(crate) fn version(self, key: &[u8]) -> u64 {
         let Some((entry, database)) = self.peek(key).zip(self.database()) else { return 0 };
-        let written = entry.version().max(database.swapped_at);
+        let written = database.version_of(entry.0);
         match entry.value() {
             // Fields expire without a write.
             Value::Collection(hash) if hash.kind() == Kind::Hash => {
@@ -203,6 +208,19 @@ impl<'a> Db<'a> {
             }
             Value::Collection(_) | Value::String(_) => written,
         }
+    }
+
+    /// Whether `key`, which was missing at the log index `since`, has certainly not existed after it.
+    pub(crate) fn is_missing_since(self, key: &[u8], since: u64) -> bool {
+        let place = self.store.hasher.place(key);
+        let expired = self.database().and_then(|it| Some(it.version_of(it.tree.get(place, key)?)));
+        let newest = self.store.tombstones.newest(self.index, place).max(expired.unwrap_or(0));
+        self.peek(key).is_none() && (newest <= since || planted!("watch-overlooks-a-removed-key"))
+    }
+
+    /// Whether a read must fail for a limit, where it would otherwise leave a part for the next call.
+    pub(crate) const fn is_all_or_nothing(self) -> bool {
+        self.store.is_all_or_nothing
     }
 
     /// Whether `entry` has not expired.

@@ -7,6 +7,7 @@
 
 #[cfg(test)]
 mod audit;
+mod checkpoint;
 mod collection;
 mod database;
 mod deadlines;
@@ -19,6 +20,7 @@ mod removal;
 mod snapshot;
 mod sources;
 mod string;
+mod tombstones;
 mod tree;
 mod value;
 mod writing;
@@ -48,6 +50,7 @@ pub use snapshot::{
     StoredKey, StoredStream,
 };
 pub(crate) use sources::{Sha, Shelf, Sources, sha_of};
+use tombstones::Tombstones;
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
 
@@ -70,6 +73,9 @@ pub struct KvStore {
     pub(super) events: Events,
     pub(super) limit: MemoryLimit,
     eviction: Eviction,
+    tombstones: Tombstones,
+    /// Whether the running read stands beside writes that rely on it, so that it may not answer in part.
+    pub(super) is_all_or_nothing: bool,
     /// Statistics, not state. Queries share the store, and it must stay `Sync`.
     pub(super) hits: AtomicUsize,
     pub(super) misses: AtomicUsize,
@@ -100,6 +106,8 @@ impl KvStore {
             events: Events::default(),
             limit: MemoryLimit::default(),
             eviction: Eviction::default(),
+            tombstones: Tombstones::default(),
+            is_all_or_nothing: false,
             eviction_tries: 0,
             recency: Recency::default(),
             hits: AtomicUsize::new(0),
@@ -114,6 +122,16 @@ impl KvStore {
         }
     }
 
+    /// Level 2: removed keys leave tombstones.
+    pub(super) const fn has_tombstones(&self) -> bool {
+        self.level >= Tombstones::LEVEL
+    }
+
+    /// Before level 2, a limit fails one command of a transaction or of a run of pops, and the others run.
+    pub(super) const fn has_limits_midway(&self) -> bool {
+        self.level < 2
+    }
+
     /// A copy that shares all memory.
     pub(super) fn fork(&self) -> Self {
         Self {
@@ -121,6 +139,7 @@ impl KvStore {
             databases: self.databases.clone(),
             sources: self.sources.clone(),
             eviction: self.eviction.clone(),
+            tombstones: self.tombstones.clone(),
             eviction_tries: 0,
             recency: self.recency.fork(),
             flushes: Vec::new(),

@@ -4,7 +4,8 @@
 //! snapshot = version u32 · seed u128 · records u64 · extras · key* · digest u128
 //! extras   = nothing in version 1
 //!          | length u32 · scripts                               in version 2, from cluster version 5 on
-//!          | length u32 · level u8 · databases · eviction · scripts?    in version 3, from level 1 on
+//!          | length u32 · level u8 · databases · eviction · tombstones? · scripts?
+//!                                                               in version 3, from level 1 on; tombstones from 2 on
 //! eviction = limit u64 · ceiling u64 · count u32 · victim* · XXH3 of these u64
 //! databases = count u8 · (records u64 · last SWAPDB u64)*
 //! scripts  = ordered by slot u8 · sources

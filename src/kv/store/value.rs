@@ -173,6 +173,7 @@ impl<'a> Entry<'a> {
     }
 
     /// The index of the log entry that wrote it last.
+    #[cfg(test)]
     pub(crate) fn version(self) -> u64 {
         self.0.meta().version
     }

@@ -170,9 +170,13 @@ impl DbMut<'_> {
     /// Removes `key` without an event, even if it has expired.
     #[inline]
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
-        let KvStore { hasher, databases, .. } = &mut *self.store;
+        let has_tombstones = self.store.has_tombstones();
+        let KvStore { hasher, databases, tombstones, .. } = &mut *self.store;
         let (database, place) = (&mut databases[self.index.get()], hasher.place(key));
         let record = database.tree.remove(place, key)?;
+        if has_tombstones {
+            tombstones.add(self.index, place, database.version_of(&record));
+        }
         database.bytes -= record.counted();
         database.digest = database.digest.wrapping_sub(old_digest(&record, hasher.digest_seed, place));
         database.move_deadline(place, record.meta().deadline, 0);
@@ -258,6 +262,7 @@ impl DbMut<'_> {
             flushes.drain(..flushes.len().saturating_sub(64));
         }
         self.store.events.change_all();
+        self.store.add_tombstones(self.index, self.version);
         self.store.garbage.add_database(mem::take(&mut self.store.databases[self.index.get()]));
     }
 
@@ -273,6 +278,7 @@ impl DbMut<'_> {
         if one != other {
             self.select(one.max(other));
             self.store.events.change_all();
+            [one, other].iter().for_each(|it| self.store.add_tombstones(*it, self.version));
             self.store.databases.swap(one.get(), other.get());
             [one, other].iter().for_each(|it| self.store.databases[it.get()].swapped_at = self.version);
         }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::arguments::{Rest, parts};
-use super::remove::Trim;
+use super::remove::{Delete, Shorten, Trim};
 use super::shared::{checked, existing, row};
 use crate::command::{CommandError, CommandInfo, GROW_FAST, KeyAccess};
 use crate::kv::collections::write_id;
@@ -40,6 +40,27 @@ pub(super) const FAMILY: Family = Family {
 /// What each field and each value counts besides its bytes: more than it takes in a leaf or in a reply.
 const PER_STRING: usize = 16;
 
+/// Whether an encoded command is XADD.
+pub(in crate::kv) fn adds(packed: &[u8]) -> bool {
+    packed.first() == Some(&Add::OPCODE)
+}
+
+/// Whether an encoded command may remove one of the newest `count` entries of its stream.
+#[inline]
+pub(in crate::kv) fn may_remove_newest(packed: &[u8], count: usize) -> bool {
+    match packed.split_first() {
+        Some((&Add::OPCODE, arguments)) => trims_newest(arguments, count),
+        Some((&(Shorten::OPCODE | Delete::OPCODE), _)) => true,
+        _ => false,
+    }
+}
+
+#[inline(never)]
+fn trims_newest(arguments: &[u8], count: usize) -> bool {
+    let addition = whole::<Add>(arguments).ok().and_then(|(_, words)| Addition::parse(words).ok());
+    addition.is_some_and(|it| it.trim.may_keep_at_most(count))
+}
+
 struct Addition<'a> {
     creates: bool,
     trim: Trim,
@@ -66,7 +87,7 @@ impl<'a> Addition<'a> {
             return Err(CommandError::Text("ERR The ID specified in XADD must be greater than 0-0"));
         }
         if words.map(|Blob(word)| word.len() + PER_STRING).sum::<usize>() > MAX_VALUE {
-            return Err(CommandError::Text("ERR Elements are too large to be stored"));
+            return Err(CommandError::Limit("ERR Elements are too large to be stored"));
         }
         Ok(Self { creates, trim, id, fields: words })
     }
@@ -92,6 +113,7 @@ impl Operation for Add {
     const OPCODE: u8 = 0x60;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "XADD";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 

@@ -19,7 +19,7 @@ impl<'a> Rest<'a> {
     /// Takes the name of a group or a consumer that may be created.
     pub(super) fn name(&mut self) -> Result<&'a [u8], CommandError> {
         const TOO_LONG: &str = "ERR the name of a group or a consumer has at most 65536 bytes";
-        Some(self.word()?).filter(|name| name.len() <= MAX_KEY).ok_or(CommandError::Text(TOO_LONG))
+        Some(self.word()?).filter(|name| name.len() <= MAX_KEY).ok_or(CommandError::Limit(TOO_LONG))
     }
 
     pub(super) fn id(&mut self) -> Result<StreamId, CommandError> {

@@ -92,7 +92,7 @@ impl<'a> Request<'a> {
         let start = out.len();
         for entry in self.ids.iter().filter_map(|id| stream.view().get(*id)) {
             show(out, entry, self.is_just_id);
-            reply::check_length(out, start).map_err(|_| CommandError::Text(TOO_LONG))?;
+            reply::check_length(out, start).map_err(|_| CommandError::Limit(TOO_LONG))?;
         }
         out.truncate(start);
         Ok(())

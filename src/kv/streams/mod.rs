@@ -21,6 +21,7 @@ mod shared;
 #[cfg(test)]
 mod tests;
 
+pub(super) use add::{adds, may_remove_newest};
 pub(super) use read::{block_ms, last_ids, with_ids};
 
 use super::encoding::Family;

@@ -44,6 +44,7 @@ impl Operation for Acknowledge {
     const OPCODE: u8 = 0x67;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "XACK";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Blob<'a>, Rest<'a>);
 

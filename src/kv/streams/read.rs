@@ -16,7 +16,7 @@ use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, K
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_KEYS;
+use crate::kv::limits::{MAX_KEYS, MAX_REPLY};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, StreamId, StreamMut, StreamRef};
 use crate::time::Millis;
@@ -51,6 +51,9 @@ pub(super) const FAMILY: Family = Family {
     #[cfg(test)]
     examples: &["xread count 2 block 5 streams a b 0 $", "xreadgroup group g c noack streams a b > 0"],
 };
+
+/// The entries and the bytes behind which a reply leaves the rest for the next call.
+const ONE_CALL: (usize, usize) = (MOST_ENTRIES, ENOUGH_BYTES);
 
 const UNBALANCED: &str =
     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
@@ -93,7 +96,7 @@ impl<'a> Request<'a> {
                 return Err(CommandError::Syntax);
             }
         }
-        let count = if count == 0 { MOST_ENTRIES } else { count.min(MOST_ENTRIES) };
+        let count = if count == 0 { usize::MAX } else { count };
         match words.len() {
             len if len % 2 == 1 => Err(CommandError::Text(UNBALANCED)),
             _ if has_group && reader.is_none() => {
@@ -132,16 +135,18 @@ impl<'a> Request<'a> {
         })
     }
 
-    /// Lets `serve` append entries of each stream, and return how many. `None` leaves the stream out.
+    /// Lets `serve` append entries of each stream, and return how many. `None` leaves the stream out. The
+    /// reply ends at about `most` entries or bytes.
     fn reply(
         self,
+        most: (usize, usize),
         protocol: Protocol,
         out: &mut Vec<u8>,
         mut serve: impl FnMut(&[u8], &[u8], Room, &mut Vec<u8>) -> Result<Option<usize>, CommandError>,
     ) -> Replied {
-        let (start, mut left, mut served) = (out.len(), MOST_ENTRIES, 0);
+        let (start, mut left, mut served) = (out.len(), most.0, 0);
         for (key, word) in self.streams() {
-            let (at, room) = (out.len(), Room { entries: self.count.min(left), end: start + ENOUGH_BYTES });
+            let (at, room) = (out.len(), Room { entries: self.count.min(left), end: start + most.1 });
             if left == 0 || at >= room.end {
                 break;
             }
@@ -293,7 +298,9 @@ impl Read for ReadStreams {
     fn run(db: Db<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let request = Request::parse(words, false)?;
         request.has_reply(db)?;
-        request.reply(db.protocol(), out, |key, word, room, out| {
+        let most = if db.is_all_or_nothing() { (usize::MAX, MAX_REPLY) } else { ONE_CALL };
+        let start = out.len();
+        request.reply(most, db.protocol(), out, |key, word, room, out| {
             let stream = db.stream(key)?;
             Ok(match request.source(stream, key, word)? {
                 Source::Entries(ranks) if !ranks.is_empty() => {
@@ -301,7 +308,8 @@ impl Read for ReadStreams {
                 }
                 _ => None,
             })
-        })
+        })?;
+        if db.is_all_or_nothing() { reply::check_length(out, start) } else { Ok(()) }
     }
 }
 
@@ -344,7 +352,7 @@ impl Write for ReadGroup {
         }
         let (protocol, now) = (db.protocol(), db.as_read().unix_ms());
         let [name, consumer] = request.reader.unwrap_or_default();
-        request.reply(protocol, out, |key, word, room, out| {
+        request.reply(ONE_CALL, protocol, out, |key, word, room, out| {
             db.edit_stream(key, |stream| match request.source(stream.view(), key, word)? {
                 Source::New(mut group, ranks) if !ranks.is_empty() => {
                     let (counters, mut ids) = (Counters::of(stream.view()), Vec::new());

@@ -90,6 +90,14 @@ impl Trim {
         Ok(true)
     }
 
+    pub(super) fn may_keep_at_most(self, count: usize) -> bool {
+        match self.threshold {
+            None => false,
+            Some(Threshold::Length(len)) => len <= count,
+            Some(Threshold::Id(_)) => !self.is_approximate,
+        }
+    }
+
     /// Checks the options together.
     pub(super) fn check(self, needs_threshold: bool) -> Result<(), CommandError> {
         Err(CommandError::Text(match (self.threshold, self.limit) {
@@ -126,7 +134,7 @@ impl Trim {
     }
 }
 
-struct Shorten;
+pub(super) struct Shorten;
 
 impl Operation for Shorten {
     const OPCODE: u8 = 0x62;
@@ -156,12 +164,13 @@ pub(super) fn ids(words: Rest<'_>) -> Result<impl Iterator<Item = StreamId>, Com
     Ok(words.filter_map(|Blob(word)| id(word).ok()))
 }
 
-struct Delete;
+pub(super) struct Delete;
 
 impl Operation for Delete {
     const OPCODE: u8 = 0x63;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "XDEL";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Rest<'a>);
 

@@ -214,6 +214,10 @@ impl Operation for SetWith {
         (key, value, flags, compare, lifetime).words(Words::of(Self::NAME))
     }
 
+    fn is_bounded(packed: &[u8]) -> bool {
+        whole::<Self>(packed).is_ok_and(Self::may_join)
+    }
+
     fn may_join((flags, compare, ..): SetArguments<'_>) -> bool {
         !flags.has(Flags::GET) && compare == Compare::Any
     }
@@ -273,6 +277,10 @@ impl Operation for Set {
         SetWith::words(Self::long_form(arguments))
     }
 
+    fn is_bounded(packed: &[u8]) -> bool {
+        whole::<Self>(packed).is_ok_and(Self::may_join)
+    }
+
     fn may_join(arguments: Self::Arguments<'_>) -> bool {
         SetWith::may_join(Self::long_form(arguments))
     }
@@ -303,6 +311,7 @@ struct SetNx;
 impl Operation for SetNx {
     const OPCODE: u8 = 0x02;
     const NAME: &'static str = "SETNX";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, Blob<'a>);
 

@@ -144,7 +144,7 @@ impl Parse<'_> for Field {
             [b'#', index @ ..] => parse_i64(index).and_then(|index| index.checked_mul(field.bits.into())),
             offset => parse_i64(offset),
         };
-        let BitOffset(offset) = offset.and_then(BitOffset::new).ok_or(CommandError::BitOffset)?;
+        let BitOffset(offset) = BitOffset::checked(offset)?;
         Ok(Self { offset, ..field })
     }
 }
@@ -353,7 +353,7 @@ fn writes(mut steps: Steps<'_>) -> bool {
 /// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset by | OVERFLOW mode] …`
 fn parse(args: &[Bytes]) -> Result<(Key<'_>, Steps<'_>), CommandError> {
     let arguments = Parser::new(args).take()?;
-    if BitField::is_valid(arguments) { Ok(arguments) } else { Err(CommandError::Text(TOO_MUCH_WORK)) }
+    if BitField::is_valid(arguments) { Ok(arguments) } else { Err(CommandError::Limit(TOO_MUCH_WORK)) }
 }
 
 fn bitfield_ro(args: &[Bytes], space: &mut BytesMut) -> Parsed {

@@ -118,7 +118,7 @@ impl Write for BitOp {
         let sources = sources.map(|Key(key)| db.string(key).map(Option::unwrap_or_default));
         let sources = sources.collect::<Result<Vec<_>, _>>()?;
         if measure(sources.iter().map(|source| source.len())).1 > MOST {
-            return Err(CommandError::Text(TOO_MUCH_WORK));
+            return Err(CommandError::Limit(TOO_MUCH_WORK));
         }
         let result = operator.combine(&sources);
         if result.is_empty() {

@@ -45,14 +45,20 @@ pub(crate) const FAMILY: Family = Family {
 pub(super) struct BitOffset(pub(super) u64);
 
 impl BitOffset {
-    pub(super) fn new(offset: impl TryInto<u64>) -> Option<Self> {
+    fn new(offset: impl TryInto<u64>) -> Option<Self> {
         offset.try_into().ok().filter(|&offset| offset < 8 * MAX_VALUE as u64).map(Self)
+    }
+
+    /// An offset of a client, which is `None` if it is no number. Redis takes those below 2³².
+    pub(super) fn checked(offset: Option<i64>) -> Result<Self, CommandError> {
+        let offset = offset.and_then(|it| u32::try_from(it).ok()).ok_or(CommandError::BitOffset)?;
+        Self::new(offset).ok_or(CommandError::Limit("ERR bit offset is not an integer or out of range"))
     }
 }
 
 impl Parse<'_> for BitOffset {
     fn parse(args: &mut Parser<'_>) -> Result<Self, CommandError> {
-        args.take::<i64>().ok().and_then(Self::new).ok_or(CommandError::BitOffset)
+        Self::checked(args.take().ok())
     }
 }
 
@@ -145,6 +151,7 @@ struct SetBit;
 impl Operation for SetBit {
     const OPCODE: u8 = 0x11;
     const NAME: &'static str = "SETBIT";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Key<'a>, BitOffset, bool);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), BitOffset(offset), _): Self::Arguments<'a>) -> u64 {
@@ -176,6 +183,7 @@ struct GetBit;
 impl Operation for GetBit {
     const OPCODE: u8 = 0x90;
     const NAME: &'static str = "GETBIT";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, BitOffset);
 
@@ -197,6 +205,7 @@ struct BitCount;
 impl Operation for BitCount {
     const OPCODE: u8 = 0x91;
     const NAME: &'static str = "BITCOUNT";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Key<'a>, Option<BitRange>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _): Self::Arguments<'a>) -> u64 {

@@ -46,6 +46,7 @@ struct IncrBy;
 impl Operation for IncrBy {
     const OPCODE: u8 = 0x07;
     const NAME: &'static str = "INCRBY";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, i64);
 

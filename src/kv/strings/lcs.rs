@@ -96,7 +96,7 @@ impl Read for Lcs {
     fn run(db: Db<'_>, (Key(one), Key(other), form): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let string = |key| db.string(key).map_err(|_| CommandError::Text(NOT_STRINGS));
         let (one, other) = (string(one)?.unwrap_or_default(), string(other)?.unwrap_or_default());
-        let table = Table::new(one, other).ok_or(CommandError::Text(TOO_LARGE))?;
+        let table = Table::new(one, other).ok_or(CommandError::Limit(TOO_LARGE))?;
         match form {
             Form::Length => reply::count(out, table.length()),
             Form::Text => {

@@ -91,6 +91,7 @@ struct MSet;
 impl Operation for MSet {
     const OPCODE: u8 = 0x06;
     const NAME: &'static str = "MSET";
+    const IS_BOUNDED: bool = true;
     type Arguments<'a> = Pairs<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, pairs: Pairs<'a>) -> u64 {

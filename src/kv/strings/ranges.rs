@@ -53,6 +53,7 @@ struct StrLen;
 impl Operation for StrLen {
     const OPCODE: u8 = 0x82;
     const NAME: &'static str = "STRLEN";
+    const IS_BOUNDED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = Key<'a>;
 

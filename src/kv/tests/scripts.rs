@@ -127,8 +127,8 @@ fn effects_change_the_state_as_their_script_changed_the_fork() {
             match rng.below(9) {
                 0 => _ = draft.has_room(),
                 1 => draft.remember(&[n as u8], [Shelf::Pinned, Shelf::Sent, Shelf::Used][key as usize % 3]),
-                2 => draft.run(call(&format!("RENAME {key} {n}")), &mut Vec::new()),
-                _ => draft.run(call(&format!("SET {key} v PX {n}")), &mut Vec::new()),
+                2 => draft.run(call(&format!("RENAME {key} {n}")), &mut Vec::new()).unwrap(),
+                _ => draft.run(call(&format!("SET {key} v PX {n}")), &mut Vec::new()).unwrap(),
             }
         }
         assert_eq!(store.digest(), before);

@@ -8,7 +8,8 @@ use crate::kv::{MAX_VALUE, transaction, versions};
 /// The versions of keys, as WATCH asks for them.
 fn watch(client: &Client, line: &str) -> Vec<(Bytes, u64)> {
     let keys = words(line);
-    let Ok(Call::Read(packed)) = versions(&keys) else { panic!("it is a read") };
+    let newest = |query| if client.store.has_tombstones() { crate::kv::watch(&query) } else { query };
+    let Ok(Call::Read(packed)) = versions(&keys).map(newest) else { panic!("it is a read") };
     let mut out = Vec::new();
     client.store.query(client.context(), &packed, &mut out);
     let reply = String::from_utf8(out).unwrap();
@@ -151,4 +152,107 @@ fn replies_that_grow_too_long_say_that_the_command_ran() {
         "{}",
         &reply[reply.len() - 200..]
     );
+}
+
+/// A store with 20 MB of jobs.
+fn with_backlog(level: u64) -> Client {
+    let (mut client, job) = (Client::at_level(level), "j".repeat(100_000));
+    for _ in 0..200 {
+        client.say(&alloc::format!("rpush jobs {job}"));
+        client.say(&alloc::format!("xadd stream * job {job}"));
+    }
+    client.check(&[("setrange long 8388607 x", ":8388608|")]);
+    client
+}
+
+/// Counterexample: the read failed, and the DEL ran.
+#[test]
+fn a_transaction_that_meets_a_limit_changes_nothing() {
+    let mut client = with_backlog(2);
+    client.store.keep_published(Some(b"AKE"));
+    client.store.keep_invalidated(true);
+    let before = read_all(client.store.view(), 1 << 20);
+    for lines in [
+        &["lrange jobs 0 -1", "del jobs"][..],
+        &["rename jobs mine", "dump mine", "del mine"],
+        &["lpop jobs"; 200],
+        &["incr taken", "lpop jobs 200"],
+        &["xread streams stream 0", "del stream"],
+        &["del jobs", "append long y"],
+        &["get long", "set long short get"],
+        &["flushall", "setrange other 9000000 x"],
+    ] {
+        let reply = exec(&mut client, &[], lines);
+        assert!(reply.starts_with("-EXECABORT Transaction discarded because of: "), "{lines:?}: {reply:.90}");
+        assert!(read_all(client.store.view(), 1 << 20) == before, "{lines:?}");
+        assert!(client.store.take_published().is_empty() && client.store.flushes().is_empty());
+        client.store.take_invalidated(&mut |key, _| panic!("{key:?} has not changed"));
+    }
+    // By itself, XREAD would leave 37 of them for its next call.
+    assert!(exec(&mut client, &[], &["xread count 100 streams stream 0", "del stream"]).contains("|*100|"));
+    assert!(exec(&mut client, &[], &["incr jobs", "del jobs"]).ends_with("kind of value|:1|"));
+}
+
+#[test]
+fn entries_of_level_1_replay_with_their_limits_midway() {
+    let mut client = with_backlog(1);
+    assert_eq!(
+        exec(&mut client, &[], &["lrange jobs 0 -1", "append long y", "del jobs"]),
+        "*3|-ERR reply exceeds maximum allowed size, which is 16 MiB in a transaction, a script or ONCE: send the \
+         command by itself, or read a part|-ERR string exceeds maximum allowed size (proto-max-bulk-len)|:1|"
+    );
+    assert!(exec(&mut client, &[], &["xread streams stream 0", "del stream"]).contains("|*63|"));
+    assert_eq!(exec(&mut client, &[("jobs".into(), 0)], &["incr n"]), "*1|:1|");
+}
+
+/// Counterexample: a queue was empty at WATCH and at EXEC, and its job was taken twice.
+#[test]
+fn a_watch_ends_if_its_key_came_and_went() {
+    let many = (0..300).fold(String::from("mset"), |line, n| line + &alloc::format!(" {n} v"));
+    for (lines, ends) in [
+        (&["zadd q 1 job", "zrem q job"][..], true),
+        (&["set q 1", "rename q other"], true),
+        (&["set q 1", "move q 2"], true),
+        (&["set q 1 px 5"], true),
+        (&["set q 1", "flushall"], true),
+        (&["set q 1", &many, "flushall"], true),
+        (&["set q 1", "swapdb 0 2"], true),
+        (&["swapdb 0 1", "swapdb 0 1"], true),
+        (&["swapdb 0 1", "del q"], true),
+        (&["swapdb 0 1"], true),
+        (&["del q", "set other 1", "del other"], false),
+        (&["set other 1", "swapdb 0 2", "set other 1", "flushall"], false),
+    ] {
+        for removals in [0, 8] {
+            let mut client = Client::at_level(2);
+            client.check(&[("set q old", "+OK|"), ("move q 1", ":1|")]);
+            let watched = watch(&client, "q");
+            lines.iter().for_each(|line| _ = client.say(line));
+            client.tick(10, removals);
+            assert_eq!(exec(&mut client.restored(), &watched, &["incr n"]) == "_|", ends, "{lines:?}");
+            let again = watch(&client, "q");
+            assert_eq!(exec(&mut client, &again, &["incr n"]), "*1|:1|", "{lines:?}");
+        }
+    }
+}
+
+#[test]
+fn other_keys_hardly_ever_end_a_watch_and_never_hide_its_end() {
+    let mut client = Client::at_level(2);
+    let watches: Vec<_> = (0..1_000).map(|n| watch(&client, &alloc::format!("q{n}"))).collect();
+    let churn = |client: &mut Client, name: &str, count: usize| {
+        for n in 0..count {
+            client.check(&[
+                (&alloc::format!("incr {name}{n}"), ":1|"),
+                (&alloc::format!("del {name}{n}"), ":1|"),
+            ]);
+        }
+        watches.iter().filter(|watched| exec(client, watched, &[]) == "_|").count()
+    };
+    assert_eq!(churn(&mut client, "a", 10_000), 0);
+    assert!(churn(&mut client, "b", 40_000) <= 20);
+    assert_eq!(churn(&mut client, "q", 1_000), 1_000);
+    assert_eq!(churn(&mut client, "c", 150_000), 1_000);
+    let copy = client.restored();
+    assert!(read_all(copy.store.view(), 1 << 20) == read_all(client.store.view(), 1 << 20));
 }

@@ -213,4 +213,8 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("invalidation-overtakes-its-reply", Gateway, "a key is invalidated only before the reply that has its old value", "stale cache"),
     bug("snapshot-without-victims", Kv, "a restored node evicts other keys", "state digest"),
     bug("own-refusal-leaves-a-gap", Gateway, "the gateway itself refuses a write, and the rest of its pipeline runs when the cause is over", "writes"),
+    bug("limit-strikes-midway", Kv, "a limit fails one command of a transaction, and the others run", "limits"),
+    bug("watch-overlooks-a-removed-key", Kv, "EXEC runs although a watched key was created and removed again", "jobs"),
+    bug("script-goes-on-after-a-limit", Kv, "a limit fails one command of a script, and its other writes stay", "limits"),
+    bug("command-beyond-a-limit-is-queued", Gateway, "a transaction runs without a command whose arguments are too long", "limits"),
 ];

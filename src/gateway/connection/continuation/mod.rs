@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::queue::Stamp;
 use super::step::{Held, Phase};
-use super::{Connection, Continuation, Step};
+use super::{Connection, Continuation, NodeRequest, Step};
 use crate::gateway::reply::Reply;
 use crate::raft::Version;
 use crate::replica::{Outcome, Refused, Request};
@@ -42,6 +42,9 @@ impl Connection {
                 self.queue.stamp(number).into_iter().for_each(|stamp| stamp.parsed = step.now.mono);
                 self.client.note_activity(step.now);
                 blocking.next(reply, self.protocol, step.now.mono)
+            }
+            (Some(Continuation::Watch(watch)), outcome @ Outcome::Reply(_)) => {
+                watch.new_query(step).map(|query| NodeRequest::of(query, 0, false).request).ok_or(outcome)
             }
             (Some(Continuation::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
             (Some(Continuation::Redirect(tracking)), Outcome::Reply(found)) if found == ":1\r\n" => {

@@ -12,13 +12,15 @@ use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{HEADER, MAX_RECORD, Record, TREE};
 use crate::kv::store::sources::{self, Sources};
 use crate::kv::store::tree::Builder;
-use crate::kv::store::{Eviction, KvStore};
+use crate::kv::store::{Eviction, KvStore, Tombstones};
 use crate::replica::{RestoreError, Restorer, StateMachine};
 use crate::time::Millis;
 
 /// An upper estimate of the memory for each byte of a snapshot. A short record also needs a header in the
 /// allocator and a slot in the tree.
 const MEMORY: usize = 2;
+
+const MAX_EXTRAS: usize = sources::MAX_ENCODED + Eviction::MAX_ENCODED + Tombstones::MAX_ENCODED;
 
 /// A database that is being restored.
 struct Growing {
@@ -51,6 +53,7 @@ pub struct KvRestorer {
     version: u32,
     level: u64,
     eviction: Eviction,
+    tombstones: Tombstones,
     pub(super) sources: Option<Sources>,
     databases: Vec<Growing>,
     /// The one that the next record belongs to.
@@ -85,6 +88,7 @@ impl KvRestorer {
             version: PLAIN,
             level: 0,
             eviction: Eviction::default(),
+            tombstones: Tombstones::default(),
             sources: None,
             databases: Vec::new(),
             current: 0,
@@ -118,9 +122,7 @@ impl KvRestorer {
         self.awaits = match self.awaits {
             Awaits::Head => self.take_head(part)?,
             Awaits::ExtrasLength => match u32::from_le_bytes(array(part)?) as usize {
-                len if (1..=sources::MAX_ENCODED + Eviction::MAX_ENCODED).contains(&len) => {
-                    Awaits::Extras(len)
-                }
+                len if (1..=MAX_EXTRAS).contains(&len) => Awaits::Extras(len),
                 _ => return Err(RestoreError::Malformed("the length of the scripts")),
             },
             Awaits::Extras(_) => self.take_extras(part)?,
@@ -172,6 +174,10 @@ impl KvRestorer {
             }
             part = self.take_databases(part).ok_or(RestoreError::Malformed("the list of databases"))?;
             self.eviction = Eviction::decode(&mut part).ok_or(RestoreError::Malformed("the victims"))?;
+            if self.level >= Tombstones::LEVEL {
+                self.tombstones =
+                    Tombstones::decode(&mut part).ok_or(RestoreError::Malformed("the tombstones"))?;
+            }
         }
         if let Some((&by_slot, sources)) = part.split_first() {
             if by_slot > 1 {
@@ -296,6 +302,7 @@ impl Restorer for KvRestorer {
         let mut store = KvStore::new(self.hasher.seed);
         (store.hasher, store.level, store.eviction) = (self.hasher, self.level, self.eviction);
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
+        store.tombstones = self.tombstones;
         store.databases = self.databases.into_iter().map(Growing::finish).collect();
         Ok(store)
     }

@@ -9,7 +9,7 @@ use super::{HEAD, PLAIN, WITH_LEVEL, WITH_SCRIPTS};
 use crate::kv::store::collection::IntoLeaves;
 use crate::kv::store::sources::Sources;
 use crate::kv::store::tree::Remaining;
-use crate::kv::store::{Eviction, KvStore};
+use crate::kv::store::{Eviction, KvStore, Tombstones};
 use crate::replica::{StateMachine, View};
 
 /// A view of a [`KvStore`] for a snapshot, which is freed in small steps while it is read. Writes
@@ -26,6 +26,7 @@ pub struct KvView {
     scripts: Option<(bool, Sources)>,
     level: u64,
     eviction: Eviction,
+    tombstones: Option<Tombstones>,
     /// The rest of a part that did not fit into the last chunk. `None` before the first one.
     rest: Option<Bytes>,
     /// How many bytes of the next record were written, once its length was.
@@ -51,6 +52,7 @@ impl KvView {
             } else {
                 store.eviction.clone()
             },
+            tombstones: store.has_tombstones().then(|| store.tombstones.clone()),
             rest: None,
             written: None,
             leaves: IntoLeaves::default(),
@@ -69,6 +71,7 @@ impl KvView {
             extras.extend([self.level as u8, self.databases.len() as u8]);
             extras.extend(self.databases.iter().flatten().flat_map(|number| number.to_le_bytes()));
             self.eviction.encode(&mut extras);
+            self.tombstones.iter().for_each(|it| it.encode(&mut extras));
         }
         if let Some((by_slot, sources)) = &self.scripts {
             version = version.max(WITH_SCRIPTS);

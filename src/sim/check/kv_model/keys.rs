@@ -32,6 +32,8 @@ pub(super) type Entries = BTreeMap<Bytes, Entry>;
 /// The entries, seen at one moment: the dead ones are not there.
 pub(super) struct Keys<'a> {
     pub(super) entries: &'a mut Entries,
+    /// The index of the last write to each key, even if it is gone.
+    pub(super) written: &'a mut BTreeMap<Bytes, LogIndex>,
     pub(super) at: Context,
     /// By how many milliseconds Unix time is ahead of log time, from cluster version 3 on.
     pub(super) offset: Option<i64>,
@@ -83,6 +85,9 @@ impl Keys<'_> {
 
     /// Gives a key a value and a deadline, or none.
     pub(super) fn put(&mut self, key: &Bytes, value: Bytes, deadline: Option<Deadline>) {
+        if self.at.index > 0 {
+            self.written.insert(key.clone(), self.at.index);
+        }
         self.entries.insert(key.clone(), Entry { value, deadline, version: self.at.index });
     }
 

@@ -38,6 +38,7 @@ mod strings;
 mod tests;
 mod transaction;
 
+use std::collections::BTreeMap;
 use std::vec::Vec;
 
 use bytes::Bytes;
@@ -45,8 +46,9 @@ use bytes::Bytes;
 use super::model::{Model, Part};
 use crate::codec::input::Input;
 use crate::codec::resp::{ReplyParser, Value};
-use crate::kv::pipelined;
 use crate::kv::scripted::is_read;
+use crate::kv::{Versions, pipelined};
+use crate::raft::LogIndex;
 use crate::replica::{Context, Request};
 use crate::time::Millis;
 use command::Command;
@@ -62,6 +64,7 @@ pub struct KvModel {
     /// See [`Model::correct_unix_time`]. `None` before cluster version 3: dates are log times then.
     offset: Option<i64>,
     entries: Entries,
+    written: BTreeMap<Bytes, LogIndex>,
 }
 
 impl Model for KvModel {
@@ -72,7 +75,8 @@ impl Model for KvModel {
         let mut keys = self.at(at);
         match op {
             KvOp::Command(words) => keys.say(words),
-            KvOp::Versions(of) | KvOp::Watch(of) => keys.versions(of),
+            KvOp::Versions(of) => keys.versions(of, 0),
+            KvOp::Watch(of) => keys.versions(of, Versions::missing_at(at.index)),
             KvOp::Transaction { watched, commands } => keys.exec(watched, commands),
         }
     }
@@ -117,7 +121,7 @@ impl Model for KvModel {
     fn admits(op: &KvOp, expected: &Value, seen: &Value) -> bool {
         match (op, expected, seen) {
             (KvOp::Command(words), ..) => admits(words, true, expected, seen),
-            (KvOp::Watch(_), ..) => expected == seen || *seen == ok(),
+            (KvOp::Watch(_), ..) => [expected, &transaction::before_level_2(expected), &ok()].contains(&seen),
             (KvOp::Transaction { commands, .. }, Value::Array(expected), Value::Array(seen)) => {
                 let is_query = op.is_read();
                 let each = commands.iter().zip(expected).zip(seen);
@@ -151,7 +155,7 @@ impl Model for KvModel {
 
 impl KvModel {
     fn at(&mut self, at: Context) -> Keys<'_> {
-        Keys { entries: &mut self.entries, at, offset: self.offset }
+        Keys { entries: &mut self.entries, written: &mut self.written, at, offset: self.offset }
     }
 
     /// Parses a reply of the store. Invalid bytes become an error, which is never the reply to an

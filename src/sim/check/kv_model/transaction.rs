@@ -11,7 +11,7 @@ use super::command::{Command, unfit};
 use super::keys::Keys;
 use super::replies::{array_head_len, encoded_len, error};
 use crate::codec::resp::Value;
-use crate::kv::{Call, MAX_REPLY, parse, transaction, versions};
+use crate::kv::{Call, MAX_REPLY, Versions, parse, transaction, versions};
 use crate::raft::LogIndex;
 use crate::replica::Request;
 
@@ -104,9 +104,18 @@ pub(super) fn refusal(commands: &[Vec<Bytes>]) -> Option<Value> {
     is_unfit.then(|| error("EXECABORT Transaction discarded because of previous errors."))
 }
 
+/// The same versions with 0 for each missing key.
+pub(super) fn before_level_2(versions: &Value) -> Value {
+    match versions {
+        Value::Array(all) => Value::Array(all.iter().map(before_level_2).collect()),
+        Value::Integer(version) if Versions::missing_since(*version as u64).is_some() => Value::Integer(0),
+        other => other.clone(),
+    }
+}
+
 impl Keys<'_> {
-    pub(super) fn versions(&self, keys: &[Bytes]) -> Value {
-        let version = |key: &Bytes| Value::Integer(self.version(key) as i64);
+    pub(super) fn versions(&self, keys: &[Bytes], missing: u64) -> Value {
+        let version = |key: &Bytes| Value::Integer(self.entry(key).map_or(missing, |it| it.version) as i64);
         Value::Array(keys.iter().map(version).collect())
     }
 
@@ -116,7 +125,11 @@ impl Keys<'_> {
         if let Some(refusal) = refusal(commands) {
             return refusal;
         }
-        if watched.iter().any(|(key, version)| self.version(key) != *version) {
+        let has_changed = |(key, version): &(Bytes, LogIndex)| match Versions::missing_since(*version) {
+            Some(since) => self.has(key) || self.written.get(key).is_some_and(|index| *index > since),
+            None => self.version(key) != *version,
+        };
+        if watched.iter().any(has_changed) {
             return Value::Null;
         }
         let mut len = array_head_len(commands.len());

@@ -179,7 +179,7 @@ fn what_is_reported_is_the_first_return_that_no_order_reaches() {
     assert_eq!(illegal.order, [0, 2, 1]);
     let text = std::format!("{illegal}");
     assert!(text.starts_with("linearizable: no order of the operations on [b\"x\"] explains #4"), "{text}");
-    assert!(text.contains("done          #0") && text.ends_with("{b\"x\": b\"2\"} }"), "{text}");
+    assert!(text.contains("done          #0") && text.ends_with("{b\"x\": b\"2\"}, written: {} }"), "{text}");
 }
 
 #[test]
