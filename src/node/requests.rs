@@ -250,7 +250,7 @@ impl<S: StateMachine> Node<S> {
             self.end_local_read(read, outcome, out);
         } else if let Some(delegated) = self.requests.delegated.remove(tag) {
             self.end_delegated(delegated, outcome);
-        } else if !self.end_stop_transfer(tag) {
+        } else if !self.end_stop_transfer(tag) && !self.end_stray(tag, outcome, out) {
             self.marker_applied(tag, out);
         }
     }

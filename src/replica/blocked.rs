@@ -4,45 +4,56 @@
 //! and would be served after their node has died.
 //!
 //! A blocked write is tried on the [fork](super::fork), which has applied the whole log. Once it is ready there, it
-//! becomes an ordinary write. So its entry follows the one that has fed it, and the two share a commit. A blocked
-//! query is tried on the applied state. It ends without a reply, and its client asks again.
+//! becomes an ordinary write. So its entry follows the one that has fed it, and the two share a commit. Blocked
+//! queries are [`readers`].
 //!
-//! A command gets a try when it arrives, when an entry that [feeds](StateMachine::feeds) its topic is appended, and
+//! A command gets a try when it arrives, when an entry that [feeds](StateMachine::feeds) its topic is proposed, and
 //! when one that has [changed](StateMachine::take_changes) its topic is applied. Only the last misses nothing.
+//!
+//! Other writes wait in the queue of scripts while tries are due. Under load the fork would otherwise never reach
+//! the end of the log. They wait for at most as many tries as commands are blocked, so neither side starves.
 
 mod lines;
+mod readers;
 
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use self::lines::{Lines, Turn};
+use self::readers::Readers;
 use super::envelope::Envelope;
 use super::pending::Waiter;
 use super::{Actions, Context, Outcome, Phase, Refused, Replica, Request, StateMachine, Tag};
+use crate::budget;
 use crate::codec::forward::payload;
-use crate::raft::{self, EntryKind, LogIndex, Refusal, Term};
+use crate::raft::{self, LogId, Refusal, Term};
 use crate::time::{Micros, Now};
 
-/// The work of a try, and that for each byte of its command. Roughly nanoseconds.
-const WORK_OF_TRY: (u64, u64) = (1_000, 20);
+/// Roughly nanoseconds.
+fn work_of_try(command: &[u8]) -> u64 {
+    1_000 + 20 * command.len() as u64
+}
 
 #[derive(Debug)]
 struct Command {
     client: u64,
     /// The time that it has for its commit, once it is ready.
     timeout: Micros,
-    /// A write or a read, with its sender.
+    /// The write, with its sender.
     request: Request,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Blocked {
-    lines: Lines<Command>,
+    writes: Lines<Command>,
+    readers: Readers,
     /// The term in which all of them have arrived.
     term: Term,
-    /// The entries up to this one were searched for what they feed.
-    searched: LogIndex,
+    /// The last change of the catalog before they arrived.
+    catalog: LogId,
+    /// For how many more tries other writes wait.
+    tries_owed: usize,
     /// Whether the state machine keeps its changes.
     is_watching: bool,
 }
@@ -52,12 +63,33 @@ impl Blocked {
     pub(super) fn is_in_use(&self) -> bool {
         self.is_watching
     }
+
+    fn is_empty(&self) -> bool {
+        self.writes.is_empty() && self.readers.lines.is_empty()
+    }
+
+    fn bytes(&self) -> usize {
+        self.writes.bytes + self.readers.lines.bytes
+    }
+
+    /// Whether a blocked write may be due for a try.
+    #[inline]
+    pub(super) fn has_turns(&self) -> bool {
+        self.is_watching && self.writes.has_turns()
+    }
+
+    /// Lets other writes wait for the tries that are due.
+    pub(super) fn hold_writes(&mut self) {
+        if self.tries_owed == 0 && self.has_turns() && !planted!("writers-overtake-a-waiter") {
+            self.tries_owed = self.writes.len();
+        }
+    }
 }
 
 impl<S: StateMachine> Replica<S> {
     #[cfg(feature = "sim")]
     pub(crate) fn blocked_bytes(&self) -> usize {
-        self.blocked.lines.bytes
+        self.blocked.bytes()
     }
 
     /// Admits a [`Request::Block`].
@@ -71,25 +103,33 @@ impl<S: StateMachine> Replica<S> {
         // It may wait for long, and must not keep the memory of a whole frame alive.
         let (command, mut topics) = (Bytes::copy_from_slice(command), Vec::new());
         S::awaits(&command, &mut |topic, line| topics.push((Bytes::copy_from_slice(topic), line)));
-        let (len, timeout) = (command.len(), waiter.deadline.saturating_sub(self.mono));
-        *request.bare_mut() = if *is_query { Request::Read(command) } else { Request::Write(command) };
-        let command = Command { client: waiter.client, timeout, request };
-        if self.blocked.lines.is_empty() {
-            (self.blocked.term, self.blocked.searched) = (next.term, next.index - 1);
+        if self.blocked.is_empty() {
+            (self.blocked.term, self.blocked.catalog) = (next.term, self.machine.catalog.changed());
         }
         self.machine.state.keep_changes(true);
         self.blocked.is_watching = true;
-        self.blocked
-            .lines
-            .add((since, waiter.tag), command, len, topics)
-            .then_some(())
-            .ok_or(Refused::TooManyBlocked)
+        let (rank, len, room) = ((since, waiter.tag), command.len(), budget::BLOCKED - self.blocked.bytes());
+        let is_added = if *is_query {
+            let reader = self.reader(command);
+            self.blocked.readers.lines.add(rank, reader, len, topics, room)
+        } else {
+            *request.bare_mut() = Request::Write(command);
+            let timeout = waiter.deadline.saturating_sub(self.mono);
+            self.blocked.writes.add(
+                rank,
+                Command { client: waiter.client, timeout, request },
+                len,
+                topics,
+                room,
+            )
+        };
+        is_added.then_some(()).ok_or(Refused::TooManyBlocked)
     }
 
     /// Ends a command that is still blocked. One that was proposed gets its reply.
     #[inline(never)]
     pub(super) fn unblock(&mut self, tag: Tag) {
-        if self.blocked.lines.remove(tag).is_some() {
+        if self.blocked.writes.remove(tag).is_some() || self.blocked.readers.lines.remove(tag).is_some() {
             self.replies.ended(tag, Outcome::Reply(Bytes::new()));
         }
     }
@@ -103,7 +143,12 @@ impl<S: StateMachine> Replica<S> {
             Phase::Running => self.refused(Refusal::NotLeader(self.leader)),
             Phase::Stopping | Phase::Halted => Refused::Stopping,
         };
-        self.blocked.lines.take_all().for_each(|tag| self.replies.ended(tag, Outcome::Refused(refused)));
+        self.end_blocked(&Outcome::Refused(refused));
+    }
+
+    fn end_blocked(&mut self, outcome: &Outcome) {
+        let all = self.blocked.writes.take_all().chain(self.blocked.readers.lines.take_all());
+        all.for_each(|tag| self.replies.ended(tag, outcome.clone()));
     }
 
     fn are_blocked_held(&self) -> bool {
@@ -112,90 +157,91 @@ impl<S: StateMachine> Replica<S> {
             || self.check_admission(Micros::MAX).is_err()
     }
 
+    fn may_try_blocked(&self) -> bool {
+        self.blocked.has_turns() && !self.are_blocked_held()
+    }
+
+    /// Whether the queue waits for tries of blocked writes.
+    pub(super) fn awaits_tries(&self) -> bool {
+        self.blocked.tries_owed > 0 && self.may_try_blocked()
+    }
+
     /// When the blocked commands need a step.
     #[inline]
     pub(super) fn wake_for_blocked(&self) -> Option<Micros> {
-        (self.blocked.is_watching && self.blocked.lines.has_turns() && !self.are_blocked_held())
-            .then_some(self.mono)
+        let is_due = || self.may_try_blocked() || self.blocked.readers.lines.has_turns();
+        (self.blocked.is_watching && is_due()).then_some(self.mono)
     }
 
-    /// Proposes the blocked commands that are ready, as far as the work of this step goes.
+    /// Gives a turn to the writes that a proposed entry feeds.
+    #[inline(never)]
+    pub(super) fn feed_blocked(&mut self, data: &[u8]) {
+        if let Some(Envelope::Write(command) | Envelope::Once { command, .. }) = Envelope::decode(data) {
+            S::feeds(command, &mut |topic| self.blocked.writes.change(Some(topic)));
+        }
+    }
+
+    /// Proposes the blocked writes that are ready, as far as the work of this step goes.
     #[inline(never)]
     pub(super) fn serve_blocked(&mut self, now: Now, core: &mut raft::Actions, out: &mut Actions<S>) {
         self.feed_core(now, core);
         self.end_blocked_with_term();
-        while !self.blocked.lines.is_empty()
-            && let Some(turn) = self.next_turn()
-            && let Some(is_ready) = self.try_blocked(&turn, out)
-        {
+        while let Some(turn) = self.blocked.writes.turn() {
+            let Some(is_ready) = self.try_blocked(&turn, out) else { return };
+            self.blocked.tries_owed = self.blocked.tries_owed.saturating_sub(1);
             if !is_ready {
-                self.blocked.lines.pass(&turn);
-            } else if let Some(Command { client, timeout, request }) = self.blocked.lines.remove(turn.tag) {
+                self.blocked.writes.pass(&turn);
+            } else if let Some(Command { client, timeout, request }) = self.blocked.writes.remove(turn.tag) {
                 let waiter = Waiter { tag: turn.tag, client, deadline: self.mono.saturating_add(timeout) };
-                let ended = match request.bare() {
-                    Request::Read(_) => Some(Outcome::Reply(Bytes::new())),
-                    _ => self
-                        .check_space(&request)
-                        .and_then(|()| self.propose(waiter, request))
-                        .err()
-                        .map(Outcome::Refused),
-                };
-                ended.into_iter().for_each(|outcome| self.replies.ended(turn.tag, outcome));
+                if let Err(refused) = self.check_space(&request).and_then(|()| self.propose(waiter, request))
+                {
+                    self.replies.ended(turn.tag, Outcome::Refused(refused));
+                }
                 self.feed_core(now, core);
             }
         }
+        self.blocked.tries_owed = 0;
     }
 
-    /// Searches the new entries for what they feed, and returns the next command to try in this step.
-    fn next_turn(&mut self) -> Option<Turn> {
-        let (Blocked { lines, searched, .. }, last) = (&mut self.blocked, self.raft.last_id().index);
-        let from = self.machine.applied.index.max(core::mem::replace(searched, last)) + 1;
-        for entry in self.raft.entries(from, last).filter(|entry| entry.kind == EntryKind::Command) {
-            if let Some(Envelope::Write(command) | Envelope::Once { command, .. }) =
-                Envelope::decode(&entry.data)
-            {
-                S::feeds(command, &mut |topic| lines.change(Some(topic)));
-            }
-        }
-        lines.turn().filter(|_| !self.are_blocked_held() && self.done.scripting < self.config.step_work)
-    }
-
-    /// Whether the command of a turn is ready. `None` if this step cannot tell.
+    /// Whether the write of a turn is ready. `None` if this step cannot tell.
     fn try_blocked(&mut self, turn: &Turn, out: &mut Actions<S>) -> Option<bool> {
-        let (next, stamp) = self.raft.next_entry()?;
-        let mut uses_fork = self.blocked.lines.get(turn.tag)?.request.is_write();
-        planted!("blocked-command-overlooks-the-log" => uses_fork = false);
-        // A state without forks cannot tell, so the command runs.
-        if uses_fork && !self.follow_log(next, out).unwrap_or(true) {
+        let has_time = !self.are_blocked_held() && self.done.scripting < self.config.step_work;
+        let (next, stamp) = self.raft.next_entry().filter(|_| has_time)?;
+        if self.follow_log(next, out) == Ok(false) {
             return None;
         }
-        let command = payload(&self.blocked.lines.get(turn.tag)?.request);
-        self.done.scripting =
-            self.done.scripting.saturating_add(WORK_OF_TRY.0 + WORK_OF_TRY.1 * command.len() as u64);
-        let state = match &mut self.scripts.ahead {
-            Some(ahead) if uses_fork => {
-                // What expires before the entry must not count.
-                let at = Context::at(next.index - 1, ahead.machine.machine_time(stamp.unix_ms));
-                ahead.machine.state.expire(at, 0);
-                &ahead.machine.state
-            }
-            None if uses_fork => return Some(true),
-            _ => &self.machine.state,
-        };
-        Some(state.is_ready(command, turn.line.is_none()))
+        let command = payload(&self.blocked.writes.get(turn.tag)?.request);
+        self.done.scripting = self.done.scripting.saturating_add(work_of_try(command));
+        planted!("blocked-command-overlooks-the-log" => return Some(self.machine.state.is_ready(command, turn.line.is_none())));
+        // A state without forks cannot tell, so the command runs.
+        let Some(ahead) = &mut self.scripts.ahead else { return Some(true) };
+        // What expires before the entry must not count.
+        let at = Context::at(next.index - 1, ahead.machine.machine_time(stamp.unix_ms));
+        ahead.machine.state.expire(at, 0);
+        Some(ahead.machine.state.is_ready(command, turn.line.is_none()))
     }
 
-    /// Gives a turn to the commands whose topics this step has changed. Called after the step has applied entries.
-    #[inline(never)]
-    pub(super) fn tend_blocked(&mut self) {
-        self.end_blocked_with_term();
-        let Blocked { lines, is_watching, .. } = &mut self.blocked;
+    /// Gives a turn to the commands whose topics have changed since the last call.
+    fn take_changes(&mut self) {
+        let Blocked { writes, readers, .. } = &mut self.blocked;
         self.machine.state.take_changes(&mut |topic| {
-            if !planted!("change-wakes-nobody") {
-                lines.change(topic);
-            }
+            planted!("change-wakes-nobody" => return);
+            writes.change(topic);
+            readers.lines.change(topic);
         });
-        *is_watching = !lines.is_empty();
-        self.machine.state.keep_changes(*is_watching);
+        // A user may have lost a right, and only the node of a client can judge that.
+        if self.blocked.catalog != self.machine.catalog.changed() && !planted!("waiter-keeps-its-rights") {
+            self.end_blocked(&Outcome::Reply(Bytes::new()));
+        }
+    }
+
+    /// Called after the step has applied entries.
+    #[inline(never)]
+    pub(super) fn tend_blocked(&mut self, out: &mut Actions<S>) {
+        self.end_blocked_with_term();
+        self.take_changes();
+        self.serve_readers(out);
+        self.blocked.is_watching = !self.blocked.is_empty();
+        self.machine.state.keep_changes(self.blocked.is_watching);
     }
 }

@@ -158,6 +158,8 @@ pub struct Replica<S: StateMachine> {
     pending: Pending,
     /// The oldest write that this node has forwarded and still waits for, and the term that it was sent for.
     awaited: Option<(Origin, Term)>,
+    /// See [`busy_reading_until`](Self::busy_reading_until).
+    read_until: Micros,
     scripts: scripts::Scripts<S>,
     blocked: blocked::Blocked,
     evictions: eviction::Evictions,
@@ -279,6 +281,7 @@ impl<S: StateMachine> Replica<S> {
             recovered_commit,
             pending: Pending::default(),
             awaited: None,
+            read_until: 0,
             scripts: scripts::Scripts::default(),
             blocked: blocked::Blocked::default(),
             evictions: eviction::Evictions::default(),
@@ -348,8 +351,8 @@ impl<S: StateMachine> Replica<S> {
         self.replies_in_pieces = true;
     }
 
-    /// From now on an entry of this term with the origin `oldest`, or a later one of its process, is answered under
-    /// its tag.
+    /// From now on an entry of this term or a later one is answered under its tag, if it has the origin `oldest` or a
+    /// later one of that process.
     #[inline]
     pub(crate) fn await_forwarded(&mut self, oldest: Option<(Origin, Term)>) {
         self.awaited = oldest;

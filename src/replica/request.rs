@@ -69,11 +69,13 @@ pub enum Request {
     DropPieces,
     /// A command that waits at the leader until it [is ready](super::StateMachine::is_ready), and then runs as a
     /// write. Its deadline begins only then. An empty reply says that it has stopped waiting and did not run: it was
-    /// unblocked, or it is a query. A node sends it again after a failover. From cluster version 6 on.
+    /// unblocked, the catalog has changed, or it is a query. A node sends it again after a failover. From cluster
+    /// version 6 on.
     Block {
         /// The command.
         command: Bytes,
-        /// Whether it changes nothing. The caller then sends it as a read once it is ready.
+        /// Whether it changes nothing. It then gets its reply from the state that makes it ready, or else an empty
+        /// one, after which the caller sends it as a read.
         is_query: bool,
         /// How long its client has waited already. The longest wait is served first.
         waited: Micros,

@@ -206,6 +206,7 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(super) fn must_queue(&self, request: &Request) -> bool {
         !self.scripts.queue.is_empty()
+            || self.blocked.has_turns()
             || self.machine.applied.index < self.scripts.queues_until
             || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
     }
@@ -229,7 +230,7 @@ impl<S: StateMachine> Replica<S> {
     /// Whether the first request of the queue has to wait.
     fn is_first_held(&self) -> bool {
         let has_effects = self.scripts.long_write.as_ref().is_some_and(|long| long.effects().is_some());
-        if has_effects { self.is_log_held() } else { self.is_queue_held() }
+        if has_effects { self.is_log_held() } else { self.is_queue_held() || self.awaits_tries() }
     }
 
     /// Whether a new leader has yet to apply what earlier ones have left, or the log's next segment is being
@@ -284,6 +285,7 @@ impl<S: StateMachine> Replica<S> {
                 break;
             }
             self.scripts.queued_bytes -= bytes;
+            let had_turns = self.blocked.has_turns();
             let proposed = prepared.and_then(|_| self.propose(waiter, request));
             let before = self.raft.last_id();
             if self.has_long_write() {
@@ -301,6 +303,10 @@ impl<S: StateMachine> Replica<S> {
                     self.drop_fork(out);
                 }
                 self.refuse_queued(Refused::AfterRefusal, |later| later.client == waiter.client);
+            }
+            if !had_turns && self.blocked.has_turns() {
+                self.blocked.hold_writes();
+                self.serve_blocked(now, core, out);
             }
         }
         if let Some(client) = served.filter(|_| !self.has_long_write()) {

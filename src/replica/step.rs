@@ -28,6 +28,7 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     pub(crate) fn begin_step(&mut self, now: Now) {
         self.done.begin_step(now.mono > self.mono);
+        self.read_until = self.read_until.min(now.mono);
     }
 
     /// Steps events with the work that is left. A node may need many of these for one step of its own.
@@ -82,7 +83,7 @@ impl<S: StateMachine> Replica<S> {
             self.pending.stop(&mut self.ended);
         }
         if self.blocked.is_in_use() {
-            self.tend_blocked();
+            self.tend_blocked(out);
         }
         for (tag, outcome) in self.ended.drain(..) {
             self.replies.ended(tag, outcome);
@@ -292,6 +293,9 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
         };
+        if self.blocked.is_in_use() {
+            self.feed_blocked(&data);
+        }
         let proposal = self.pending.propose(waiter);
         self.inbox.push(raft::Event::Propose { proposal, data });
         Ok(())
@@ -319,8 +323,8 @@ impl<S: StateMachine> Replica<S> {
     fn step_core(&mut self, now: Now, out: &mut Actions<S>) -> Option<Fault> {
         let mut outbox = self.outbox.take().unwrap_or_default();
         if !self.scripts.queue.is_empty() {
-            // Scripts may use up every step, so blocked commands come first too.
             if self.blocked.is_in_use() {
+                self.blocked.hold_writes();
                 self.serve_blocked(now, &mut outbox, out);
             }
             self.work_off_queue(now, &mut outbox, out);

@@ -10,6 +10,7 @@ use super::envelope::origin_of;
 use super::pending::{Applied, Waiter};
 use super::{Action, Actions, Answer, Outcome, Replica, StateMachine, Tag, View};
 use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
+use crate::time::Micros;
 
 /// The number of commands or queries that the state machine may prefetch at once.
 const AHEAD: usize = 32;
@@ -27,7 +28,7 @@ impl<S: StateMachine> Replica<S> {
             && let Some((run, first)) = self.backlog.first_run()
         {
             for (at, entry) in run.iter().enumerate().skip(first) {
-                if !self.may_apply() {
+                if !self.may_apply() || (self.blocked.is_in_use() && !self.leave_state(out)) {
                     break;
                 }
                 if (at - first) % AHEAD == 0 {
@@ -47,7 +48,7 @@ impl<S: StateMachine> Replica<S> {
     /// it is slow, and send no more than it can take. Entries that were committed before its start
     /// do not count: while it applies those, it must still vote, store entries and forward
     /// requests.
-    fn may_apply(&self) -> bool {
+    pub(super) fn may_apply(&self) -> bool {
         (self.done.applying.spent() < self.config.step_work && !self.backlog.is_postponed)
             || self.backlog.has_outgrown(self.config.max_pending)
     }
@@ -98,7 +99,7 @@ impl<S: StateMachine> Replica<S> {
     /// The work of the reply that was appended from `start` on. A machine may not know a reply's length
     /// before it has written it. Only an embedder that takes pieces has asked for this bound.
     #[inline]
-    fn work_of_reply(&self, start: usize) -> u64 {
+    pub(super) fn work_of_reply(&self, start: usize) -> u64 {
         if self.replies_in_pieces {
             self.replies.mark().saturating_sub(start) as u64 * WORK_OF_BYTE
         } else {
@@ -131,7 +132,7 @@ impl<S: StateMachine> Replica<S> {
     #[inline]
     fn forwarded_for(&self, entry: &Entry) -> Option<Tag> {
         let (oldest, _) =
-            self.awaited.filter(|(_, term)| entry.id.term == *term && entry.kind == EntryKind::Command)?;
+            self.awaited.filter(|(_, term)| entry.id.term >= *term && entry.kind == EntryKind::Command)?;
         let origin = origin_of(&entry.data)?;
         (origin.process == oldest.process && origin.tag >= oldest.tag).then_some(origin.tag)
     }
@@ -177,6 +178,11 @@ impl<S: StateMachine> Replica<S> {
         out.push(Action::LongReply { tag, view });
     }
 
+    /// When linearizable reads have last used up a step. Their work lasts until the next one, which is `now`.
+    pub(crate) fn busy_reading_until(&self, now: Micros) -> Micros {
+        self.read_until.min(now)
+    }
+
     /// Whether this step has work and bytes left for another query.
     pub(super) fn may_answer(&self) -> bool {
         self.done.read_bytes < self.config.read_reply_bytes
@@ -212,6 +218,7 @@ impl<S: StateMachine> Replica<S> {
             self.answer(waiter, &query, out);
             if !self.may_answer() {
                 self.pending.give_way(waiter.client, applied);
+                self.read_until = if index > 0 { Micros::MAX } else { self.read_until };
             }
         }
     }

@@ -390,8 +390,9 @@ where
                 let messages = self.process.switch_master(&self.node.status(), old, new);
                 self.events.extend(messages.into_iter().map(|message| Event::Announce(message.into())));
             }
-            // Before messages are delivered to a user who has just lost their channel.
-            if self.process.access.generation() != self.users_seen && !self.node.audience().is_empty() {
+            // Before a user who has just lost a right gets messages, or waits again.
+            let has_listeners = || !self.node.audience().is_empty() || self.node.blocked_clients() > 0;
+            if self.process.access.generation() != self.users_seen && has_listeners() {
                 self.review_users();
             }
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());

@@ -216,7 +216,7 @@ impl Connection {
             Needs::Waiting(at) => match kv::timeout(at, arguments) {
                 // Nothing blocks in a transaction, or for a client that has sent its last byte.
                 Some(timeout) if self.transaction.is_none() && !self.input_ended => {
-                    Blocking::begin(&call, slot, timeout)
+                    Blocking::begin(&call, arguments, slot, timeout)
                 }
                 _ => NodeRequest::of(call, slot, is_local),
             },

@@ -7,8 +7,9 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::transaction::split_reply;
 use super::{Connection, Step};
-use crate::codec::resp::RequestLimits;
+use crate::codec::resp::{RequestLimits, Value};
 use crate::command::{CommandInfo, Flag, Group};
 use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
 use crate::gateway::process::Process;
@@ -211,11 +212,23 @@ impl Connection {
         inner.map_or(Ok(()), |(row, arguments)| user.authorize(row.info(), arguments))
     }
 
-    /// The error for a queued command that the user may not run any more.
-    pub(super) fn check_rights_again(&self, arguments: &[Bytes], step: &Step<'_>) -> Option<String> {
-        let denial =
-            self.check_rights(self.login.user()?, self.commands.resolve(arguments)?, arguments).err()?;
-        Some(self.denied(&denial, arguments, step))
+    /// The error for the first of these commands, in RESP, that the user may not run any more.
+    pub(super) fn check_rights_again(&self, mut commands: &[u8], step: &Step<'_>) -> Option<String> {
+        while !commands.is_empty() {
+            let next = split_reply(commands)
+                .map(|(command, after)| (Value::parse(&Bytes::copy_from_slice(command)), after));
+            let Some((Ok(Value::Array(words)), after)) = next else {
+                return Some("NOPERM the rights have changed".into());
+            };
+            let words: Vec<Bytes> = words.iter().filter_map(Value::text).cloned().collect();
+            if let Some(row) = self.commands.resolve(&words)
+                && let Err(denial) = self.check_rights(self.login.user()?, row, &words)
+            {
+                return Some(self.denied(&denial, &words, step));
+            }
+            commands = after;
+        }
+        None
     }
 
     /// Records a denial, and returns its error.

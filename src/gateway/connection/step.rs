@@ -140,6 +140,10 @@ impl Connection {
         if self.login.is_outdated(&step.context.process.access) {
             self.renew_login(step);
             self.review_subscriptions();
+            self.review_wait(step);
+            if self.is_monitor && self.check_rights_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some() {
+                self.close_after_replies();
+            }
         }
         self.pump(step);
         if self.is_blocked {

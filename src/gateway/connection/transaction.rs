@@ -24,7 +24,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::dispatch::takes_old_form;
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
-use crate::codec::resp::{Value, parse_integer, reply_length, write};
+use crate::codec::resp::{parse_integer, reply_length, write};
 use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
 use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
@@ -191,7 +191,7 @@ impl Assembly {
 }
 
 /// Splits off the first reply. `None` if there is none.
-fn split_reply(replies: &[u8]) -> Option<(&[u8], &[u8])> {
+pub(super) fn split_reply(replies: &[u8]) -> Option<(&[u8], &[u8])> {
     replies.split_at_checked(reply_length(replies).ok()??)
 }
 
@@ -238,20 +238,7 @@ impl Connection {
     fn revoked(&self, step: &Step<'_>) -> Option<String> {
         let has_changed =
             |it: &&Transaction| it.user.as_ref().map(Arc::as_ptr) != self.login.user().map(Arc::as_ptr);
-        let mut rest = &self.transaction.as_ref().filter(has_changed)?.words[..];
-        while !rest.is_empty() {
-            let next = split_reply(rest)
-                .map(|(command, after)| (Value::parse(&Bytes::copy_from_slice(command)), after));
-            let Some((Ok(Value::Array(words)), after)) = next else {
-                return Some("NOPERM the rights have changed".into());
-            };
-            let words: Vec<Bytes> = words.iter().filter_map(Value::text).cloned().collect();
-            if let Some(error) = self.check_rights_again(&words, step) {
-                return Some(error);
-            }
-            rest = after;
-        }
-        None
+        self.check_rights_again(&self.transaction.as_ref().filter(has_changed)?.words, step)
     }
 
     /// The request for the versions of `keys`. If that fails, a transaction that has arrived behind it must not run.

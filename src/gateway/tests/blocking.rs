@@ -88,6 +88,7 @@ fn a_pop_that_the_leader_has_ended_blocks_again_with_its_rank() {
     let mut h = blocked("BLMPOP 0 1 a LEFT\r\n");
     h.now.mono += 7;
     h.answer(not_run());
+    h.answer(Outcome::Reply(":0\r\n".into()));
     assert!(matches!(h.requests[0].2, Request::Block { waited: 7, is_query: false, .. }));
 }
 
@@ -123,4 +124,21 @@ fn nothing_blocks_in_a_transaction_and_a_wrong_timeout_is_an_error() {
     assert_eq!(h.say("BLPOP a -1\r\n"), "-ERR timeout is negative\r\n");
     assert_eq!(h.say("BLPOP a x\r\n"), "-ERR timeout is not a float or out of range\r\n");
     assert_eq!(h.say("BLMPOP x 0 a LEFT\r\n"), "-ERR numkeys should be greater than 0\r\n");
+}
+
+/// Counterexample: a thousand pops ran at once, and the connection was closed with their replies.
+#[test]
+fn pipelined_pops_wait_until_their_replies_have_space() {
+    let mut h = blocked("BLPOP a 0\r\n");
+    h.answer(Outcome::Reply("+x\r\n".into()));
+    (0..800).for_each(|_| h.store_runs(&alloc::format!("RPUSH jobs {}", "j".repeat(100_000))));
+    h.store.raised(2);
+    h.output();
+    let mut bytes = h.say("LPOP jobs\r\n".repeat(800)).len();
+    while h.connection.wake_at() == Some(0) {
+        h.step(Event::Wake);
+        h.settle();
+        bytes += h.output().len();
+    }
+    assert_eq!((bytes, h.closed), (800 * 100_011, false));
 }

@@ -211,8 +211,6 @@ impl Operation for Store {
 }
 
 impl Write for Store {
-    const PROLONGS: bool = false;
-
     fn run(
         db: &mut DbMut<'_>,
         (Key(key), (Blob(name), Key(source), words)): Self::Arguments<'_>,

@@ -156,8 +156,6 @@ impl Operation for Merge {
 }
 
 impl Write for Merge {
-    const PROLONGS: bool = false;
-
     fn run(db: &mut DbMut<'_>, mut keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
         let (all, is_dense) = union(keys, |key| db.string(key))?;
         let Key(key) = keys.next().ok_or(CommandError::Syntax)?;

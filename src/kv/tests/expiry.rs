@@ -113,3 +113,22 @@ fn how_long_is_told_by_the_asked_node_and_whether_by_the_log() {
     assert_eq!(ask("get k", 1_005_000), "$1\r\nv\r\n");
     assert_eq!(ask("pexpiretime k", 1_005_000), ":1001000\r\n");
 }
+
+/// A read may not see a source expire while an earlier entry, which copies it, is not committed.
+#[test]
+fn each_command_that_copies_another_key_prolongs_it() {
+    for line in [
+        "pfmerge to from",
+        "geosearchstore to from fromlonlat 0 0 byradius 1 km",
+        "georadius from 0 0 1 km store to",
+        "copy from to",
+        "bitop not to from",
+        "sunionstore to from",
+        "zrangestore to from 0 -1",
+        "sort from store to",
+        "lmove from to left left",
+        "smove from to member",
+    ] {
+        assert!(KvStore::prolongs(&packed(line)), "{line}");
+    }
+}

@@ -161,3 +161,15 @@ fn a_restored_store_evicts_the_same_keys_with_and_without_victims() {
     }
     assert!(client.store.len() <= 1_001);
 }
+
+/// Counterexample: consumers change no version, so their stream was the idlest key.
+#[test]
+fn lru_keeps_a_stream_that_is_only_consumed() {
+    let mut client = cache("allkeys-lru", 1_000);
+    client.check(&[("xadd jobs 1 f v", "$3|1-0|"), ("xgroup create jobs g 0", "+OK|")]);
+    for n in 1_000..5_000 {
+        assert!(client.say("xreadgroup group g c streams jobs 0").starts_with('%'), "after {n} keys");
+        nominate(&mut client, 200);
+        client.check(&[(&format!("set {n} {n:0100}"), "+OK|")]);
+    }
+}

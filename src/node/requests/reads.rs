@@ -219,7 +219,11 @@ impl<S: StateMachine> Node<S> {
         let is_long = |asked: &Asked| self.replica().is_some_and(|it| it.has_long_read(asked.id.connection));
         let first = self.requests.reads.local.iter().find(|(_, it)| is_query(it) && !is_long(it));
         let Some((_, first)) = first else { return };
-        let (now, due) = (self.now.mono, first.since.saturating_add(self.slow_read_timeout()));
+        // Neither would heavy reads, and there they would delay the heartbeats.
+        let now = self.now.mono;
+        let busy = self.replica().filter(|_| !planted!("busy-follower-forwards-its-reads"));
+        let since = first.since.max(busy.map_or(0, |it| it.busy_reading_until(now)));
+        let due = since.saturating_add(self.slow_read_timeout());
         if due > now {
             return self.requests.wake_by(due);
         }

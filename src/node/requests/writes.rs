@@ -17,14 +17,18 @@
 //!    this node has applied the marker.
 //! 5. That holds because a leader drops a write that a later one of its origin has overtaken (`delegated.rs`).
 //! 6. All open writes have taken the same route. Later ones wait until none is open, and follow the undone.
+//!    Only blocked ones can be left behind, as [`strays`].
 //!
 //! Before cluster version 6 entries name no origin, and a forwarded write that loses its leader is undetermined.
+
+mod strays;
 
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
 
+use self::strays::Stray;
 use super::queue::{Asked, Queue};
 use super::refusals::Refusals;
 use super::tags::Tagged;
@@ -62,6 +66,10 @@ pub(super) struct Writes {
     blocked: usize,
     /// The route of the open ones, or of the last one.
     route: Option<Route>,
+    /// When that route was lost, and when another one was found.
+    lost_at: Option<Micros>,
+    replaced_at: Option<Micros>,
+    strays: BTreeMap<Tag, Stray>,
     /// Those that were sent and will never run, by their last tags.
     undone: BTreeMap<Tag, Asked>,
     /// Added to the epochs of forwarded writes, so that a leader's refusal does not cover their next sending.
@@ -242,6 +250,9 @@ impl<S: StateMachine> Node<S> {
         {
             self.send_marker(link, out);
         }
+        if self.requests.writes.route != Some(route) {
+            self.set_strays_aside(out);
+        }
         let writes = &mut self.requests.writes;
         let must_wait = if writes.route == Some(route) {
             writes.running() > 0 || is_resting
@@ -252,6 +263,7 @@ impl<S: StateMachine> Node<S> {
             return false;
         }
         (writes.route, writes.marker, writes.rests_until) = (Some(route), None, 0);
+        (writes.lost_at, writes.replaced_at) = (None, None);
         writes.round = writes.round.wrapping_add(1);
         self.counters.resent += writes.requeue();
         true
@@ -270,6 +282,7 @@ impl<S: StateMachine> Node<S> {
     /// This node has applied the entry of `tag`, which is not that of an open write.
     #[cold]
     pub(super) fn marker_applied(&mut self, tag: Tag, out: &mut Actions<S>) {
+        self.undo_strays(|it| it.marker == Some(tag), out);
         if self.requests.writes.marker.take_if(|(marker, _)| *marker == tag).is_some() {
             self.undo_open_writes(out);
         }
@@ -278,23 +291,32 @@ impl<S: StateMachine> Node<S> {
     /// The origin of the oldest write that this node looks for in the log, and its term.
     #[inline]
     pub(in crate::node) fn awaited_origin(&self) -> Option<(Origin, Term)> {
-        let term = self.requests.writes.traced()?.term;
-        Some((Origin { process: self.process_number, tag: self.requests.writes.open.first()?.0 }, term))
+        let writes = &self.requests.writes;
+        let (route, tag) = match writes.strays.first_key_value() {
+            Some((tag, stray)) => (stray.route, *tag),
+            None => (writes.traced()?, writes.open.first()?.0),
+        };
+        Some((Origin { process: self.process_number, tag }, route.term))
     }
 
     /// Called after a step of the replica in which it has looked for writes. `switches` is the number of its
     /// snapshots before.
     pub(in crate::node) fn follow_log(&mut self, switches: u64, out: &mut Actions<S>) {
-        let (Some(route), Some(replica)) = (self.requests.writes.traced(), self.replica()) else { return };
+        let (Some((_, oldest)), Some(replica)) = (self.awaited_origin(), self.replica()) else { return };
         let mut term = replica.applied().term;
-        if replica.switches() != switches && term >= route.term && !planted!("covered-write-is-sent-again") {
+        if replica.switches() != switches && term >= oldest && !planted!("covered-write-is-sent-again") {
             self.requests.writes.covered_up_to = self.requests.next;
+            // It may have covered the marker too, so another one is sent.
+            self.requests.writes.marker.take_if(|_| !planted!("covered-marker-is-awaited"));
             // Blocked ones would stay covered until the next failover, however late that is.
             self.withdraw(.., out);
         }
         planted!("write-is-sent-again-before-the-new-term" => term = self.term);
-        if term > route.term {
-            self.undo_open_writes(out);
+        if term > oldest {
+            self.undo_strays(|it| term > it.route.term, out);
+            if self.requests.writes.traced().is_some_and(|route| term > route.term) {
+                self.undo_open_writes(out);
+            }
         }
     }
 
@@ -325,6 +347,12 @@ impl<S: StateMachine> Node<S> {
             return None;
         }
         // What the leader does not know, the log will show.
+        if writes.strays.get(&tag).is_some_and(|it| it.route.to == Destination::Link(link))
+            && outcome != Outcome::Undetermined
+        {
+            self.end_stray(tag, outcome, out);
+            return None;
+        }
         let is_open = outcome == Outcome::Undetermined && writes.traced().is_some();
         let is_ours = !is_open && writes.forwarded().is_some_and(|(other, _)| other == link);
         let Some(write) = is_ours.then(|| writes.close(tag)).flatten() else { return Some(outcome) };
@@ -364,7 +392,11 @@ impl<S: StateMachine> Node<S> {
     /// Stops waiting for the leader's answers, if `which` selects their link and term.
     pub(super) fn give_up_writes(&mut self, which: impl Fn(LinkId, Term) -> bool, out: &mut Actions<S>) {
         let writes = &mut self.requests.writes;
-        if writes.traced().is_some() || !writes.forwarded().is_some_and(|(link, term)| which(link, term)) {
+        if !writes.forwarded().is_some_and(|(link, term)| which(link, term)) {
+            return;
+        }
+        if writes.traced().is_some() {
+            writes.lost_at.get_or_insert(self.now.mono);
             return;
         }
         for (tag, write) in writes.close_all(|_, _| true) {
@@ -376,6 +408,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Ends the forwarded and the undone writes whose time is up. The replica does that for those that it has.
     pub(super) fn expire_writes(&mut self, out: &mut Actions<S>) {
+        self.expire_strays(out);
         let (now, grace) = (self.now.mono, self.grace());
         let writes = &mut self.requests.writes;
         if writes.running() == 0 && now >= writes.rests_until && !writes.undone.is_empty() {
@@ -401,6 +434,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Ends the forwarded writes because this node stops, and with `replica_too` those in its replica.
     pub(super) fn end_writes(&mut self, replica_too: bool, out: &mut Actions<S>) {
+        self.end_strays(|_, _| Some(Outcome::Undetermined), out);
         let ends = replica_too || self.requests.writes.forwarded().is_some();
         for (_, write) in self.requests.writes.close_all(|_, _| ends) {
             self.answer(&write, Outcome::Undetermined, out);

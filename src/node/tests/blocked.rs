@@ -65,3 +65,60 @@ fn waiters_above_64_mib_are_refused() {
         ([Outcome::Refused(Refused::TooManyBlocked)].into(), 63)
     );
 }
+
+/// A follower with a full disk, whose waiter has lost its link. Its next write does not wait for the log.
+fn with_stray(command: &'static str) -> (World, u64, RequestId) {
+    let (mut world, leader, follower) = cluster();
+    fill_disk(&mut world, leader, follower);
+    world.cut.insert((leader, follower));
+    let waiter = block(&mut world, follower, 7, &command.into());
+    world.run_for(SECOND / 100);
+    world.cut.clear();
+    world.break_links(leader, follower);
+    assert!(matches!(world.write_through(follower, b"other"), Outcome::Reply(_)));
+    assert_eq!(outcomes(&world, follower, waiter), []);
+    (world, follower, waiter)
+}
+
+#[test]
+fn a_waiter_at_a_full_follower_holds_back_no_other_write() {
+    holds_only_without("waiter-holds-back-its-node", || {
+        let (mut world, follower, waiter) = with_stray("never");
+        assert_eq!(world.answer(follower, waiter), Outcome::Undetermined);
+    });
+}
+
+#[test]
+fn a_waiter_that_was_set_aside_learns_from_the_log_whether_it_has_run() {
+    for (command, has_run) in [("never", false), ("ready", true)] {
+        let (mut world, follower, waiter) = with_stray(command);
+        world.machine(follower).disk.full = false;
+        let outcome = world.answer(follower, waiter);
+        assert!(matches!(&outcome, Outcome::Reply(it) if it.is_empty() != has_run), "{command}: {outcome:?}");
+    }
+}
+
+/// Counterexample: a write had been lost with its link, and later ones waited until its time was up.
+#[test]
+fn a_marker_that_a_snapshot_covers_is_sent_again() {
+    holds_only_without("covered-marker-is-awaited", || {
+        let mut world = World::new(3);
+        (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);
+        (1..=3).for_each(|id| world.start(id));
+        world.settle();
+        world.run_for(SECOND / 10);
+        let (leader, follower) = (world.leader(), world.follower());
+        fill_disk(&mut world, leader, follower);
+        world.cut.insert((follower, leader));
+        let lost = world.write(follower, b"lost");
+        world.run_for(SECOND / 100);
+        world.cut.clear();
+        world.break_links(leader, follower);
+        world.run_for(SECOND / 2);
+        world.tell(leader, Event::TakeSnapshot);
+        world.run_for(SECOND / 10);
+        world.machine(follower).disk.full = false;
+        world.run_for(3 * SECOND);
+        assert_eq!(outcomes(&world, follower, lost), [Outcome::Undetermined]);
+    });
+}

@@ -29,6 +29,22 @@ use crate::raft::{DiskId, LogId, Message, NodeId, Role, SnapshotId, SnapshotProg
 use crate::replica::{Garbage, Outcome, Refused, Request};
 use crate::storage::FileName;
 
+/// Runs a test, which must fail with this bug.
+fn holds_only_without(bug: &'static str, test: fn()) {
+    test();
+    assert_eq!(crate::sim::planted::not_felt_by(bug, &[(bug, test)]), [""; 0]);
+}
+
+/// Leaves a follower behind, with a full disk.
+fn fill_disk(world: &mut World, leader: u64, follower: u64) {
+    world.machine(follower).disk.full = true;
+    while !world.node(follower).is_disk_full() {
+        world.write_through(leader, &[b'a'; 30 << 10]);
+        world.run_for(100_000);
+    }
+    (0..3).for_each(|_| _ = world.write_through(leader, &[b'a'; 100 << 10]));
+}
+
 fn reply(text: &str) -> Outcome {
     Outcome::Reply(Bytes::copy_from_slice(text.as_bytes()))
 }

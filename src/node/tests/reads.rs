@@ -52,14 +52,26 @@ fn after_a_read_that_is_asked_again_later_ones_are_asked_again() {
 fn a_follower_that_cannot_apply_the_log_gets_the_read_index() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
-    world.machine(follower).disk.full = true;
-    while !world.node(follower).is_disk_full() {
-        world.write_through(leader, &[b'a'; 30 << 10]);
-        world.run_for(100_000);
-    }
-    (0..3).for_each(|_| _ = world.write_through(leader, &[b'a'; 100 << 10]));
+    fill_disk(&mut world, leader, follower);
     let [barrier, index] = [Request::Barrier, Request::ReadIndex].map(|request| world.ask(follower, request));
     assert_eq!(world.answer(follower, barrier), Outcome::Refused(Refused::TimedOut));
     let commit = world.node(leader).replica().unwrap().status().commit;
     assert_eq!(world.answer(follower, index), Outcome::ReadIndex(commit));
+}
+
+/// Counterexample: one heavy read made the others late, and the leader had to run them.
+#[test]
+fn a_follower_keeps_the_reads_that_wait_behind_heavy_ones() {
+    fn test() {
+        let (mut world, _, follower) = super::failovers::cluster();
+        let reads = [1, 2, 3, 4]
+            .map(|client| world.ask_in(follower, client, 0, Request::Read("toil 160000000".into())));
+        while !world.machines[&follower].replies.contains_key(&reads[0]) {
+            world.round();
+        }
+        world.now += 160_000;
+        reads.into_iter().for_each(|read| assert_eq!(world.answer(follower, read), reply("0")));
+        assert_eq!(world.node(follower).status().counters.forwarded, 0);
+    }
+    holds_only_without("busy-follower-forwards-its-reads", test);
 }

@@ -6,7 +6,6 @@ use core::mem;
 
 use bytes::Bytes;
 
-use crate::budget;
 use crate::replica::Tag;
 
 /// About what a command, or one of its topics, takes besides its bytes.
@@ -58,6 +57,10 @@ impl<T> Lines<T> {
         self.places.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.places.len()
+    }
+
     /// Whether there may be a [`Turn`].
     pub(super) fn has_turns(&self) -> bool {
         !self.changed.is_empty() || !self.untried.is_empty()
@@ -67,16 +70,17 @@ impl<T> Lines<T> {
         self.places.get(&tag).map(|place| &place.command)
     }
 
-    /// Adds a command of `len` bytes. Returns `false` if there is no room for it.
+    /// Adds a command of `len` bytes. Returns `false` if it takes more than `room`.
     pub(super) fn add(
         &mut self,
         (since, tag): Rank,
         command: T,
         len: usize,
         topics: Vec<(Bytes, u64)>,
+        room: usize,
     ) -> bool {
         let bytes = len + OVERHEAD + topics.iter().map(|(topic, _)| topic.len() + OVERHEAD).sum::<usize>();
-        if self.bytes + bytes > budget::BLOCKED || self.places.contains_key(&tag) {
+        if bytes > room || self.places.contains_key(&tag) {
             return false;
         }
         self.bytes += bytes;
@@ -153,7 +157,13 @@ mod tests {
     use super::*;
 
     fn add(lines: &mut Lines<()>, rank: Rank, topics: &[(&'static str, u64)]) {
-        assert!(lines.add(rank, (), 1, topics.iter().map(|&(topic, line)| (topic.into(), line)).collect()));
+        assert!(lines.add(
+            rank,
+            (),
+            1,
+            topics.iter().map(|&(topic, line)| (topic.into(), line)).collect(),
+            9_000
+        ));
     }
 
     /// The tags that get a turn, if only those in `ready` are served.
@@ -189,7 +199,7 @@ mod tests {
     #[test]
     fn memory_is_bounded() {
         let mut lines = Lines::default();
-        let added = [1, 2, 3].map(|tag| lines.add((0, tag), (), budget::BLOCKED / 3, Vec::new()));
+        let added = [1, 2, 3].map(|tag| lines.add((0, tag), (), 3_000, Vec::new(), 9_000 - lines.bytes));
         assert_eq!(added, [true, true, false]);
     }
 }

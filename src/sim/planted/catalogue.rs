@@ -217,4 +217,10 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("watch-overlooks-a-removed-key", Kv, "EXEC runs although a watched key was created and removed again", "jobs"),
     bug("script-goes-on-after-a-limit", Kv, "a limit fails one command of a script, and its other writes stay", "limits"),
     bug("command-beyond-a-limit-is-queued", Gateway, "a transaction runs without a command whose arguments are too long", "limits"),
+    bug("writers-overtake-a-waiter", Replica, "the log grows as fast as the fork follows it, and a ready waiter is never tried", "waiters"),
+    bug("reader-sees-a-later-state", Replica, "a blocked XREAD misses an entry that is deleted at once", "waiters"),
+    bug("waiter-keeps-its-rights", Replica, "a waiter at a follower takes an element after its user has lost the key", "rights"),
+    bug("waiter-holds-back-its-node", Node, "all writes of a follower that cannot apply the log wait for an idle pop of the last term", "waiters"),
+    bug("covered-marker-is-awaited", Node, "a snapshot hides the marker, and writes wait for their timeout", "liveness"),
+    bug("busy-follower-forwards-its-reads", Node, "a follower that is slowed by heavy reads sends them to the leader", "silence"),
 ];

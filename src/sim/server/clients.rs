@@ -140,6 +140,11 @@ impl Conversation {
         }
     }
 
+    /// The reply to its last call, once that has come.
+    pub(super) fn last_reply(&self) -> Option<&Value> {
+        self.calls.last()?.answer.as_ref().map(|(reply, _)| reply)
+    }
+
     fn is_subscribed(&self) -> bool {
         self.calls.iter().any(|call| matches!(call.ask, Ask::Subscribe))
     }
@@ -347,6 +352,16 @@ impl Clients {
         socket
     }
 
+    /// Sends commands as one call on an open connection.
+    pub(super) fn ask_more(
+        &mut self,
+        cluster: &mut Cluster<KvStore>,
+        socket: ClerkId,
+        requests: Vec<Vec<Bytes>>,
+    ) {
+        self.send(cluster, socket, vec![(Ask::Other, requests)]);
+    }
+
     pub(super) fn conversation(&self, socket: ClerkId) -> &Conversation {
         &self.history[&socket]
     }
@@ -365,7 +380,7 @@ impl Clients {
         Some(self.history.remove(&socket)?.calls.pop()?.answer.map(|(reply, _)| reply))
     }
 
-    fn connect(&mut self, cluster: &mut Cluster<KvStore>, node: NodeId, is_slow: bool) -> ClerkId {
+    pub(super) fn connect(&mut self, cluster: &mut Cluster<KvStore>, node: NodeId, is_slow: bool) -> ClerkId {
         let socket = cluster.open_socket(node, is_slow);
         let (calls, messages, awaited, input, cached) = Default::default();
         self.history

@@ -295,7 +295,7 @@ impl Run {
         self.cluster.committed_configuration().map(|it| it.voters.clone()).unwrap_or_default()
     }
 
-    pub(super) fn any(&mut self, nodes: &[NodeId]) -> NodeId {
-        nodes[self.rng.below(nodes.len() as u64) as usize]
+    pub(super) fn any<T: Copy>(&mut self, all: &[T]) -> T {
+        all[self.rng.below(all.len() as u64) as usize]
     }
 }

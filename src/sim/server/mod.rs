@@ -14,6 +14,7 @@
 //! | `episodes` | what happens to the cluster | a situation |
 //! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
 //! | `queues` | the episode in which workers block, and its judge | a blocking command |
+//! | `pressure` | a run in which queues meet limits, load and a full disk | a limit |
 //! | `cache`, `greed` | runs of their own, with a full cache and with clients beyond the budgets | a budget |
 //! | `tracking` | a run in which clients cache values, and its judge | a mode of tracking |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
@@ -30,6 +31,7 @@ mod greed;
 mod judge;
 mod model;
 mod ops;
+mod pressure;
 mod queues;
 #[cfg(test)]
 mod tests;
@@ -70,6 +72,9 @@ pub fn run(seed: u64) -> Checked<Tally> {
     if seed % 5 == 1 {
         tally.merge(&play_tracking(seed)?);
     }
+    if seed % 10 == 3 {
+        play_pressure(seed)?;
+    }
     if seed.is_multiple_of(50) {
         play_greed(seed)?;
     }
@@ -87,6 +92,18 @@ fn play_tracking(seed: u64) -> Checked<Tally> {
     let mut run = Run::new(seed)?;
     run.clients.use_tracking();
     run.tracking().map(|()| run.tally)
+}
+
+fn play_pressure(seed: u64) -> Checked<()> {
+    let mut run = Run::with(seed, |_| {
+        // A stalled disk would pass the bounds of time.
+        let mut settings = Settings { stalls: 0, ..Settings::new(seed, 3) };
+        settings.node.snapshot_log_bytes = None;
+        settings
+    })?;
+    run.is_busy = false;
+    run.raise(KvStore::LEVEL)?;
+    run.pressure()
 }
 
 fn play_greed(seed: u64) -> Checked<()> {

@@ -62,7 +62,7 @@ pub(super) fn draw(rng: &mut Rng, is_worker: bool, number: usize) -> (Ask, Strin
 }
 
 /// The numbers of the jobs anywhere in a reply.
-fn jobs_in(reply: &Value) -> Vec<usize> {
+pub(super) fn jobs_in(reply: &Value) -> Vec<usize> {
     match reply {
         Value::Array(values) => values.iter().flat_map(jobs_in).collect(),
         Value::Bulk(text) => String::from_utf8_lossy(text)
@@ -106,7 +106,7 @@ impl Run {
         self.check_service()
     }
 
-    fn insist_anywhere(&mut self, line: &str) -> Checked<Value> {
+    pub(super) fn insist_anywhere(&mut self, line: &str) -> Checked<Value> {
         let node = self.any(&self.members());
         self.insist(node, line)
     }
@@ -153,7 +153,7 @@ impl Run {
     }
 
     /// Waits until the cluster is quiet, and returns its leader and the other voters.
-    fn calm_down(&mut self) -> Checked<(NodeId, Vec<NodeId>)> {
+    pub(super) fn calm_down(&mut self) -> Checked<(NodeId, Vec<NodeId>)> {
         self.check_service()?;
         self.until("all links", |run| Ok(run.is_connected().then_some(())))?;
         self.pass(SECOND)?;
@@ -161,7 +161,7 @@ impl Run {
         Ok((leader, self.voters().into_iter().filter(|voter| *voter != leader).collect()))
     }
 
-    fn begin_wait(&mut self, node: NodeId, line: &str) -> Checked<ClerkId> {
+    pub(super) fn begin_wait(&mut self, node: NodeId, line: &str) -> Checked<ClerkId> {
         let socket = self.clients.ask_once(&mut self.cluster, node, line);
         self.pass(50 * MS).map(|()| socket)
     }

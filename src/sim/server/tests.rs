@@ -67,6 +67,22 @@ fn each_rule_of_blocking_commands_is_needed() {
 }
 
 #[test]
+fn each_rule_of_queues_under_pressure_is_needed() {
+    for (name, checker) in [
+        ("limit-strikes-midway", "limits"),
+        ("script-goes-on-after-a-limit", "limits"),
+        ("command-beyond-a-limit-is-queued", "limits"),
+        ("watch-overlooks-a-removed-key", "jobs"),
+        ("writers-overtake-a-waiter", "waiters"),
+        ("reader-sees-a-later-state", "waiters"),
+        ("waiter-holds-back-its-node", "waiters"),
+        ("waiter-keeps-its-rights", "rights"),
+    ] {
+        is_found(play_pressure, name, checker, 0);
+    }
+}
+
+#[test]
 fn each_rule_of_users_and_subscribers_is_needed() {
     are_found(&[
         ("subscriber-outlives-a-gap", "messages", 0),

@@ -11,13 +11,15 @@
 //! leader may be deposed without knowing it, so a linearizable read confirms that nothing was there.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use crate::codec::resp::write;
 use crate::command::Call;
-use crate::gateway::connection::step::Phase;
+use crate::gateway::connection::step::{Held, Phase};
 use crate::gateway::connection::{Connection, Continuation, Kind, NodeRequest, Step};
-use crate::gateway::reply::Protocol;
+use crate::gateway::reply::{Protocol, Reply};
 use crate::kv;
 use crate::replica::{Outcome, Request};
 use crate::time::Micros;
@@ -42,13 +44,15 @@ enum Stage {
 }
 
 /// Why a command waits no longer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::gateway) enum End {
     Timeout,
     /// CLIENT UNBLOCK.
     Unblocked {
         is_error: bool,
     },
+    /// Its user has lost a right, with this error.
+    Denied(Bytes),
     /// The client has left, or its connection closes.
     Gone,
 }
@@ -56,6 +60,8 @@ pub(in crate::gateway) enum End {
 #[derive(Debug)]
 pub(crate) struct Blocking {
     call: Call,
+    /// The command as RESP, to check it again when users change.
+    words: Vec<u8>,
     /// 0 is for ever.
     timeout: Micros,
     /// When the command was started.
@@ -66,7 +72,12 @@ pub(crate) struct Blocking {
 
 impl Blocking {
     /// The first request of a command with this timeout.
-    pub(in crate::gateway) fn begin(call: &Call, slot: u16, timeout: Micros) -> NodeRequest {
+    pub(in crate::gateway) fn begin(
+        call: &Call,
+        arguments: &[Bytes],
+        slot: u16,
+        timeout: Micros,
+    ) -> NodeRequest {
         // It may wait for long, and must not keep the memory of others alive.
         let (call, stage, bytes) = match call {
             Call::Write(command) => {
@@ -77,7 +88,10 @@ impl Blocking {
                 (Call::Read(Bytes::copy_from_slice(query)), stage, query.len())
             }
         };
-        let blocking = Box::new(Self { call, timeout, since: 0, stage, end: None });
+        let mut words = Vec::new();
+        write::request(&mut words, arguments);
+        let bytes = bytes + words.len();
+        let blocking = Box::new(Self { call, words, timeout, since: 0, stage, end: None });
         let request = NodeRequest { slot, ..NodeRequest::new(Kind::Write, blocking.request(0), bytes) };
         request.then(Continuation::Block(blocking))
     }
@@ -107,6 +121,7 @@ impl Blocking {
         now: Micros,
     ) -> Result<Request, Outcome> {
         let end = |reply| Err(Outcome::Reply(Bytes::from_static(reply)));
+        let is_ended = reply.is_empty();
         let is_ready = match (self.stage, &self.call, &reply[..]) {
             (Stage::Anchoring, Call::Read(query), _) => {
                 self.call = kv::anchored(query, &reply).ok_or(Outcome::Reply(reply))?;
@@ -116,10 +131,13 @@ impl Blocking {
             (_, _, b"" | NULL | NULL_OF_RESP2) => false,
             _ => return Err(Outcome::Reply(reply)),
         };
-        self.stage = match (self.stage, self.end) {
+        self.stage = match (self.stage, &self.end) {
             (_, Some(End::Gone)) => return end(b""),
+            (_, Some(End::Denied(error))) => return Err(Outcome::Reply(error.clone())),
             (_, Some(End::Unblocked { is_error: true })) => return end(UNBLOCKED),
             (Stage::Waiting, None) if matches!(self.call, Call::Read(_)) => Stage::Trying,
+            // The leader may have ended it for a change of users, which this node knows after a read.
+            (Stage::Waiting, None) if is_ended => Stage::Probing,
             (_, None) => Stage::Waiting,
             (Stage::Waiting, Some(End::Timeout)) => Stage::Probing,
             (_, Some(End::Timeout)) if is_ready => Stage::Finishing,
@@ -156,12 +174,25 @@ impl Connection {
         }
     }
 
+    /// Ends the wait of a command that its user may not run any more.
+    pub(in crate::gateway) fn review_wait(&mut self, step: &mut Step<'_>) {
+        if let Some(Held::Request(NodeRequest { continuation: Continuation::Block(held), .. })) = &self.held
+            && let Some(error) = self.check_rights_again(&held.words, step)
+        {
+            self.held = None;
+            self.reject(Reply::error(&error));
+        }
+        if let Some(error) = self.blocking().and_then(|it| self.check_rights_again(&it.words, step)) {
+            self.end_wait(End::Denied(Bytes::copy_from_slice(Reply::error(&error).bytes())), step);
+        }
+    }
+
     pub(in crate::gateway) fn end_wait(&mut self, end: End, step: &mut Step<'_>) {
         let Some((&number, Continuation::Block(blocking))) = self.continuations.iter_mut().next_back() else {
             return;
         };
         let is_at_the_node = blocking.end.is_none() && blocking.stage == Stage::Waiting;
-        if blocking.end.is_none() || end == End::Gone {
+        if blocking.end.is_none() || matches!(end, End::Gone | End::Denied(_)) {
             blocking.end = Some(end);
         }
         if is_at_the_node {

@@ -149,6 +149,10 @@ impl DbMut<'_> {
         key: &[u8],
         edit: impl FnOnce(&mut StreamMut<'_, '_>) -> R,
     ) -> Result<R, CommandError> {
+        // Consumers change no version, and a cache must not take their stream for idle.
+        if self.store.recency.is_on() {
+            self.store.note_read(key);
+        }
         self.edit_as(key, Kind::Stream, |editor| edit(&mut StreamMut(editor)))
     }
 
