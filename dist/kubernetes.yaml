@@ -92,6 +92,10 @@ spec:
             - {name: client, containerPort: 7101}
             - {name: peer, containerPort: 7201}
             - {name: http, containerPort: 7301}
+          # The pod leaves its Service a little after the stop has begun, and must take connections until then.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "3"]}
           livenessProbe:
             httpGet: {path: /livez, port: http}
             failureThreshold: 6

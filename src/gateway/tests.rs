@@ -8,6 +8,7 @@ mod clerk;
 mod control;
 mod course;
 mod databases;
+mod drain;
 mod fuzz;
 mod generic;
 mod membership;

@@ -117,6 +117,8 @@ pub enum Event<S: StateMachine> {
     },
     /// Save a snapshot of the applied state now, unless one is being saved.
     TakeSnapshot,
+    /// Prepare for a stop: give the leadership away, now and whenever it returns, and serve on as a follower.
+    Drain,
     /// Stop cleanly: refuse new requests, then answer with `Action::Stopped`.
     Stop,
     /// The time of the last `WakeAt` has come. Comes last in a batch.

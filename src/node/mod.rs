@@ -308,6 +308,7 @@ pub struct Node<S: StateMachine> {
     // Start and stop.
     startup: Startup<S>,
     founding: Founding,
+    draining: Option<stop::Draining>,
     stopping: Option<Stopping>,
 
     // Peers.
@@ -386,6 +387,7 @@ impl<S: StateMachine> Node<S> {
             process_number: 0,
             startup: Startup::new(),
             founding,
+            draining: None,
             stopping: None,
             links: Links::new(own, configured, rng),
             roster: Arc::default(),

@@ -52,6 +52,20 @@ impl<S: StateMachine> Node<S> {
         sightings.is_some_and(|(first, last)| last - first >= self.memory())
     }
 
+    /// Whether this member has reached no leader for a request timeout, and for at least eight election timeouts.
+    /// Its clients should look for another node.
+    #[inline]
+    pub fn is_cut_off(&self) -> bool {
+        let long = || self.config.request_timeout.max(self.patience().saturating_mul(2));
+        self.search.as_ref().is_some_and(|search| self.now.mono - search.since >= long())
+    }
+
+    /// Whether this node has a leader or may expect one, so that its clients get their replies.
+    pub fn can_serve(&self) -> bool {
+        let is_hopeless = self.hopeless_since().is_some_and(|since| self.now.mono - since >= self.patience());
+        self.is_running() && !is_hopeless && !self.is_stranded()
+    }
+
     fn memory(&self) -> Micros {
         self.config.raft.election_timeout.saturating_mul(MEMORY)
     }

@@ -65,6 +65,7 @@ impl<S: StateMachine> Node<S> {
             // A node has no state to save before it is a member.
             Event::TakeSnapshot => {}
             Event::Vitals(own) => self.report_vitals(own, out),
+            Event::Drain => _ = self.draining.get_or_insert_default(),
             Event::Stop => self.stop(out),
             Event::Wake => self.wake(out),
         }
@@ -85,6 +86,7 @@ impl<S: StateMachine> Node<S> {
             self.tend_subscriptions(out);
             self.release_writes();
             self.dispatch(out);
+            self.advance_drain();
             self.advance_stop(out);
             if self.fault.is_some() || !self.step_replica(out) {
                 break;

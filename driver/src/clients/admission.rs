@@ -238,16 +238,17 @@ impl Clients {
         waits
     }
 
-    /// Wakes all connections, so that those of deleted users close.
-    pub(crate) fn review<S: StateMachine>(
+    /// Steps all connections. Those that wait for their turn with new input need no wake-up.
+    pub(crate) fn notify_all<S: StateMachine>(
         &mut self,
         now: Now,
+        event: fn() -> Event,
         context: &Context<'_>,
         events: &mut Vec<node::Event<S>>,
     ) {
-        self.keys(|client| !client.in_touched)
+        self.keys(|client| !(client.in_touched && matches!(event(), Event::Wake)))
             .into_iter()
-            .for_each(|key| self.notify(now, key, Event::Wake, context, events));
+            .for_each(|key| self.notify(now, key, event(), context, events));
     }
 
     pub(crate) fn notify<S: StateMachine>(

@@ -158,9 +158,20 @@ impl Clients {
         Ok(())
     }
 
-    /// Stops accepting connections.
-    pub(crate) fn close_listener(&mut self) {
+    /// Stops accepting connections. Those that the kernel has established would be reset, so they are taken first.
+    pub(crate) fn close_listener(&mut self, now: Now, process: &Process) {
+        self.listener_ready();
+        let _ = self.accept(now, process);
         self.listeners.clear();
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.clients.len() == 0
+    }
+
+    /// Whether clients have yet to close their ends.
+    pub(crate) fn are_lingering(&self) -> bool {
+        self.lingering.wake_at().is_some()
     }
 
     pub(crate) fn listener_ready(&mut self) {
@@ -497,6 +508,9 @@ impl Clients {
             gateway::Action::TakeSnapshot => events.push(node::Event::TakeSnapshot),
             gateway::Action::Close => {
                 if let Some(client) = self.clients.get_mut(key) {
+                    // The last reply and the end arrive as one, so a pool sees the end before it sends again.
+                    #[cfg(target_os = "linux")]
+                    let _ = rustix::net::sockopt::set_tcp_cork(&client.stream.socket, true);
                     client.closing = true;
                     client.close_by = Some(now.mono.saturating_add(CLOSING));
                 }

@@ -68,6 +68,7 @@ mod pulse;
 mod scripts;
 mod sleep_timer;
 mod start;
+mod stop;
 
 pub use start::{End, Setup, StartError};
 
@@ -122,9 +123,6 @@ const MAX_EVENTS: usize = 1024;
 /// The longest sleep, in microseconds.
 const MAX_SLEEP: Micros = 1_000_000;
 
-/// How long a clean shutdown may take, in microseconds.
-const STOP_TIMEOUT: Micros = 3_000_000;
-
 /// A longer sync of the log is logged as a warning, because it delays elections and clients. Microseconds.
 const SLOW_SYNC: Micros = 200_000;
 
@@ -174,7 +172,7 @@ pub struct EventLoop<S: StateMachine> {
     /// Bound, but not polled until the node has recovered.
     peer_listener: Option<TcpListener>,
     stderr: Stderr,
-    stop: StopSignal,
+    signal: StopSignal,
     alarm: Alarm,
     /// Whether the node was notified that the log waits for disk space.
     log_is_full: bool,
@@ -197,8 +195,7 @@ pub struct EventLoop<S: StateMachine> {
     busy_since: Micros,
     warned_of_default: bool,
     checked_memory_limit: bool,
-    /// The deadline of a requested shutdown.
-    stop_by: Option<Micros>,
+    stop: Option<stop::Stop>,
     stopped: bool,
     fault: Option<Fault>,
 }
@@ -232,7 +229,7 @@ where
             if let Some(fault) = self.fault.take() {
                 return Ok(End::Halted(fault));
             }
-            if self.has_ended() {
+            if self.stop.is_some() && self.advance_stop() {
                 return Ok(End::Stopped);
             }
             if self.peer_listener.is_some() && self.node.status().phase == Phase::Recovering {
@@ -273,7 +270,13 @@ where
     /// The time from `now` to the next deadline.
     fn sleep(&self, now: Micros) -> Micros {
         let calls = self.calls.wake_at();
-        let due = [self.alarm.at(), self.peers.wake_at(), self.clients.wake_at(), calls, self.stop_by];
+        let due = [
+            self.alarm.at(),
+            self.peers.wake_at(),
+            self.clients.wake_at(),
+            calls,
+            self.stop.map(|it| it.until),
+        ];
         let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
         until.min(MAX_SLEEP)
     }
@@ -335,7 +338,9 @@ where
                 past: self.pulse.past.clone(),
                 failed_handshakes: [self.clients.failed_handshakes(), self.peers.failed_handshakes()],
             };
-            Facts { node: self.node.status(), process: self.process.clone(), gauges }
+            let mut node = self.node.status();
+            node.phase = if self.stop.is_some() { Phase::Stopping } else { node.phase };
+            Facts { node, process: self.process.clone(), gauges }
         };
         self.calls.take(now.mono, level, self.request_timeout, facts, &mut self.events);
     }
@@ -380,7 +385,14 @@ where
                 replica.state().set_threshold(self.settings.slowlog_threshold.map(|it| it / 2));
             }
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
+            let was_cut_off = self.process.cut_off;
             self.process.follow(&self.node);
+            if self.process.cut_off && !was_cut_off {
+                self.stderr.warn(
+                    "no leader can be reached: clients are sent to other nodes; 'quorate status' shows why",
+                );
+                self.notify_clients(|| gateway::Event::Wake);
+            }
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
             self.log_flushes();
@@ -485,26 +497,9 @@ where
     }
 
     #[cold]
-    fn on_stop_signal(&mut self) {
-        for _ in 0..self.stop.take() {
-            if self.stop_by.is_some() {
-                // A second request stops the node at once.
-                self.stop_by = Some(0);
-                continue;
-            }
-            self.stop_by = Some(self.clock.now().mono.saturating_add(STOP_TIMEOUT));
-            self.stderr.note("stopping");
-            self.notifier.send("STOPPING=1");
-            self.clients.close_listener();
-            self.peers.close_listener();
-            self.peer_listener = None;
-            self.events.push(Event::Stop);
-        }
-    }
-
-    fn has_ended(&self) -> bool {
-        let late = self.stop_by.is_some_and(|by| by <= self.now.mono);
-        late || (self.stopped && !self.clients.has_output())
+    fn notify_clients(&mut self, event: fn() -> gateway::Event) {
+        let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
+        self.clients.notify_all(self.now, event, &context, &mut self.events);
     }
 
     /// Treats a dead disk thread as a failed disk, and logs slow syncs as warnings (`storage_rows` 6).

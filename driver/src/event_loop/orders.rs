@@ -80,7 +80,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 }
                 return Ok(None);
             }
-            Order::Stop => self.stop.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?,
+            Order::Stop => self.signal.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?,
             _ => return Err("ERR the driver of this server does not support the command".into()),
         }))
     }
@@ -207,8 +207,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             self.stderr.warn("there are users, but 'default' needs no password: give it one, or turn it off");
         }
         self.warned_of_default = default_is_open;
-        let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
-        self.clients.review(self.now, &context, &mut self.events);
+        self.notify_clients(|| quorate::gateway::Event::Wake);
     }
 
     /// Warns once, when the cluster's settings are known, if nothing limits its data.

@@ -91,6 +91,8 @@ pub struct Settings {
     pub busy_poll: Duration,
     /// A script is aborted after so long, or after four fifths of the request timeout if that is less.
     pub script_timeout: Duration,
+    /// How long a stopping node waits for a harmless moment to close each connection.
+    pub drain: Duration,
     /// A command whose client waits so long enters SLOWLOG.
     pub slowlog_threshold: Option<Duration>,
     /// The most entries of SLOWLOG, up to 10,000.
@@ -132,6 +134,7 @@ impl Default for Settings {
             tcp_keepalive: Some(crate::net::listener::KEEPALIVE),
             thrifty: false,
             busy_poll: Duration::from_micros(50),
+            drain: Duration::from_millis(3_000),
             script_timeout: Duration::from_millis(3_000),
             slowlog_threshold: Some(Duration::from_micros(gateway::SlowLog::THRESHOLD)),
             slowlog_max_len: gateway::SlowLog::MAX,

@@ -373,6 +373,14 @@ setting(
     )
     .by(Changes::Set),
     setting(
+        "drain-ms",
+        "N",
+        |to, flag, value| set(&mut to.settings.drain, time(flag, &value, 0, 600_000)),
+        |of| millis(of.drain),
+        "how long a stopping node waits for a harmless moment to close each connection",
+    )
+    .by(Changes::Set),
+    setting(
         "slowlog-log-slower-than",
         "N",
         |to, flag, value| {

@@ -8,7 +8,7 @@
 //!  memory        counts what it holds, within one budget for all
 //!  pieces        takes a long reply from the node as the client reads
 //!  tracking      invalidates what its client caches             notice         what other connections tell it
-//!  watch         MONITOR, SLOWLOG and CLIENT PAUSE
+//!  watch         MONITOR, SLOWLOG and CLIENT PAUSE              drain          sends its client to another node
 //!  continuation  commands of several requests: blocking, edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
@@ -18,6 +18,7 @@ mod audit;
 mod client_info;
 mod continuation;
 mod dispatch;
+mod drain;
 mod login;
 mod memory;
 mod mixed;
@@ -284,6 +285,9 @@ pub struct Connection {
     /// During a refusal: how many bytes had arrived when it started.
     refused_up_to: Option<u64>,
     phase: step::Phase,
+    drain: Option<Box<drain::Drain>>,
+    /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.
+    uses_data: bool,
     input_ended: bool,
     /// Whether a complete command has arrived.
     has_sent_command: bool,
@@ -404,12 +408,17 @@ impl Connection {
         if self.is_blocked {
             self.select_after_exec(&event);
         }
-        self.on_event(event, &mut Step { now, context, out });
+        let step = &mut Step { now, context, out };
+        if context.process.draining || context.process.cut_off {
+            self.on_event_while_leaving(event, step);
+        } else {
+            self.on_event(event, step);
+        }
     }
 
     /// Bytes that have to be written to the client. For a subscriber, more may follow once they are.
     pub fn output(&self) -> &[u8] {
-        self.output.waiting()
+        if self.is_output_held() { &[] } else { self.output.waiting() }
     }
 
     /// Removes the first `n` bytes of [`output`](Self::output) after they were written. If commands
@@ -424,7 +433,7 @@ impl Connection {
     /// without a socket.
     pub fn take_output(&mut self) -> Vec<u8> {
         self.has_written = true;
-        self.output.take()
+        if self.is_output_held() { Vec::new() } else { self.output.take() }
     }
 
     /// Whether to read more input. `false` while too much output or too many requests are pending.
@@ -435,7 +444,7 @@ impl Connection {
     /// When to step `Event::Wake`, if at all. Ask again after each step and each call of
     /// [`written`](Self::written).
     pub fn wake_at(&self) -> Option<Micros> {
-        self.deadline()
+        if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() }
     }
 
     /// Appends the line of this connection in CLIENT LIST.

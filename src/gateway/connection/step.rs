@@ -93,6 +93,8 @@ impl Connection {
             command_start: 0,
             refused_up_to: None,
             phase: Phase::Open,
+            drain: None,
+            uses_data: false,
             input_ended: false,
             has_sent_command: false,
             stopped_by_output: false,
@@ -394,6 +396,7 @@ impl Connection {
     }
 
     pub(super) fn send_request(&mut self, number: u64, request: Request, step: &mut Step<'_>) {
+        self.uses_data |= !matches!(request, Request::Barrier);
         self.time_request(number, &request, step);
         let id = RequestId { connection: self.id, number };
         step.out.push(Action::Request { id, epoch: self.epoch, request });

@@ -38,6 +38,12 @@ pub struct Process {
     pub(crate) lacks_users: bool,
     /// Whether the node is [stranded](Node::is_stranded). `PING` then fails, so that balancers drop it.
     pub stranded: bool,
+    /// Whether the node is [cut off](Node::is_cut_off). `PING` then fails, and connections that use data close. Step
+    /// [`Event::Wake`](super::Event::Wake) on all of them when that begins.
+    pub cut_off: bool,
+    /// Set by a driver that is about to stop, and never cleared. Each connection then closes at a moment at which its
+    /// client loses nothing. Step [`Event::Wake`](super::Event::Wake) on all of them after setting it.
+    pub draining: bool,
     /// Whether the node's disk has no space for the log.
     pub disk_full: bool,
     /// Connected clients.
@@ -132,6 +138,7 @@ impl Process {
         self.loading = node.is_recovering() || node.awaits_catalog();
         self.lacks_users = node.lacks_catalog();
         (self.stranded, self.blocked_clients) = (node.is_stranded(), node.blocked_clients());
+        self.cut_off = node.is_cut_off();
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }

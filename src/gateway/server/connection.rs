@@ -147,7 +147,7 @@ fn ping(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     }
     answer(match step.context.process {
         process if process.loading => Reply::error(LOADING),
-        process if process.stranded => {
+        process if process.stranded || process.cut_off => {
             Reply::error("CLUSTERDOWN this node cannot reach the leader: use another node")
         }
         _ => pong(arguments),

@@ -118,7 +118,8 @@ fn master_address(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answe
 /// An error sends clients on to their next Sentinel.
 fn known_master(step: &Step<'_>) -> Result<NodeId, Reply> {
     let node = step.context.node;
-    let is_in_majority = 2 * node.connected.len() > node.members.len() && !step.context.process.stranded;
+    let Process { stranded, cut_off, draining, .. } = step.context.process;
+    let is_in_majority = 2 * node.connected.len() > node.members.len() && !(stranded | cut_off | draining);
     let master = master(node)
         .filter(|id| node.members.contains_key(id) && (is_in_majority || leader(node) == Some(*id)));
     master.ok_or_else(|| Reply::error("IDONTKNOW this node knows no leader: ask another"))

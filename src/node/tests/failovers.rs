@@ -269,3 +269,31 @@ fn each_of_these_mistakes_is_felt() {
     let unfelt: Vec<_> = tests.iter().flat_map(|test| not_felt_by(test.0, &[*test])).collect();
     assert_eq!(unfelt, [""; 0]);
 }
+
+#[test]
+fn a_draining_leader_hands_over_each_time_and_refuses_nothing() {
+    let (mut world, leader, _) = cluster();
+    world.tell(leader, Event::Drain);
+    let a = world.write(leader, b"a");
+    world.run_until(TIMEOUT, |world| !world.node(leader).leads() && !world.node(leader).is_handing_over());
+    let term = world.node(leader).term;
+    world.ask(world.leader(), Request::Transfer(Some(NodeId(leader))));
+    let b = world.write(leader, b"b");
+    world.run_for(2 * TIMEOUT);
+    assert_eq!((world.node(leader).term, world.node(leader).leads()), (term + 2, false));
+    assert_ran_in_order(&mut world, leader, [a, b]);
+}
+
+#[test]
+fn a_node_is_cut_off_after_a_request_timeout_without_a_leader() {
+    let (mut world, leader, follower) = cluster();
+    let mut states_after = |is_isolated, time| {
+        world.isolate(leader, is_isolated);
+        world.run_for(time);
+        assert!(world.node(follower).can_serve() && !world.node(follower).is_cut_off());
+        (world.node(leader).can_serve(), world.node(leader).is_cut_off())
+    };
+    assert_eq!(states_after(true, 4_000_000), (false, false));
+    assert_eq!(states_after(true, 3_000_000), (false, true));
+    assert_eq!(states_after(false, 5_000_000), (true, false));
+}

@@ -143,9 +143,12 @@ impl<S: StateMachine> Cluster<S> {
 
         (process.shared.takes_orders, process.shared.delivers) = (true, true);
         process.shared.relays = true;
+        let was_cut_off = process.shared.cut_off;
         process.shared.follow(&process.node);
         let users = process.shared.access.generation();
-        if core::mem::replace(&mut process.users_seen, users) != users {
+        if core::mem::replace(&mut process.users_seen, users) != users
+            || process.shared.cut_off != was_cut_off
+        {
             self.gateways_of(node).into_iter().for_each(|id| self.step_gateway(id, gateway::Event::Wake));
         }
     }

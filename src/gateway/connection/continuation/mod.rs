@@ -43,6 +43,14 @@ impl Connection {
                 self.client.note_activity(step.now);
                 blocking.next(reply, self.protocol, step.now.mono)
             }
+            // A worker connects again after a closed connection, and may exit after an error.
+            (Some(Continuation::Block(_)), outcome)
+                if self.phase != Phase::Open
+                    || matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::Stopping)) =>
+            {
+                self.close_after_replies();
+                Err(Outcome::Reply(Bytes::new()))
+            }
             (Some(Continuation::Watch(watch)), outcome @ Outcome::Reply(_)) => {
                 watch.new_query(step).map(|query| NodeRequest::of(query, 0, false).request).ok_or(outcome)
             }
