@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,9 @@ use crate::time::Micros;
 pub struct Vitals {
     /// The release and the commit of its program.
     pub build: String,
+    /// The names under which its clients have asked for the leader. The other nodes announce them too.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub master_names: Vec<String>,
     /// Commands of its clients per second.
     pub requests: u64,
     /// How long they took on average, without those that block.

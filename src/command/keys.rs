@@ -113,6 +113,8 @@ pub struct KeySpec {
     pub(crate) positions: KeyPositions,
     /// The word that counts as argument 0, and the position from which it is searched.
     pub(crate) keyword: Option<(&'static str, u16)>,
+    /// Finds that word where a name before it may be spelled alike.
+    find_keyword: Option<FindKeyword>,
     /// The keys are only the first of so many equal parts of the arguments. 0 for all.
     pub(crate) limit: u16,
     pub(crate) access: KeyAccess,
@@ -129,13 +131,15 @@ pub(crate) enum Search {
     Pattern(fn(&[Bytes]) -> Option<KeyPattern<'_>>),
 }
 
+type FindKeyword = fn(&[Bytes]) -> Option<usize>;
+
 /// An argument that stands for any keys, and the error for a user who lacks some.
 pub(crate) type KeyPattern<'a> = (&'a Bytes, &'static str);
 
 impl KeySpec {
     /// The keys at these positions.
     pub const fn new(positions: KeyPositions, access: KeyAccess) -> Self {
-        Self { positions, keyword: None, limit: 0, access, variable: None, search: None }
+        Self { positions, keyword: None, find_keyword: None, limit: 0, access, variable: None, search: None }
     }
 
     /// The one key at this position.
@@ -147,6 +151,11 @@ impl KeySpec {
     /// the first of `parts` equal parts of the arguments after it: 2 for the `STREAMS` of Redis's XREAD.
     pub const fn after(self, keyword: &'static str, from: u16, parts: u16) -> Self {
         Self { keyword: Some((keyword, from)), limit: if parts > 1 { parts } else { 0 }, ..self }
+    }
+
+    /// Lets the command's own parser find the keyword. It returns `None` only for a command that cannot run.
+    pub(crate) const fn parsed_by(self, find: FindKeyword) -> Self {
+        Self { find_keyword: Some(find), ..self }
     }
 
     /// Lets the options of a call decide how it uses the keys.
@@ -169,7 +178,9 @@ impl KeySpec {
         let access = self.variable.map_or(self.access, |access| access(args));
         let searched = if let Some(Search::Key(find)) = self.search { find(args) } else { None };
         let start = self.keyword.map_or(Some(0), |(keyword, from)| {
-            (from.into()..args.len()).find(|&at| args[at].eq_ignore_ascii_case(keyword.as_bytes()))
+            let first =
+                || (from.into()..args.len()).find(|&at| args[at].eq_ignore_ascii_case(keyword.as_bytes()));
+            self.find_keyword.and_then(|find| find(args)).or_else(first)
         });
         let args = start.and_then(|start| args.get(start..)).unwrap_or_default();
         let most = args.len().saturating_sub(1).checked_div(self.limit.into()).unwrap_or(usize::MAX);

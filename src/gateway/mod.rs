@@ -69,6 +69,7 @@ pub use connection::{
     Action, Actions, ClientMemory, Connection, Context, Event, Notice, Order, Push, Victims,
 };
 pub use health::Health;
+pub(crate) use process::is_sentinel_channel;
 pub use process::{CommandStats, Process, SlowCommand, SlowLog, Totals};
 pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::codec::resp::write;
+use crate::gateway::is_sentinel_channel;
 use crate::kv::Effects;
 use crate::pubsub::{Audience, MAX_NAME, Scope, Topic, matches};
 
@@ -22,6 +23,10 @@ pub(super) fn publish(
     let scope = if is("publish") { Scope::Channel } else { is("spublish").then_some(Scope::Shard)? };
     if channel.len() > MAX_NAME {
         write::error(out, &format!("ERR the name of a channel has at most {MAX_NAME} bytes"));
+        return Some(0);
+    }
+    if scope == Scope::Channel && is_sentinel_channel(channel) {
+        write::error(out, "ERR only nodes publish on the channels of a Sentinel: use another name");
         return Some(0);
     }
     effects.publish(scope, channel, payload);

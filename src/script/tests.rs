@@ -237,3 +237,13 @@ fn a_script_that_meets_a_limit_does_nothing() {
         assert_eq!(run(store, script(0, "LLEN jobs")), ":1|");
     }
 }
+
+#[test]
+fn no_client_announces_a_master() {
+    let store = &mut store_at(1);
+    store.keep_published(Some(b""));
+    let line = "PUBLISH +switch-master elsewhere";
+    for call in [script(0, line), scripted::pack(&words(line), true, &mut BytesMut::new())] {
+        assert!(run(store, call).starts_with("-ERR only nodes publish") && store.take_published().is_empty());
+    }
+}

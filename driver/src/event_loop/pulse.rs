@@ -75,6 +75,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         (own.latency_us, own.cpu_us) = (waited.checked_div(prompt).unwrap_or(0), cpu_us);
         own.sync_us = pulse.sync.map_or(0, |(it, _)| it).max(syncs.pending().map_or(0, micros));
         (own.memory_bytes, own.free_disk_bytes) = (self.process.memory, self.history.free_bytes());
+        own.master_names = self.process.asked_master_names();
         self.events.push(Event::Vitals(own));
         pulse.past.push_back(Arc::clone(self.node.reports()));
         pulse.past.drain(..pulse.past.len().saturating_sub(KEPT));

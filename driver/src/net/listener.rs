@@ -126,5 +126,26 @@ fn prepare_with(stream: &TcpStream, keepalive: Option<Duration>) {
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(stream, keepalive.is_some());
     #[cfg(not(target_os = "openbsd"))]
-    let _ = sockopt::set_tcp_keepidle(stream, keepalive.unwrap_or(KEEPALIVE));
+    if let Some(idle) = keepalive {
+        // As in Redis, a vanished host is dropped after twice that time. The kernel's own probes take 11 minutes.
+        let _ = sockopt::set_tcp_keepidle(stream, idle);
+        let _ = sockopt::set_tcp_keepintvl(stream, Duration::from_secs((idle.as_secs() / 3).max(1)));
+        let _ = sockopt::set_tcp_keepcnt(stream, 3);
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_silent_host_is_dropped_after_twice_the_keepalive_time() {
+        let listener = TcpListener::bind(LOCAL).unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        for (seconds, dropped_after) in [(1, 4), (3, 6), (60, 120)] {
+            prepare_with(&stream, Some(Duration::from_secs(seconds)));
+            let probing = sockopt::tcp_keepintvl(&stream).unwrap() * sockopt::tcp_keepcnt(&stream).unwrap();
+            assert_eq!((sockopt::tcp_keepidle(&stream).unwrap() + probing).as_secs(), dropped_after);
+        }
+    }
 }

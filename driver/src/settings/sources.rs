@@ -144,8 +144,12 @@ pub(crate) fn lines(path: &Path) -> Result<Vec<(String, String, String)>, Usage>
                 return Err(Usage(format!("{place}: {name} is empty")));
             }
             DeValue::String(text) => text.into_owned(),
-            DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
-                .map_or_else(|_| number.to_string(), |it| it.to_string()),
+            DeValue::Integer(number) => match i128::from_str_radix(number.as_str(), number.radix()) {
+                // The digits of a mode are read as octal.
+                Ok(mode) if number.radix() != 10 && name == "unixsocketperm" => format!("{mode:o}"),
+                Ok(value) => value.to_string(),
+                Err(_) => number.to_string(),
+            },
             DeValue::Boolean(is_true) => is_true.to_string(),
             // The caller has the better error for a name that is no setting.
             _ if find(&name).is_none() => String::new(),
@@ -177,6 +181,18 @@ mod tests {
         let chosen = file("id = 2\nmax-clients = 100 # few\nlease-ms = \"20\"\ninsecure = true\n").unwrap();
         assert_eq!((chosen.id, chosen.settings.max_clients), (Some(2), 100));
         assert!(chosen.settings.insecure && chosen.settings.lease.is_some());
+    }
+
+    /// Counterexample: 0o660 became 432, which lets everybody connect.
+    #[test]
+    fn a_mode_is_the_same_in_each_notation() {
+        for mode in ["660", "0o660", "'0660'", "0x1b0", "0b110_110_000"] {
+            assert_eq!(
+                file(&format!("unixsocketperm = {mode}")).unwrap().settings.unixsocketperm,
+                0o660,
+                "{mode}"
+            );
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use super::DEFAULT;
 use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
 use crate::codec::resp::write;
 use crate::command::{CommandInfo, Flag, KeyAccess, Rights};
+use crate::gateway::process::{SWITCH_MASTER, is_sentinel_channel};
 use crate::gateway::table::Commands;
 use crate::glob;
 use crate::pubsub::{Scope, Topic};
@@ -132,6 +133,11 @@ impl User {
     pub(crate) fn may_subscribe(&self, topic: &Topic) -> bool {
         let mut steps = MATCHING_STEPS;
         self.all_selectors().any(|selector| selector.allows_channel(topic.scope, &topic.name, &mut steps))
+    }
+
+    /// Whether it gets a message of `channel` by the pattern `*`, which a user for Sentinels may subscribe to.
+    pub(crate) fn may_overhear(&self, channel: &[u8]) -> bool {
+        is_sentinel_channel(channel) || self.all_selectors().any(|selector| selector.all_channels)
     }
 
     pub(crate) fn may_read(&self, key: &[u8]) -> bool {
@@ -284,7 +290,15 @@ impl Selector {
                 glob::matches(pattern, name, steps) == Some(true)
             }
         };
-        self.all_channels || self.channels.iter().any(grants)
+        // Libraries ask a Sentinel for more than the one channel that they need.
+        let is_of_sentinel = match scope {
+            Scope::Channel => is_sentinel_channel(name),
+            Scope::Pattern => name == b"*",
+            Scope::Shard => false,
+        };
+        self.all_channels
+            || self.channels.iter().any(grants)
+            || (is_of_sentinel && self.channels.iter().any(|it| it == SWITCH_MASTER))
     }
 
     /// The rules for commands, keys and channels.

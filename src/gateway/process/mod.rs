@@ -1,11 +1,14 @@
 //! What all connections of a server share.
 
 mod command_stats;
+mod masters;
 mod slow_log;
 mod waits;
 mod watchers;
 
 pub use command_stats::{CommandStats, Totals};
+pub(super) use masters::SWITCH_MASTER;
+pub(crate) use masters::is_sentinel_channel;
 pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use waits::{Cause, Clocks};
 
@@ -80,6 +83,7 @@ pub struct Process {
     /// Whether the driver performs [`Action::Observe`](super::Action::Observe) and
     /// [`Action::Tell`](super::Action::Tell).
     pub relays: bool,
+    pub(super) asked_names: masters::AskedNames,
     pub(super) watchers: watchers::Watchers,
     /// The connections that track keys, their keys, and their prefixes.
     pub(super) tracked: [usize; 3],
@@ -133,6 +137,7 @@ impl Process {
         }
         if !alloc::sync::Arc::ptr_eq(&self.reports, node.reports()) {
             self.reports = node.reports().clone();
+            self.asked_names.learn(&self.reports);
         }
         let was_outdated = self.may_miss_users();
         self.loading = node.is_recovering() || node.awaits_catalog();

@@ -14,7 +14,7 @@ use super::{Answer, NO_SCRIPT, ServerCommand, answer, argument, config, containe
 use crate::codec::resp::write;
 use crate::command::{self, Categories, CommandInfo, Group, describe};
 use crate::gateway::connection::{Connection, Step};
-use crate::gateway::process::Process;
+use crate::gateway::process::{Process, SWITCH_MASTER};
 use crate::gateway::reply::{Reply, fields, number};
 use crate::gateway::topology::{leader, leads, split_address};
 use crate::node::Status;
@@ -49,6 +49,18 @@ const fn row(name: &'static str, arity: i32, summary: &'static str) -> CommandIn
 }
 
 impl Process {
+    /// The names of masters for which this node's clients have asked, for its [vitals](crate::node::Event::Vitals).
+    pub fn asked_master_names(&self) -> Vec<String> {
+        self.asked_names.here()
+    }
+
+    /// There is one master, so any name finds it. But a client waits for announcements under that name.
+    fn answers_for(&self, name: &[u8]) -> Result<(), Reply> {
+        let is_announced = |name| self.master_names().any(|it| it == name) || self.asked_names.add(name);
+        let error = "ERR No such master with that name: use one of sentinel-names, or add it there";
+        str::from_utf8(name).is_ok_and(is_announced).then_some(()).ok_or_else(|| Reply::error(error))
+    }
+
     fn master_names(&self) -> impl Iterator<Item = &str> {
         config::find(&self.settings, b"sentinel-names").map_or("mymaster", |(_, names)| names).split(',')
     }
@@ -56,8 +68,11 @@ impl Process {
     /// The messages with which a Sentinel announces a new master, for [`Event::Announce`](crate::node::Event::Announce).
     pub fn switch_master(&self, node: &Status, old: NodeId, new: NodeId) -> Vec<Message> {
         let addresses = [address(node, old), address(node, new)].concat().join(" ");
-        let channel = Topic::new(Scope::Channel, b"+switch-master");
-        self.master_names()
+        let channel = Topic::new(Scope::Channel, SWITCH_MASTER);
+        let mut names = self.asked_names.all();
+        names.extend(self.master_names().map(String::from));
+        names
+            .iter()
             .map(|name| Message { channel: channel.clone(), payload: format!("{name} {addresses}").into() })
             .collect()
     }
@@ -109,8 +124,8 @@ fn list(all: impl Iterator<Item = Description>) -> Answer {
     }))
 }
 
-/// There is one master, so any name finds it.
-fn master_address(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+fn master_address(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    step.context.process.answers_for(argument(arguments, 2))?;
     let node = step.context.node;
     answer(Reply::list(address(node, known_master(step)?)))
 }
@@ -126,6 +141,7 @@ fn known_master(step: &Step<'_>) -> Result<NodeId, Reply> {
 }
 
 fn one_master(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    step.context.process.answers_for(argument(arguments, 2))?;
     known_master(step)?;
     let master = describe_master(step.context.node, &String::from_utf8_lossy(argument(arguments, 2)));
     answer(Reply::of(|out| write_description(out, &master.unwrap_or_default())))
@@ -136,7 +152,8 @@ fn masters(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     list(names.filter_map(|title| describe_master(step.context.node, title)))
 }
 
-fn replicas(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    step.context.process.answers_for(argument(arguments, 2))?;
     let (node, master) = (step.context.node, known_master(step)?);
     list(node.members.keys().filter(|id| **id != master).map(|&id| {
         let [host, port] = address(node, master);

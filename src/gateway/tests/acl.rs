@@ -4,9 +4,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 
 use super::Harness;
-use crate::gateway::{Commands, Connection, Event, Settings, UserFile};
+use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
+use crate::pubsub::{Delivery, Message, Scope, Topic};
 use crate::raft::Version;
-use crate::replica::{Catalog, Request};
+use crate::replica::{Catalog, Outcome, Request};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.|";
 const NO_KEY: &str = "NOPERM this user has no permissions to access one of the keys used as arguments|";
@@ -259,4 +260,49 @@ fn a_change_waits_for_the_raise_of_a_new_cluster() {
     h.answer(crate::replica::Outcome::Applied(2));
     h.process.version = Version::new(Catalog::SINCE, 0);
     assert_eq!(h.run("acl users"), "+OK|*2|$7|default|$1|u|");
+}
+
+/// A connection of `default` with these rules, in a cluster of the newest version.
+fn with_rules(rules: &str) -> Harness {
+    let mut h = Harness::raised(&format!("user default on nopass {rules}"));
+    (h.process.version, h.process.delivers) = (Version::new(7, 2), true);
+    h
+}
+
+#[test]
+fn a_consumer_named_streams_does_not_move_the_check_of_keys() {
+    let mut h = with_rules("~s* +@all");
+    for options in ["count 1 group g streams", "count 1 group streams s", "group g c group g streams"] {
+        assert_eq!(h.run(&format!("xreadgroup {options} streams log >")), format!("-{NO_KEY}"), "{options}");
+    }
+}
+
+#[test]
+fn a_waiter_and_a_monitor_end_with_their_rights() {
+    let mut h = with_rules("~* +@all");
+    h.feed(b"BLPOP jobs 0\r\n");
+    for (keys, unblocks) in [("~j*", 0), ("~other", 1)] {
+        h.load(&format!("user default on nopass {keys} +@all"));
+        h.step(Event::Wake);
+        assert_eq!(h.unblocks, unblocks);
+    }
+    h.answer(Outcome::Reply("".into()));
+    assert_eq!(h.run("ping"), format!("-{NO_KEY}+PONG|"));
+    h.connection.is_monitor = true;
+    h.load("user default on nopass +@all -monitor");
+    h.step(Event::Wake);
+    assert!(h.closed);
+}
+
+#[test]
+fn a_user_for_sentinels_listens_as_libraries_do_and_hears_no_application() {
+    let mut h = with_rules("+subscribe +psubscribe &+switch-master");
+    assert!(h.run("subscribe +switch-master +replica-reconf-done;psubscribe *").ends_with("|*|:3|"));
+    assert!(h.run("psubscribe o*").starts_with("-NOPERM"));
+    for (channel, is_heard) in [("+switch-master", true), ("orders", false)] {
+        let message = Message { channel: Topic::new(Scope::Channel, channel.as_bytes()), payload: "".into() };
+        let push = Push::new(Delivery { topic: Topic::new(Scope::Pattern, b"*"), message, index: 9 });
+        assert!(h.connection.deliver(h.now, &push));
+        assert_eq!(h.text().contains(channel), is_heard);
+    }
 }

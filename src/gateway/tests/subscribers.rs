@@ -57,3 +57,26 @@ fn no_message_that_is_published_behind_an_unsubscribe_overtakes_it() {
         assert_eq!(h.text().contains("message"), gets_it);
     }
 }
+
+/// Counterexample: Jedis got an address for `prod`, and waited for ever for that name to be announced.
+#[test]
+fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
+    use crate::codec::vitals::Vitals;
+    use crate::node::Reports;
+    use crate::raft::NodeId;
+
+    let (mut h, mut peer) = (Harness::new(), Harness::new());
+    let mut is_answered =
+        |name: &str| h.say(alloc::format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}\r\n")).starts_with('*');
+    assert!(is_answered("prod") && !is_answered("'mymaster 1 1 10.6.6.6 1'"));
+    assert_eq!((0..100).filter(|n| is_answered(&alloc::format!("name{n}"))).count(), 63);
+    assert!(is_answered("prod") && is_answered("mymaster"));
+    let vitals = Vitals { master_names: h.process.asked_master_names(), ..Vitals::default() };
+    peer.process
+        .asked_names
+        .learn(&Reports { vitals: [(NodeId(1), vitals.into())].into(), ..Reports::default() });
+    for node in [h, peer] {
+        let all = node.process.switch_master(&node.status, NodeId(1), NodeId(2));
+        assert_eq!((all.len(), &all[64].payload[..]), (65, &b"prod 10.0.0.1 7101 10.0.0.2 7102"[..]));
+    }
+}

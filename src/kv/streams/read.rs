@@ -34,7 +34,7 @@ const COMMANDS: &[CommandInfo] = &[
         "Deliver new entries of streams to a consumer, or its pending ones again, or wait for some")
         .with_arguments("GROUP (group consumer) [COUNT count:int] [BLOCK milliseconds:int] [NOACK] STREAMS key... id...")
         .with_keys(KeyPositions::NONE)
-        .with_key_specs(&[KEYS.after("STREAMS", 4, 2)])
+        .with_key_specs(&[KEYS.after("STREAMS", 4, 2).parsed_by(streams_at)])
         .blocking(TimeoutAt::Block)
         .by_protocol(),
 ];
@@ -232,6 +232,11 @@ fn words_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
     let words = Parser::new(args).take()?;
     Request::parse(words, has_group)?.streams().try_for_each(|(key, _)| Key(key).check())?;
     Ok(words)
+}
+
+/// The position of STREAMS in a client's XREADGROUP, whose group or consumer may have that name too.
+fn streams_at(args: &[Bytes]) -> Option<usize> {
+    Some(args.len() - 1 - Request::parse(Parser::new(args).take().ok()?, true).ok()?.streams.len())
 }
 
 /// The BLOCK of a client's XREAD or XREADGROUP.

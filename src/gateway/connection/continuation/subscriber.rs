@@ -185,7 +185,11 @@ impl Connection {
         let Some(subscriber) = self.subscriber.as_mut().filter(|_| self.phase == Phase::Open) else {
             return true;
         };
-        let (Delivery { topic, index, .. }, bytes) = (&push.delivery, push.encoded(self.protocol));
+        let (Delivery { topic, index, message, .. }, bytes) = (&push.delivery, push.encoded(self.protocol));
+        let is_hidden = || self.login.user().is_none_or(|user| !user.may_overhear(&message.channel.name));
+        if topic.scope == Scope::Pattern && topic.name == "*" && is_hidden() {
+            return true;
+        }
         if let Some(held) = &mut subscriber.held {
             held.push((topic.clone(), *index, bytes.clone()));
             subscriber.held_bytes += bytes.len();
