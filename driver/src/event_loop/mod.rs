@@ -385,8 +385,11 @@ where
                 replica.state().set_threshold(self.settings.slowlog_threshold.map(|it| it / 2));
             }
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
-            let was_cut_off = self.process.cut_off;
+            let (was_cut_off, was_loading) = (self.process.cut_off, self.process.loading);
             self.process.follow(&self.node);
+            if was_loading && !self.process.loading {
+                self.notify_clients(|| gateway::Event::Wake);
+            }
             if self.process.cut_off && !was_cut_off {
                 self.stderr.warn(
                     "no leader can be reached: clients are sent to other nodes; 'quorate status' shows why",

@@ -156,7 +156,7 @@ where
         setup.peer_listener.set_nonblocking(true)?;
         let listeners =
             (TcpListener::from_std(setup.client_listener), TcpListener::from_std(setup.peer_listener));
-        // Clients get LOADING errors during recovery. Peers cannot connect until it ends.
+        // Clients wait or get LOADING errors during recovery. Peers cannot connect until it ends.
         let mut clients = clients;
         clients.listen(Socket::Tcp(listeners.0), CLIENT_LISTENER)?;
         let mut process = Process::default();
@@ -167,6 +167,7 @@ where
         process.can_do = node.can_do();
         process.pid = std::process::id();
         process.started = now.mono;
+        process.starting_until = now.mono.saturating_add(request_timeout);
         process.port = port;
         process.commit = env!("QUORATE_COMMIT");
         let mut this = Self {

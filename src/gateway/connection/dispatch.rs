@@ -11,7 +11,7 @@ use super::continuation::CatchUp;
 use super::listing::Listing;
 use super::step::{Held, Phase};
 use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
-use crate::command::{Call, CommandError, CommandInfo, Needs};
+use crate::command::{Call, CommandError, CommandInfo, Group, Needs};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help};
 use crate::gateway::table::Row;
@@ -67,6 +67,9 @@ impl Connection {
         let (innermost, its_arguments) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
         let in_multi = |row: Row| row.server().map_or(InMulti::Queued, |command| command.in_multi);
         let is_watched = step.context.process.is_watched(step.now.mono);
+        if is_watched && self.await_start(row, arguments, step) {
+            return;
+        }
         if is_watched && self.is_logged_in() && row.takes(arguments.len()) && self.pause(row, arguments, step)
         {
             return;
@@ -115,6 +118,19 @@ impl Connection {
             (Ok(Response::ListClients(filter)), _) => self.list_clients(filter, step),
             (Ok(Response::Wait(reply)), _) => self.held = Some(Held::Wait(reply)),
         }
+    }
+
+    /// Holds back a command of an application that would fail because the node has just started.
+    fn await_start(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> bool {
+        let process = step.context.process;
+        let would_fail = || match row.name {
+            "hello" if arguments.len() <= 2 => false,
+            "auth" | "hello" => !arguments.iter().any(|name| process.access.is_in_file(name)),
+            _ => row.server().is_none() || matches!(row.group, Group::Transactions | Group::Pubsub),
+        };
+        let waits = process.loading && step.now.mono < process.starting_until && would_fail();
+        self.held = waits.then(|| Held::Paused(process.starting_until, self.current, arguments.into()));
+        waits
     }
 
     /// Checks a command in Redis's order: arity, login, rights, the state of the connection.

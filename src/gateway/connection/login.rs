@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::step::Held;
 use super::transaction::split_reply;
 use super::{Connection, Step};
 use crate::codec::resp::{RequestLimits, Value};
@@ -102,7 +103,7 @@ impl Connection {
         self.set_user(None, step);
         // A client with a password does not expect to be asked for it again, but it reconnects. A command that
         // is held back was admitted by the old users.
-        if self.login.password.is_some() || self.held.is_some() {
+        if self.login.password.is_some() || !matches!(self.held, None | Some(Held::Paused(..))) {
             self.close_after_replies();
         }
     }

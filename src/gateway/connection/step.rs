@@ -51,7 +51,7 @@ pub(super) enum Held {
     Request(NodeRequest),
     /// WAIT or a relative.
     Wait(fn(&Look<'_>) -> Reply),
-    /// A command that CLIENT PAUSE holds until this time.
+    /// A command that CLIENT PAUSE, or the start of the node, holds until this time. It is admitted afterwards.
     Paused(Micros, Stamp, Vec<Bytes>),
     /// A command that runs again, now that this node knows the cluster's level.
     Retry(Stamp, Vec<Bytes>),

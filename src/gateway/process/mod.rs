@@ -37,6 +37,9 @@ pub struct Process {
     /// Whether the node is still reading its disk, or [awaits its users](Node::awaits_catalog). Data
     /// commands then fail with `LOADING`.
     pub loading: bool,
+    /// Until this time they wait instead, because balancers are slower to notice a restart. A driver that sets it
+    /// steps [`Event::Wake`](super::Event::Wake) on all connections when the loading ends.
+    pub starting_until: Micros,
     /// Whether the node waits to be added to a cluster, whose users it does not know yet.
     pub(crate) lacks_users: bool,
     /// Whether the node is [stranded](Node::is_stranded). `PING` then fails, so that balancers drop it.
@@ -152,7 +155,7 @@ impl Process {
     /// Whether anybody wants to see or to hold each command.
     #[inline]
     pub(super) fn is_watched(&self, now: Micros) -> bool {
-        self.watchers.are_active(now) || self.slow_log.takes_all()
+        self.watchers.are_active(now) || self.slow_log.takes_all() || self.loading
     }
 
     /// Whether the cluster may have users or passwords that are not in force on this node.

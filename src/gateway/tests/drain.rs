@@ -1,4 +1,4 @@
-//! When the connections of a node end that is draining or cut off.
+//! The connections of a node that drains, starts again, or is cut off.
 
 use super::*;
 use crate::replica::Refused;
@@ -94,5 +94,19 @@ fn a_waiter_whose_node_cannot_serve_is_closed_without_an_error() {
         h.feed(b"BRPOP jobs 1\r\n");
         h.answer(Outcome::Refused(refused));
         assert_eq!(after_ms(&mut h, 0), ("".into(), true));
+    }
+}
+
+/// Counterexample: a node was back before its balancer had missed it, and rq failed a job for LOADING.
+#[test]
+fn commands_wait_for_a_node_that_has_just_started() {
+    for (is_done, reply) in [(true, ":1\r\n"), (false, "-LOADING")] {
+        let mut h = raised();
+        (h.process.loading, h.process.starting_until) = (true, h.now.mono + 5_000_000);
+        assert!(h.say("PING\r\n").starts_with("-LOADING") && h.say("INCR n\r\n").is_empty());
+        h.process.loading = !is_done;
+        h.now.mono = if is_done { h.now.mono } else { h.connection.wake_at().unwrap() };
+        h.step(Event::Wake);
+        assert!(h.say("").starts_with(reply));
     }
 }
