@@ -65,7 +65,6 @@ const EXCEPTIONS: &[Exception] = &[
     cluster("cluster-nodes-line", cluster_nodes_line),
     cluster("cluster-shards-node", cluster_shards_node),
     cluster("cluster-slots-node", cluster_slots_node),
-    Exception { name: "watch-made-and-deleted", kind: Kind::Watch, covers: watch_made_and_deleted },
     bytes("nul-in-a-line", nul_in_a_line),
     bytes("million-arguments", million_arguments),
     bytes("long-bulk", long_bulk),
@@ -266,10 +265,6 @@ fn cluster_info_fields(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     ];
     let has = |reply: &[u8]| SAME.iter().all(|line| reply.windows(line.len()).any(|there| there == *line));
     command.is_sub("cluster", "info") && redis[0] == ours[0] && has(redis) && has(ours)
-}
-
-fn watch_made_and_deleted(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    command.is("exec") && is_null(redis) && ours == b"*1\r\n+PONG\r\n"
 }
 
 fn is_node_name(text: &[u8]) -> bool {

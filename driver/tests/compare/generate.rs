@@ -108,8 +108,6 @@ pub(crate) enum Kind {
     Keys,
     /// Hashes, lists, sets, sorted sets and databases.
     Collections,
-    /// A key under WATCH.
-    Watch,
     /// What a server that is part of a cluster answers.
     Cluster,
     /// Bytes that may be no commands.
@@ -144,7 +142,7 @@ impl Generator {
         }
         while commands.len() < length {
             match kind {
-                Kind::Collections | Kind::Bytes | Kind::Watch => panic!("{kind:?} has episodes of its own"),
+                Kind::Collections | Kind::Bytes => panic!("{kind:?} has episodes of its own"),
                 Kind::Cluster => commands.push(self.one(CLUSTER)),
                 Kind::Mixed | Kind::Keys if self.rng.chance(1, 60) => self.transaction(&mut commands),
                 Kind::Keys => commands.push(self.one(DATA)),
@@ -265,13 +263,13 @@ impl Generator {
 
     /// MULTI … EXEC, with everything that may go wrong with it.
     fn transaction(&mut self, out: &mut Vec<Command>) {
-        let mut others = self.rng.chance(1, 2);
+        let others = self.rng.chance(1, 2);
         if self.rng.chance(1, 2) {
-            others = self.watch(out);
+            self.watch(out);
         }
         if self.rng.chance(1, 12) {
             out.push(Command::plain(&[pick(&mut self.rng, &["EXEC", "DISCARD"])]));
-            // Neither has forgotten what is watched, and what is not there may come and go before the next EXEC.
+            // Neither has forgotten what is watched.
             return out.push(Command::plain(&["UNWATCH"]));
         }
         out.push(Command::counted(&["MULTI"]));
@@ -296,8 +294,8 @@ impl Generator {
         out.push(Command::counted(&[end]));
     }
 
-    /// WATCH, with keys that are there or not, and what changes them or does not. Whether more may happen to them.
-    fn watch(&mut self, out: &mut Vec<Command>) -> bool {
+    /// WATCH, with keys that are there or not, and what changes them or does not.
+    fn watch(&mut self, out: &mut Vec<Command>) {
         let there = self.rng.chance(2, 3);
         let before =
             if there { &["MSET", "a", "1", "b", "2", "c", "3"][..] } else { &["DEL", "a", "b", "c"] };
@@ -305,23 +303,14 @@ impl Generator {
         let keys = ["a", "b", "c"];
         let keys = &keys[..1 + usize::try_from(self.rng.below(3)).unwrap()];
         out.push(Command::counted(&[&["WATCH"][..], keys].concat()));
-        if there {
-            for _ in 0..self.rng.below(3) {
-                out.extend(self.beside(0));
-            }
-            if self.rng.chance(1, 2) {
-                out.extend(self.beside(1));
-            }
-        } else {
-            // What is made and deleted again is another matter: see the row `watch-made-and-deleted` of the page.
-            const ONE: &[&[&str]] =
-                &[&["SET", "a", "x"], &["INCR", "b"], &["GET", "a"], &["DEL", "a"], &["STRLEN", "c"]];
-            let connection = usize::try_from(self.rng.below(2)).unwrap();
-            out.push(Command { connection, ..Command::plain(pick(&mut self.rng, ONE)) });
+        for _ in 0..self.rng.below(3) {
+            out.extend(self.beside(0));
+        }
+        if self.rng.chance(1, 2) {
+            out.extend(self.beside(1));
         }
         if self.rng.chance(1, 5) {
             out.push(Command::counted(&["UNWATCH"]));
         }
-        there
     }
 }

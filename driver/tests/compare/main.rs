@@ -251,18 +251,14 @@ fn a_pipeline_cut_anywhere_is_answered_the_same() {
     }
 }
 
-/// The one difference that random transactions do not make: the states would differ behind it.
 #[test]
-fn a_key_made_and_deleted_under_watch_does_not_end_a_transaction() {
+fn a_key_made_and_deleted_under_watch_ends_a_transaction() {
     let Some(redis) = Redis::start(&[]) else { return };
     let cluster = Cluster::start(1, &[]);
     let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
     let words = [&["WATCH", "k"][..], &["SET", "k", "v"], &["DEL", "k"], &["MULTI"], &["PING"], &["EXEC"]];
     let [theirs, ours] = wires.each_mut().map(|wire| words.map(|words| wire.ask(words).unwrap()));
-    assert_eq!(theirs[..5], ours[..5]);
-    let mut tally = Tally::default();
-    let covered = is_covered(Kind::Watch, &Command::plain(&["EXEC"]), &theirs[5], &ours[5], &mut tally);
-    assert!(covered, "{} {}", shown(&theirs[5]), shown(&ours[5]));
+    assert_eq!(theirs, ours);
 }
 
 /// What is newer than the redis-server that is compared with.

@@ -220,7 +220,7 @@ pub(crate) fn is_covered(
     ours: &[u8],
     tally: &mut Tally,
 ) -> bool {
-    let is_apart = |kind| matches!(kind, Kind::Bytes | Kind::Watch);
+    let is_apart = |kind| kind == Kind::Bytes;
     let mut those = all_exceptions()
         .filter(|exception| exception.kind == kind || !is_apart(exception.kind) && !is_apart(kind));
     let found = those.find(|exception| (exception.covers)(command, redis, ours));
@@ -398,7 +398,7 @@ fn forms(kind: Kind) -> &'static [&'static [Form]] {
         Kind::Mixed => &[DATA, CONTROL, MORTAL],
         Kind::Keys => &[DATA],
         Kind::Cluster => &[CLUSTER],
-        Kind::Collections | Kind::Bytes | Kind::Watch => &[],
+        Kind::Collections | Kind::Bytes => &[],
     }
 }
 
