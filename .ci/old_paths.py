@@ -16,12 +16,12 @@ from typing import Any
 Item = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parent.parent
-RELEASES = ["0a5451e", "4e3138e"]
+RELEASES = ["0a5451e", "4e3138e", "7a7c1b6"]
 TESTS = {"quorate": "tests/old_paths.rs", "quorate_driver": "driver/tests/old_paths.rs"}
 
 HEAD = f"""\
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
-//! writes this file from rustdoc's JSON of {" and ".join(RELEASES)}.
+//! writes this file from rustdoc's JSON of {", ".join(RELEASES)}.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 """

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
-//! writes this file from rustdoc's JSON of 0a5451e and 4e3138e.
+//! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
@@ -74,6 +74,10 @@ mod app {
     members! { Words: unpack, get, len, is_empty, iter }
 }
 
+mod budget {
+    use quorate::budget::CLIENTS;
+}
+
 mod client {
     use quorate::client::{Action, CallId, CallKind, Clerk, ClerkError, Config, Event, LinkId};
     variants! {
@@ -81,7 +85,7 @@ mod client {
         WakeAt(f0); _
     }
     variants! { CallKind: Read, Write }
-    members! { Clerk: new, step, close_session, session, name_of, calls }
+    members! { Clerk: new, step, close_session, session, name_of, calls, lacks_session }
     variants! { ClerkError: Command(f0), TimedOut, Undetermined, TooMany, NoEndpoint; _ }
     literal! {
         Config: { endpoints, seed, session, session_idle, call_timeout, connect_timeout, reply_timeout,
@@ -127,7 +131,8 @@ mod codec_peer {
     variants! {
         PeerMessage: Hello(f0), Welcome(f0), Refuse { text, severity }, Formed { cluster }, Raft(f0), Forward
         { term, requests }, ForwardReply(f0), Digest { index, digest }, Promised { disk, promise }, Ping(f0),
-        Pong(f0), Stamped { at, stamp }, Subscribers(f0); _
+        Pong(f0), Stamped { at, stamp }, Subscribers(f0), Submit { term, process, requests }, Seeking,
+        Sighting { has_leader }, Reads(f0), Vitals(f0); _
     }
     variants! { Severity: Retry, Stranger(f0), Identity, Replaced(f0), Proof; _ }
 }
@@ -159,38 +164,60 @@ mod codec_resp_write {
     };
 }
 
+mod command {
+    use quorate::command::{
+        Call, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, MAX_KEY, MAX_KEYS,
+        MAX_VALUE, Pack,
+    };
+    members! {
+        KeyAccess: RO, RO_ACCESS, RW_UPDATE, RW_INSERT, RW_DELETE, RW_ACCESS_UPDATE, RW_ACCESS_DELETE,
+        OW_UPDATE, OW_INSERT, RM_DELETE
+    }
+    members! { KeySpec: new, at, after }
+}
+
 mod gateway {
     use quorate::gateway::{
-        Access, Action, Actions, CommandStats, Commands, Connection, Context, Deadlines, Event, Look, Order,
-        Process, Push, Service, Settings, SlowCommand, SlowLog, Totals, UserFile, UserFileError, Victims,
-        parse_size,
+        Access, Action, Actions, ClientMemory, CommandStats, Commands, Connection, Context, Deadlines, Event,
+        Health, Look, Notice, Order, Process, Push, Service, Settings, SlowCommand, SlowLog, Totals,
+        UserFile, UserFileError, Victims, parse_size,
     };
     members! { Access: set_file, generation, is_open, has_users, refused, catalog, users_of }
     variants! {
         Action: Request { id, epoch, request }, ListClients, TakeSnapshot, Close, Order { id, order }, Listen
-        { topic, listens }, Audit { line, is_routine }; _
+        { topic, listens }, Audit { line, is_routine }, Observe(f0), Tell { to, notice }; _
     }
     members! { Actions: new, pop, is_empty }
-    members! { CommandStats: new, totals }
-    members! { Commands: KEY_VALUE, new, len, is_empty, iter, find }
+    members! { ClientMemory: new, limit, set_limit, used, count, forget, may_be_exceeded }
+    members! { CommandStats: new, totals, sample, sums }
+    members! { Commands: KEY_VALUE, new, len, is_empty, iter, find, has_old_encoding }
     members! {
         Connection: new, with_deadlines, lend, give_back, space, advance, step, output, written, take_output,
         wants_input, wake_at, describe, commands_answered, deliver, serving, set_idle_timeout,
-        reserve_for_admins, is_logged_in
+        reserve_for_admins, is_logged_in, is_waiting, memory, input_bytes, may_read_ahead, write_in_pieces,
+        has_read_garbage, set_local_address
     }
     literal! { Context: { node, process } }
     literal! { Deadlines: { first_command, stalled_command, idle } }
-    variants! { Event: Input, InputEnded, Reply { number, outcome }, Clients(f0), Wake, Kill; _ }
+    variants! {
+        Event: Input, InputEnded, Reply { number, outcome }, Clients(f0), Wake, Kill, Invalidate(f0),
+        Notice(f0), Missing(f0), Unblock { is_error }; _
+    }
+    fields! { Health: refusal, warnings, heard }
+    members! { Health: REASONS, of }
     variants! {
         Order: Kill(f0), LoadUsers, RandomDigits(f0), Configure(f0), OpenBackup, ReadBackup { id, offset,
-        count }, CloseBackup(f0); _
+        count }, CloseBackup(f0), Unblock { connection, is_error }, Find(f0), OpenDump { has_keys }, ReadDump,
+        Stop; _
     }
     fields! {
         Process: pid, started, port, clients, connections_received, memory, log_syncs, log_sync_us,
         log_sync_max_us, slow_log, command_stats, commit, version, can_do, loading, disk_full, settings,
         access, takes_orders, delivers, topics, topic_bytes, slow_subscribers, usage, memory_peak,
-        cpu_user_us, cpu_system_us, bytes_in, bytes_out, connections_refused
+        cpu_user_us, cpu_system_us, bytes_in, bytes_out, connections_refused, stranded, blocked_clients,
+        io_uring, direct_io, relays, os, busy_us, client_bytes, evicted_clients, session_bytes, reports
     }
+    members! { Process: switch_master }
     members! { Push: new }
     trait_items! { Service: commands; Machine }
     literal! {
@@ -198,7 +225,7 @@ mod gateway {
         output_hard_limit, redirect }
     }
     members! { SlowCommand: new, of }
-    members! { SlowLog: MAX, THRESHOLD, add, set_max_len }
+    members! { SlowLog: MAX, THRESHOLD, add, set_max_len, time_clients, note_work }
     fields! { Totals: calls, micros, failed, rejected, within }
     members! { Totals: BOUNDS }
     members! { UserFile: parse }
@@ -207,38 +234,55 @@ mod gateway {
 
 mod kv {
     use quorate::kv::{
-        COMMANDS, Call, CommandError, CommandInfo, Group, Item, KeyPositions, KvRestorer, KvStore, KvView,
-        MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE, Pack, Scanner,
-        may_join, parse, pipeline, transaction, unanswered, versions, words,
+        COMMANDS, Call, CommandError, CommandInfo, Group, Item, KeyPositions, KeyScanner, KeyType,
+        KvRestorer, KvStore, KvView, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
+        MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE, Pack, Scanner, StoredConsumer, StoredElement,
+        StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId, may_join, parse, parse_in, pipeline,
+        transaction, unanswered, versions, words,
     };
     variants! { Call: Write(f0), Read(f0) }
     members! { CommandError: unknown, reply }
     variants! {
         CommandError: Unknown(f0), Arity(f0), Syntax, NotInteger, DecrementOverflow, Offset, BitOffset, Bit,
         BitSought, NotFloat, LcsForms, NotInt32, Database, SameKey, Cursor, KeyTooLong, TooManyKeys,
-        ValueTooLong, ExpireTime(f0), UnsupportedOption(f0), Text(f0), Empty; _
+        ValueTooLong, ExpireTime(f0), UnsupportedOption(f0), Text(f0), Empty, UnknownArgument(f0), TooNew(f0),
+        Quoting(f0); _
     }
     fields! { CommandInfo: name, arity, flags, keys, group, summary, since, complexity }
-    members! { CommandInfo: find, takes, write, read, with_keys, with_summary, from_level, level }
+    members! {
+        CommandInfo: find, takes, write, read, with_keys, with_summary, from_level, level, with_key_specs,
+        with_arguments
+    }
     members! { Group: name }
-    variants! { Group: Bitmap, Generic, Server, String, Module; _ }
+    variants! {
+        Group: Bitmap, Generic, Server, String, Module, Cluster, Connection, Pubsub, Scripting, Transactions,
+        Hash, List, Set, SortedSet, Stream, HyperLogLog, Geo; _
+    }
     literal! { Item: { key, value, expires_at } }
     members! { Item: counted }
     literal! { KeyPositions: { first, last, step, are_counted } }
     members! { KeyPositions: NONE, ALL, among }
-    members! { KvStore: len, is_empty, items }
+    variants! { KeyType: String, List, Set, SortedSet, Hash, Stream; _ }
+    members! { KvStore: len, is_empty, items, libraries, stored_keys, flushes }
+    members! { StoredConsumer: name, seen_at, pending }
+    members! { StoredElement: name, value, score, expires_at }
+    members! { StoredGroup: name, last_id, entries_read, consumers }
+    members! { StoredKey: database, name, expires_at, key_type, string, stream, elements }
+    members! { StoredStream: last_id, max_deleted_id, entries_added, entries, groups }
+    members! { StreamEntry: id, fields }
+    literal! { StreamId: { ms, seq } }
 }
 
 mod node {
     use super::{A, R, S, V};
     use quorate::node::{
         Action, Actions, Addresses, Config, Counters, Event, Fault, Garbage, Job, LinkId, Node, Note, Pace,
-        Phase, RequestId, Roster, Status,
+        Phase, Reports, RequestId, Roster, Status, Vitals,
     };
     variants! {
         Action<S>: Log(f0), Job(f0), Dial { peer, address }, Send { link, frame }, CloseLink { link }, Reply {
         request, outcome }, WakeAt(f0), Discard(f0), Note(f0), Stopped, Halt(f0), Warn(f0), Deliver { to,
-        delivery }, Dismiss { connection }; _
+        delivery }, Dismiss { connection }, RunScript(f0), Invalidate { connection, keys }; _
     }
     members! { Actions<S>: new, push, drain, iter, is_empty, with_warnings }
     literal! { Addresses: { peer, client } }
@@ -250,13 +294,15 @@ mod node {
     members! { Config: new, max_frame_bytes }
     fields! {
         Counters: log_batches, log_entries, log_bytes, applied, malformed_frames, frames_in, frames_out,
-        snapshots_saved, snapshots_installed, elections_won, forwarded, undetermined, snapshots_failed
+        snapshots_saved, snapshots_installed, elections_won, forwarded, undetermined, snapshots_failed,
+        resent, stalls
     }
     variants! {
         Event<S>: DiskDone { batch, result }, JobDone(f0), LinkOpened { link, dialled }, DialFailed { peer },
         LinkFrame { link, frame }, LinkProgress { link }, LinkClosed { link, error }, Request { id, epoch,
         deadline, request }, ConnectionClosed { connection }, TakeSnapshot, Stop, Wake, DiskRoom(f0),
-        DiskFree(f0), Listen { connection, topic, listens }; _
+        DiskFree(f0), Listen { connection, topic, listens }, ScriptDone(f0), Observe { connection, interest },
+        Announce(f0), Vitals(f0); _
     }
     members! { Fault: DIRECTORY, DISK, FENCED, BROKEN, exit_code, OUTDATED }
     variants! { Fault: Raft(f0), Disk(f0), Directory(f0), Fenced(f0), Diverged { index }; _ }
@@ -266,23 +312,30 @@ mod node {
     members! {
         Node<S>: new, leads, is_snapshot_pressing, is_spare_pressing, replica, status, has_requests,
         awaits_catalog, audience, version, can_do, measure_log_by_restart, set_thrifty, run_scripts,
-        is_recovering, is_disk_full, backup
+        is_recovering, is_disk_full, backup, keep_segments, is_stranded, blocked_clients, is_congested,
+        reports, reply_in_pieces, leader
     }
     literal! { Note: (f0) }
     variants! { Pace: Short, Ahead, Long, Leisure; _ }
     variants! { Phase: Recovering, Forming, Running, Stopping, Halted; _ }
+    fields! { Reports: vitals, heard_at, made_at, incidents, election_timeout }
     literal! { RequestId: { connection, number } }
     literal! { Roster: { configuration, applicants } }
     literal! {
         Status: { id, phase, cluster, raft, matched, members, roster, connected, digest, size, sessions,
         pending, saves, counters }
     }
+    fields! {
+        Vitals: build, requests, latency_us, sync_us, cpu_us, memory_bytes, free_disk_bytes, is_disk_full,
+        version, term, leader, last, applied, stall_us, round_trips_us, lags
+    }
 }
 
 mod pubsub {
-    use quorate::pubsub::{Audience, Delivery, MAX_NAME, MAX_TOPIC_BYTES, Message, Scope, Topic};
+    use quorate::pubsub::{Audience, Delivery, Interest, MAX_NAME, MAX_TOPIC_BYTES, Message, Scope, Topic};
     members! { Audience: is_empty, subscribers, topics, names, reached_by }
     fields! { Delivery: index, topic, message }
+    variants! { Interest: Leaving(f0), Track { prefixes, skips_own }, Read(f0), Untrack; _ }
     literal! { Message: { channel, payload } }
     variants! { Scope: Channel, Pattern, Shard }
     literal! { Topic: { scope, name } }
@@ -292,11 +345,12 @@ mod pubsub {
 mod raft {
     use quorate::raft::{
         Action, Actions, CLUSTER_VERSION, Change, ChangeRefused, ClockCorrection, Config, ConfigError,
-        Configuration, ConfigurationError, Discarded, DiskId, DiskTrouble, Entries, Entry, EntryKind, Event,
-        Fault, HardState, LogId, LogIndex, MAX_ADDRESS, MAX_MEMBERS, Member, MemberChange, Message, NodeId,
-        PACKED_HEADER, Persist, PersistId, Promise, ProposalId, QueryId, Raft, ReadId, Recovered, Refusal,
-        Role, RoleChange, Round, SnapshotId, SnapshotMeta, SnapshotPoint, SnapshotProgress, SnapshotSwitch,
-        Stamp, Status, Term, TransferFailed, TransferId, UnpackError, Version,
+        Configuration, ConfigurationError, DEFAULT_PRIORITY, Discarded, DiskId, DiskTrouble, Entries, Entry,
+        EntryKind, Event, Fault, HardState, LogId, LogIndex, MAX_ADDRESS, MAX_MEMBERS, Member, MemberChange,
+        Message, NodeId, PACKED_HEADER, Persist, PersistId, Priority, Promise, ProposalId, QueryId, Raft,
+        ReadId, Recovered, Refusal, Role, RoleChange, Round, SnapshotId, SnapshotMeta, SnapshotPoint,
+        SnapshotProgress, SnapshotSwitch, Stamp, Status, Term, TransferFailed, TransferId, UnpackError,
+        Version,
     };
     variants! {
         Action: Persist(f0), Send { to, message }, Apply(f0), Proposed { proposal, index, term },
@@ -304,7 +358,7 @@ mod raft {
         ReadAborted { read, reason }, SendSnapshotChunk { to, term, snapshot, offset, len },
         WriteSnapshotChunk { snapshot, offset, data }, InstallSnapshot { snapshot }, SwitchSnapshot { snapshot
         }, DropSnapshot { snapshot }, Discard(f0), RoleChanged(f0), WakeAt(f0), Halt(f0), ClockCorrected(f0),
-        HandingOver { to, trouble }, CheckSnapshot { refused_by, snapshot }; _
+        HandingOver { to, trouble }, CheckSnapshot { refused_by, snapshot }, Yielding { to }; _
     }
     members! { Actions: new, push, drain, iter, is_empty, len }
     literal! { Change: { steps, auto_leave, force } }
@@ -375,7 +429,7 @@ mod raft {
     members! {
         Raft: is_removed, acquaintances, transferring, new, step, snapshot_point, configuration, disk,
         configurations, entries, unwritten_bytes, status, matched, reading, check_invariants, promise,
-        set_thrifty, start, needs_snapshot, limit_machine, raised
+        set_thrifty, start, needs_snapshot, limit_machine, raised, set_priorities, priority
     }
     literal! { Recovered: { disk, vote, snapshot, entries, commit, life } }
     members! { Recovered: formed }
@@ -406,25 +460,28 @@ mod raft {
 mod replica {
     use super::{A, R, S, V};
     use quorate::replica::{
-        Action, Actions, Amended, Amendment, Catalog, Config, Context, Event, FromView, Garbage, MAX_NONCE,
-        MemoryLimit, Outcome, RaiseRefused, Ran, Refused, Replay, Replica, ReplicaRestorer, ReplicaView,
-        Request, RestoreError, Restored, Restorer, Runner, Saves, SessionError, SessionId, StateMachine,
-        StateSize, Summary, Tag, Usage, View, Whole, request_of,
+        Action, Actions, Amended, Amendment, Answer, Catalog, Config, Context, Demand, Event, Evictor,
+        FromView, Garbage, Kill, LongScript, MAX_NONCE, MemoryLimit, Outcome, RaiseRefused, Ran, Refused,
+        Replay, Replica, ReplicaRestorer, ReplicaView, Request, RestoreError, Restored, Restorer, Runner,
+        Saves, ScriptDone, SessionError, SessionId, Signed, StateMachine, StateSize, StopFlag, Summary, Tag,
+        Usage, View, Whole, Wrapped, request_of,
     };
     variants! {
         Action<S>: Persist(f0), Send { to, message }, Reply { tag, outcome }, SaveSnapshot { point, view },
         SendSnapshotChunk { to, term, snapshot, offset, len }, WriteSnapshotChunk { snapshot, offset, data },
         InstallSnapshot { snapshot, restorer }, DropSnapshot { snapshot }, RoleChanged(f0),
         ConfigurationChanged, Discard(f0), WakeAt(f0), Halt(f0), CheckSnapshot { refused_by, snapshot },
-        ClockCorrected(f0), HandingOver { to, trouble }; _
+        ClockCorrected(f0), HandingOver { to, trouble }, LongReply { tag, view }, RunScript(f0), Yielding { to
+        }; _
     }
     members! { Actions<S>: new, push, drain, iter, is_empty }
     members! { Amended: decode }
     variants! { Amended: Done, Conflict, Refused; _ }
     members! { Amendment: set, into_request }
+    variants! { Answer: Appended, Shared(f0), Pieces(f0); _ }
     members! {
         Catalog: SINCE, MAX_BYTES, MAXMEMORY, MAXMEMORY_POLICY, KEYSPACE_EVENTS, changed, iter, get,
-        memory_limit
+        memory_limit, priorities
     }
     literal! {
         Config: { raft, snapshot_log_bytes, snapshot_growth_percent, max_sessions, session_window,
@@ -433,54 +490,62 @@ mod replica {
     members! { Config: new, validate }
     literal! { Context: { index, unix_ms, now_ms } }
     members! { Context: at }
+    fields! { Demand: index, coming, is_settled, max_len }
     variants! {
         Event<S>: Receive { from, message }, Persisted { id }, Request { tag, client, deadline, request },
         SnapshotSaved { snapshot }, SnapshotNotSaved, SnapshotInstalled { snapshot, restored }, SnapshotFailed
         { snapshot }, SnapshotChunkWritten { snapshot, written }, Unreachable { peer }, Contact { peer },
         TakeSnapshot, DiskRoom(f0), Stop, Wake, SnapshotLost { snapshot }, SnapshotUnreadable { snapshot },
-        Restarted { peer }; _
+        Restarted { peer }, ScriptDone(f0), Unblock { tag }; _
     }
+    trait_items! { Evictor: take_reads, note_reads, take_work, growth, nominate; }
     trait_items! { FromView: from_view; }
+    literal! { Kill: { reply, error, effects } }
+    members! { LongScript<S>: stop_flag, run }
     fields! { MemoryLimit: bytes, evicts }
     members! { MemoryLimit: new, policy }
     variants! {
         Outcome: Reply(f0), SessionOpened(f0), SessionClosed, Reconfigured(f0), Transferred, Session(f0),
-        Refused(f0), Undetermined, Raised(f0), Applied(f0); _
+        Refused(f0), Undetermined, Raised(f0), Applied(f0), Piece(f0), ReadIndex(f0); _
     }
     variants! { RaiseRefused: Newest(f0), Outdated(f0, f1), Absent(f0); _ }
     literal! { Ran: { effects, is_aborted, work } }
     variants! {
         Refused: NotLeader(f0), NoLeader, Busy, TooLarge, DiskFull, AfterRefusal, Stopping, TimedOut,
-        Transferring, Change(f0), Transfer(f0), Raise(f0), NotRaised; _
+        Transferring, Change(f0), Transfer(f0), Raise(f0), NotRaised, TooManyBlocked; _
     }
-    members! { Replay<S>: new, apply, applied, stamp, state, sessions, view, version, digest }
+    members! { Replay<S>: new, apply, applied, stamp, state, sessions, view, version, digest, unix_ms }
     members! {
         Replica<S>: new, saves, is_snapshot_pressing, raft, status, state, context, load, run_scripts,
         ticks_in_vain, measure_log_by_restart, set_free_disk_bytes, set_thrifty, catalog, digest, usage,
-        applied, version
+        applied, version, reply_in_pieces, session_bytes
     }
     members! { ReplicaRestorer<S>: new }
     members! { ReplicaView<S>: version }
     variants! {
         Request: Write(f0), Once { session, seq, ack, command }, OpenSession { nonce }, CloseSession { session
-        }, Read(f0), ReadLocal(f0), Reconfigure(f0), Transfer(f0), Raise(f0), Amend(f0), Barrier; _
+        }, Read(f0), ReadLocal(f0), Reconfigure(f0), Transfer(f0), Raise(f0), Amend(f0), Barrier, ReadIndex,
+        Signed(f0), Wrapped(f0), NextPiece, DropPieces, Block { command, is_query, waited }, Unblock; _
     }
     variants! { RestoreError: Length, Version(f0), Malformed(f0); _ }
     fields! { Restored<S>: state }
     members! { Restored<S>: applied, summary, version }
     trait_items! { Restorer: push, finish; State }
-    trait_items! { Runner<S>: run, run_stateless; }
+    trait_items! { Runner<S>: run, run_stateless, needs_more_time, kill; }
     literal! { Saves: { under_way, last_failed } }
-    variants! { SessionError: Expired, Stale, BeyondWindow, RepliesFull, TooMany; _ }
+    variants! { SessionError: Expired, Stale, BeyondWindow, RepliesFull, TooMany, ReplyDropped; _ }
     trait_items! {
         StateMachine: empty, apply, next_deadline, expire, query, work, view, restorer, digest, take_garbage,
         size, LEVEL, LOG_TIME, correct_unix_time, prolongs, raised, understands, words, query_or_share, usage,
-        limit_memory, cluster_raised, is_script, fork_state, keep_published, take_published; View, Restorer
+        limit_memory, cluster_raised, is_script, fork_state, keep_published, take_published, apply_in_pieces,
+        query_in_pieces, evictor, keep_invalidated, take_invalidated, is_ready, awaits, keep_changes,
+        take_changes, feeds; View, Restorer
     }
     literal! { StateSize: { keys, mortal } }
+    members! { StopFlag: is_set }
     fields! { Summary: unix_ms, version, digest, keys, sessions, catalog }
     fields! { Usage: bytes, hits, misses, expired, evicted }
-    trait_items! { View: read; }
+    trait_items! { View: read, retained_bytes; }
 }
 
 mod replica_testing {
@@ -494,10 +559,14 @@ mod rng {
 }
 
 mod script {
-    use quorate::script::{Abort, Engine, Host, Interpreter, MAX_EFFECTS, MAX_TEXT, Script, sha1hex};
-    variants! { Abort: Time, Memory, Size; _ }
-    trait_items! { Host: call, may_call; }
-    trait_items! { Interpreter: begin, spent, check_time, compile, run; }
+    use quorate::script::{
+        Abort, Engine, Function, Host, Interpreter, MAX_EFFECTS, MAX_TEXT, Script, library_name, sha1hex,
+    };
+    variants! { Abort: Time, Memory, Size, Work; _ }
+    fields! { Function: name, description, flags }
+    members! { Function: FLAGS }
+    trait_items! { Host: call, may_call, call_for_resp2; }
+    trait_items! { Interpreter: begin, spent, check_time, compile, run, load, call; }
     fields! { Script: sha, body }
     members! { Script: name }
 }
@@ -524,7 +593,7 @@ mod sim_check {
     use quorate::sim::check::Model;
     trait_items! {
         Model: step, request, is_read, admits, parts, overwrites, commands, kept_bytes, LOG_TIME,
-        correct_unix_time, pass, turns; Op, Reply
+        correct_unix_time, pass, turns, is_logged_read; Op, Reply
     }
 }
 
@@ -541,9 +610,9 @@ mod storage {
     use quorate::storage::{
         Backup, BackupError, BackupMeta, BackupReader, BatchId, CheckSnapshot, ClusterId, DiskBatch,
         DiskError, DiskJob, DiskOp, DiskReply, DiskResult, EarlyLoad, FileName, Formation, FoundPromises,
-        Identity, LoadError, LoadSnapshot, LogWriter, Mend, OpenError, Opened, RaiseIdentity, ReadChunk,
-        ReadPromises, Recovery, Refounding, Remains, RemoveFile, SaveSnapshot, Settings, Upkeep, WriteChunk,
-        WritePromises,
+        HistoryReader, Identity, LoadError, LoadSnapshot, LogWriter, Mend, OpenError, Opened, RaiseIdentity,
+        ReadChunk, ReadPromises, Recovery, Refounding, Remains, RemoveFile, SaveSnapshot, Settings, Upkeep,
+        WriteChunk, WritePromises,
     };
     variants! { BackupError: Foreign, Version(f0), CutShort, Damaged, State(f0); _ }
     fields! { BackupMeta: cluster, point, len, checksum }
@@ -566,7 +635,9 @@ mod storage {
     }
     members! { Formation: new, take }
     members! { FoundPromises: open, is_whole }
+    members! { HistoryReader: HEAD, new, first_record, read, finish }
     literal! { Identity: { node, disk, cluster, boots } }
+    members! { Identity: from_bytes }
     variants! {
         LoadError: Disk(f0), Corrupt { file, what }, Version { file, found }, Restore(f0), Unfinished; _
     }

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
-//! writes this file from rustdoc's JSON of 0a5451e and 4e3138e.
+//! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
@@ -65,6 +65,8 @@ mod root {
     variants! { CallError: NotDone(f0), Refused(f0), NotKnown; _ }
     fields! { Facts: node, process }
     members! { Handle: request, status }
+    variants! { LogFormat: Text, Json; _ }
+    variants! { LogLevel: Error, Warn, Info, Debug; _ }
     variants! { PeerTlsMode: Accept, Dial, Require; _ }
     members! { Pending<()>: wait }
     members! { Running: handle, stop, wait }
@@ -74,7 +76,8 @@ mod root {
         Settings: listen_client, listen_peer, insecure, forward, election_timeout, heartbeat, lease,
         request_timeout, snapshot_log_bytes, snapshot_growth_percent, trailing_log_bytes, segment_bytes,
         max_clients, tls, aclfile, listen_http, timeout, tcp_keepalive, thrifty, busy_poll, slowlog_threshold,
-        slowlog_max_len, log_level, log_format
+        slowlog_max_len, log_level, log_format, history, history_bytes, io_uring, direct_io,
+        maxmemory_clients, unixsocket, unixsocketperm, sentinel_names, script_timeout
     }
     literal! { TlsFiles: { certificate, key, ca } }
     variants! { TlsMode: Accept, Require; _ }

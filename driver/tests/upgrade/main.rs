@@ -208,7 +208,7 @@ fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&s
 
 #[test]
 fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serves() {
-    let released = released();
+    let (released, has_collections) = (released(), released_version() >= 6);
     for order in orders() {
         let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
         let kept = (released_version() >= Kept::SINCE).then(|| Kept::store(&cluster));
@@ -228,7 +228,9 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
             cluster.fleet.set_executable(id, build);
             cluster.restart(id);
             cluster.leader();
-            if build == new {
+            if has_collections {
+                cluster.ids().into_iter().for_each(|id| Newer(&cluster).has_transactions_of_level(1, id));
+            } else if build == new {
                 Newer(&cluster).are_refused(id);
             }
             load.finish(&cluster, step);
@@ -238,8 +240,10 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
             continue;
         }
         let load = Load::start(&cluster, steps.len());
-        cluster.ids().into_iter().for_each(|id| Newer(&cluster).are_refused(id));
-        Newer(&cluster).are_not_imported();
+        if !has_collections {
+            cluster.ids().into_iter().for_each(|id| Newer(&cluster).are_refused(id));
+            Newer(&cluster).are_not_imported();
+        }
         cluster.wait_for("a cluster that is raised", || {
             let output = cluster.run(&["upgrade", "--yes"]);
             (output.stdout == format!("done, the cluster is at version {CLUSTER_VERSION}\n").as_bytes())
@@ -255,6 +259,7 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
         }
         kept.iter().for_each(|kept| kept.check(&cluster));
         Newer(&cluster).are_kept();
+        cluster.ids().into_iter().for_each(|id| Newer(&cluster).has_transactions_of_level(2, id));
     }
 }
 
@@ -357,7 +362,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     assert_eq!(code, Some(4), "{log}");
     assert!(
         log.contains(&format!(
-            "this cluster is at version {CLUSTER_VERSION}, state machine 1, but node 4 supports only {old}; \
+            "this cluster is at version {CLUSTER_VERSION}, state machine 2, but node 4 supports only {old}; \
              start it with a newer build"
         )),
         "{log}"

@@ -85,6 +85,18 @@ impl Newer<'_> {
         self.find_only_the_old_data(id);
     }
 
+    /// At level 1, both builds run the rest of a transaction that meets a limit. Every node must agree on that.
+    pub(crate) fn has_transactions_of_level(&self, level: u64, id: u64) {
+        self.send(id, "SET old:job 1\r\nMULTI\r\nSETRANGE old:long 9000000 x\r\nDEL old:job\r\nEXEC");
+        for other in self.0.ids() {
+            assert_eq!(
+                self.send(other, "EXISTS old:job"),
+                [Value::Integer((level >= 2).into())],
+                "node {other}"
+            );
+        }
+    }
+
     fn find_only_the_old_data(&self, id: u64) {
         let replies = self.send(id, "GET old:kept\r\nEXISTS new:hash new:list new:set new:sorted");
         assert_eq!(replies, [Value::Bulk("0".into()), Value::Integer(0)], "node {id}");
