@@ -467,7 +467,6 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Whether its phase is [`Phase::Running`].
-    #[cfg(feature = "sim")]
     pub(crate) const fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running)
     }

@@ -10,7 +10,7 @@ use crate::codec::resp::write;
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
 use crate::gateway::Caller;
 use crate::kv::{Draft, OOM, Prefix};
-use crate::pubsub::Audience;
+use crate::pubsub::{Audience, MAX_NAME};
 use crate::replica::Context;
 use crate::rng::Rng;
 
@@ -157,6 +157,9 @@ impl<'a> Calls<'a> {
         match words {
             [_, subcommand, rest @ ..] if info.channels.is_none() => self.inspect(subcommand, rest, out)?,
             _ if !self.may_write => write::error(out, READ_ONLY),
+            [_, channel, _] if channel.len() > MAX_NAME => {
+                self.fail(&CommandError::Limit(messages::NAME_TOO_LONG), out)?
+            }
             _ => _ = messages::publish(words, self.audience, self.draft.effects, out),
         }
         Ok(())

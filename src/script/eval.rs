@@ -11,6 +11,7 @@ use super::{Abort, Interpreter, MAX_TEXT, Script, flags, functions, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
 use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, sha_of};
+use crate::pubsub::MAX_NAME;
 
 /// The replica answers SCRIPT KILL itself while a long script runs.
 pub(super) const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
@@ -19,6 +20,8 @@ const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 /// Why a command has no reply yet.
 pub(super) enum Failure {
     Error(String),
+    /// An error that also ends the transaction around the command.
+    Limit(&'static str),
     Aborted(Abort),
 }
 
@@ -56,6 +59,7 @@ pub(super) fn command(
         [_, subcommand, rest @ ..] if is("pubsub") => {
             calls.inspect(subcommand, rest, out).map_err(Failure::Aborted)
         }
+        [_, channel, _] if channel.len() > MAX_NAME => Err(Failure::Limit(messages::NAME_TOO_LONG)),
         _ => messages::publish(words, calls.audience, calls.draft.effects, out)
             .map(drop)
             .ok_or_else(|| CommandError::unknown(words).into()),
@@ -63,6 +67,10 @@ pub(super) fn command(
     match done {
         Ok(()) => {}
         Err(Failure::Error(text)) => write::error(out, &text),
+        Err(Failure::Limit(text)) => {
+            calls.limit = Some(text);
+            write::error(out, text);
+        }
         Err(Failure::Aborted(abort)) => return Err(abort),
     }
     Ok(())
@@ -138,7 +146,7 @@ fn compiles(
     out: &mut Vec<u8>,
 ) -> Result<bool, Failure> {
     if text.len() > MAX_TEXT {
-        return Err(format!("ERR a script has at most {MAX_TEXT} bytes: pass its data as arguments").into());
+        return Err(Failure::Limit("ERR a script has at most 1048576 bytes: pass its data as arguments"));
     }
     interpreter.compile(Script { sha, body: flags::split(text)?.1 }, out).map_err(Failure::Aborted)
 }

@@ -11,6 +11,8 @@ use crate::gateway::is_sentinel_channel;
 use crate::kv::Effects;
 use crate::pubsub::{Audience, MAX_NAME, Scope, Topic, matches};
 
+pub(super) const NAME_TOO_LONG: &str = "ERR the name of a channel has at most 66560 bytes";
+
 /// Publishes a message, and appends the number of its receivers. Returns the work, or `None` for any other command.
 pub(super) fn publish(
     words: &[Bytes],
@@ -22,7 +24,7 @@ pub(super) fn publish(
     let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
     let scope = if is("publish") { Scope::Channel } else { is("spublish").then_some(Scope::Shard)? };
     if channel.len() > MAX_NAME {
-        write::error(out, &format!("ERR the name of a channel has at most {MAX_NAME} bytes"));
+        write::error(out, NAME_TOO_LONG);
         return Some(0);
     }
     if scope == Scope::Channel && is_sentinel_channel(channel) {

@@ -269,7 +269,9 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
                 Abort::Work => "writes more than a node can apply within its election timeout",
                 Abort::Limit => match limit {
                     Some(error) => &alloc::format!("meets a limit ({})", error.trim_start_matches("ERR ")),
-                    None => "decodes more than 200 nested tables, or passes more than 7600 values at once",
+                    None => {
+                        "decodes more than 200 nested tables or 1000 values at once, or passes more than 7600"
+                    }
                 },
             };
             self.effects.clear();
@@ -325,6 +327,9 @@ fn transaction(
         match scripted::words(&command, calls.draft.level()) {
             Some((database, words)) => eval::command(interpreter, calls, database, &words, out)?,
             None => calls.perform(scripted::call_of(command), None, out)?,
+        }
+        if calls.limit.is_some() {
+            return Err(Abort::Limit);
         }
         if out.len() - start > MAX_EFFECTS {
             return Err(Abort::Size);

@@ -230,8 +230,15 @@ fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_tim
 fn a_script_that_meets_a_limit_does_nothing() {
     let store = &mut store_at(1);
     assert_eq!(run(store, script(0, "SETRANGE long 8388607 x / RPUSH jobs job")), ":1|");
+    let long_channel = alloc::format!("PUBLISH {} job", "c".repeat(70_000));
+    for line in [&long_channel, &alloc::format!("EVAL {} 0", "t".repeat(2 << 20))] {
+        let both = [script(0, "LPOP jobs"), scripted::pack(&words(line), true, &mut BytesMut::new())];
+        assert!(run(store, kv::transaction(&[], &both)).starts_with("-ERR the script meets a limit ("));
+    }
     let long_key = alloc::format!("GET {}", "k".repeat(70_000));
-    for command in ["APPEND long y", "MGET long long long", "SETBIT bits 100000000 1", &long_key] {
+    for command in
+        ["APPEND long y", "MGET long long long", "SETBIT bits 100000000 1", &long_key, &long_channel]
+    {
         let reply = run(store, script(0, &alloc::format!("LPOP jobs / {command}")));
         assert!(reply.starts_with("-ERR the script meets a limit ("), "{reply}");
         assert_eq!(run(store, script(0, "LLEN jobs")), ":1|");

@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
+use std::time::Instant;
 
 use quorate::codec::resp::Value;
 
-use crate::support::{Cluster, ask, done};
+use crate::support::{Cluster, PATIENCE, ask, done};
 
 /// However busy the machine is, no request reaches its deadline.
 const PATIENT: &str = "--request-timeout-ms=60000";
@@ -71,4 +72,19 @@ fn the_leadership_moves_to_the_member_with_the_highest_priority() {
     let marked: Vec<_> = list.lines().map(|line| line.ends_with("  priority 5")).collect();
     assert_eq!(marked, cluster.ids().iter().map(|id| *id == preferred).collect::<Vec<_>>(), "{list}");
     assert_eq!(cluster.run(&["member", "priority", "9", "5"]).status.code(), Some(3));
+}
+
+/// Counterexample: a stopping node answered CLUSTERDOWN, which ends workers.
+#[test]
+fn a_stopping_leader_serves_an_open_transaction_and_closes_behind_its_reply() {
+    let mut cluster = Cluster::start(3, &["--drain-ms=600000", "--election-timeout-ms=1000"]);
+    let leader = cluster.leader();
+    let (connection, operator) = (&mut cluster.connection(leader), &mut cluster.connection(leader));
+    ask(connection, &["WATCH", "n"]);
+    operator.send(b"SHUTDOWN\r\n", Instant::now() + PATIENCE).unwrap();
+    cluster.wait_for("a closed listener", || std::net::TcpStream::connect(cluster.address(leader)).err());
+    let replies = [&["MULTI"][..], &["INCR", "n"], &["EXEC"]].map(|command| ask(connection, command));
+    assert_eq!(replies[2], Value::Array(vec![Value::Integer(1)]));
+    assert!(connection.reply(Instant::now() + PATIENCE).is_err());
+    assert_eq!(cluster.fleet.wait(leader, PATIENCE).and_then(|status| status.code()), Some(0));
 }

@@ -113,8 +113,26 @@ fn settings_of_cjson_end_with_their_script() {
         ("encode_number_precision(0)", "1", "expected integer between 1 and 14"),
         ("encode_max_depth(1)", "{{1}}", "excessive nesting"),
         ("decode_max_depth(1)", "cjson.decode('[[1]]')", "too many nested"),
-        ("decode_max_depth(1e9)", "cjson.decode(('['):rep(9000))", "too many nested"),
+        ("decode_max_depth(1e9)", "cjson.decode(('['):rep(9000))", "nothing of it was done"),
     ] {
         assert!(error(encode(setting, value)).contains(why), "{setting}");
     }
+}
+
+/// Counterexamples: each script failed behind its pop, where Redis goes on.
+#[test]
+fn a_limit_of_the_interpreter_costs_no_job() {
+    let cluster = Cluster::start(1, CALM);
+    let connection = &mut cluster.connection(cluster.leader());
+    ask(connection, &["RPUSH", "jobs", "job"]);
+    for rest in [
+        "cjson.decode(('['):rep(300) .. (']'):rep(300))",
+        "local all = {} for n = 1, 7700 do all[n] = n end redis.call('rpush', 'done', unpack(all))",
+    ] {
+        let script = format!("redis.call('lpop', 'jobs') {rest}");
+        assert!(error(ask(connection, &["EVAL", &script, "0"])).contains("nothing of it was done"), "{rest}");
+        assert_eq!(ask(connection, &["LLEN", "jobs"]), Value::Integer(1));
+    }
+    let binary = ask(connection, &["EVAL", r#"return cjson.decode('"\255é\\u00e9"')"#, "0"]);
+    assert_eq!(binary, Value::Bulk(b"\xff\xc3\xa9\xc3\xa9"[..].into()));
 }

@@ -284,6 +284,8 @@ pub struct Connection {
     command_start: u64,
     /// During a refusal: how many bytes had arrived when it started.
     refused_up_to: Option<u64>,
+    /// The same for the last read that was refused. A write behind it may remove what it was to return.
+    read_refused_up_to: u64,
     phase: step::Phase,
     drain: Option<Box<drain::Drain>>,
     /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.

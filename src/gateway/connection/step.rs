@@ -92,6 +92,7 @@ impl Connection {
             consumed: 0,
             command_start: 0,
             refused_up_to: None,
+            read_refused_up_to: 0,
             phase: Phase::Open,
             drain: None,
             uses_data: false,
@@ -269,6 +270,9 @@ impl Connection {
 
     /// Sends a request to the node, or holds it back until earlier ones allow it.
     pub(super) fn submit(&mut self, mut data: NodeRequest, step: &mut Step<'_>) {
+        if self.command_start < self.read_refused_up_to && data.kind == Kind::Write {
+            self.begin_refusal();
+        }
         if (self.refused_up_to.is_some() || self.has_missing_database || step.context.process.loading)
             && let Some(reply) = self.refusal(&data, step)
         {
@@ -439,6 +443,9 @@ impl Connection {
             self.begin_refusal();
         }
         if matches!(outcome, Outcome::Refused(_) | Outcome::Undetermined) {
+            if waiting.kind == Kind::Read {
+                self.read_refused_up_to = self.received();
+            }
             self.explain_failure(waiting.kind, &mut outcome);
         }
         let reply = match (continuation, outcome) {

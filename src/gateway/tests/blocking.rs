@@ -133,6 +133,7 @@ fn pipelined_pops_wait_until_their_replies_have_space() {
     h.answer(Outcome::Reply("+x\r\n".into()));
     (0..800).for_each(|_| h.store_runs(&alloc::format!("RPUSH jobs {}", "j".repeat(100_000))));
     h.store.raised(2);
+    h.connection.settings.output_hard_limit = 64 << 20;
     h.output();
     let mut bytes = h.say("LPOP jobs\r\n".repeat(800)).len();
     while h.connection.wake_at() == Some(0) {

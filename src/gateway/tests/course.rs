@@ -382,3 +382,14 @@ fn every_random_key_is_drawn_anew() {
     again.say("MSET a 1 b 2 c 3 d 4\r\n");
     assert_ne!(keys(&mut again), first);
 }
+
+/// Counterexample: the read timed out, and the DEL behind it ran.
+#[test]
+fn a_write_does_not_run_behind_a_refused_read_of_its_pipeline() {
+    let mut h = Harness::new();
+    h.say("SET job 1\r\n");
+    h.feed(b"GET job\r\nDEL job\r\n");
+    h.answer(Outcome::Refused(Refused::TimedOut));
+    assert!(h.say("").ends_with("this one was not done\r\n"));
+    assert_eq!(h.say("DEL job\r\n"), ":1\r\n");
+}

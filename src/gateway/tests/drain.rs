@@ -81,7 +81,7 @@ fn a_node_that_is_cut_off_closes_applications_and_answers_operators() {
     }
     let mut h = raised();
     h.process.cut_off = true;
-    assert!(h.say("PING\r\n").starts_with("-CLUSTERDOWN") && h.say("INFO\r\n").contains("raft_term"));
+    assert!(h.say("PING\r\n").starts_with("-CLUSTERDOWN") && h.say("INFO\r\n").contains("# Server"));
     h.feed(b"SET k v\r\n");
     h.answer(Outcome::Refused(Refused::NoLeader));
     assert!(h.text().starts_with("-CLUSTERDOWN") && h.closed);

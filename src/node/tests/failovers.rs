@@ -276,6 +276,7 @@ fn a_draining_leader_hands_over_each_time_and_refuses_nothing() {
     world.tell(leader, Event::Drain);
     let a = world.write(leader, b"a");
     world.run_until(TIMEOUT, |world| !world.node(leader).leads() && !world.node(leader).is_handing_over());
+    world.run_for(TIMEOUT);
     let term = world.node(leader).term;
     world.ask(world.leader(), Request::Transfer(Some(NodeId(leader))));
     let b = world.write(leader, b"b");

@@ -42,13 +42,13 @@ fn each_rule_of_scripts_is_needed() {
 #[test]
 fn each_rule_of_failovers_is_needed() {
     are_found(&[
-        ("forward-of-an-earlier-term-is-taken", "exactly once", 8),
+        ("forward-of-an-earlier-term-is-taken", "exactly once", 12),
         ("waiting-write-outlives-its-term", "exactly once", 8),
         ("write-is-sent-again-before-the-new-term", "exactly once", 0),
         ("write-is-sent-again-without-a-marker", "exactly once", 19),
-        ("overtaken-write-is-taken", "exactly once", 360),
+        ("overtaken-write-is-taken", "exactly once", 368),
         ("later-writes-do-not-wait", "order", 0),
-        ("covered-write-is-sent-again", "exactly once", 30),
+        ("covered-write-is-sent-again", "exactly once", 36),
     ]);
 }
 
@@ -56,7 +56,7 @@ fn each_rule_of_failovers_is_needed() {
 fn each_rule_of_blocking_commands_is_needed() {
     for (name, checker, first) in [
         ("timeout-does-not-await-the-leader", "jobs", 0),
-        ("blocked-command-outlives-its-term", "jobs", 1),
+        ("blocked-command-outlives-its-term", "jobs", 2),
         ("closed-link-is-served", "jobs", 0),
         ("silent-node-is-served", "jobs", 0),
         ("change-wakes-nobody", "liveness", 0),
@@ -86,10 +86,10 @@ fn each_rule_of_queues_under_pressure_is_needed() {
 fn each_rule_of_users_and_subscribers_is_needed() {
     are_found(&[
         ("subscriber-outlives-a-gap", "messages", 0),
-        ("subscription-begins-at-own-commit", "messages", 1),
+        ("subscription-begins-at-own-commit", "messages", 2),
         ("namesake-inherits-logins", "rights", 9),
         ("owner-has-16-bits", "sessions", 1),
-        ("own-refusal-leaves-a-gap", "writes", 0),
+        ("own-refusal-leaves-a-gap", "writes", 1),
     ]);
 }
 
@@ -99,9 +99,9 @@ fn each_rule_of_pauses_and_second_lives_is_needed() {
         ("latest-heartbeat-tells-the-time", "lifetimes", 15),
         ("amendment-of-another-cluster-is-awaited", "liveness", 22),
         ("idle-mark-lacks-the-commit", "backup", 7),
-        ("refused-witness-is-not-heard", "set back", 0),
-        ("outgrown-promise-is-kept", "set back", 0),
-        ("sole-voter-stops-its-witnesses", "halted", 13),
+        ("refused-witness-is-not-heard", "set back", 10),
+        ("outgrown-promise-is-kept", "set back", 9),
+        ("sole-voter-stops-its-witnesses", "halted", 15),
     ]);
 }
 

@@ -11,6 +11,8 @@ use quorate::script::{Abort, Host, Interpreter};
 use quorate::sim::fuzz::script;
 
 use super::Lua;
+use super::cmsgpack::MAX_RESULTS;
+use super::values::MAX_DEPTH;
 
 /// A number that stands for a script's SHA-1, and its text.
 type Check = (u8, &'static str);
@@ -80,9 +82,13 @@ fn tries(pattern: &[u8], text: &[u8]) -> f64 {
 /// Unpacks `data` as MessagePack, and packs the values again.
 ///
 /// # Panics
-/// If `cmsgpack.lua` finds a broken promise, or meets a limit of scripts.
+/// If `cmsgpack.lua` finds a broken promise, or meets a limit of scripts that `data` cannot reach.
 pub fn lua_cmsgpack(data: &[u8]) {
-    assert_eq!(run(CMSGPACK, &[data], AMPLE), Ok(Value::Null));
+    let tables = data.iter().filter(|byte| matches!(byte, 0x81..=0x9f | 0xdc..=0xdf)).count();
+    match run(CMSGPACK, &[data], AMPLE) {
+        Err(Abort::Limit) => assert!(tables > MAX_DEPTH || data.len() > MAX_RESULTS),
+        result => assert_eq!(result, Ok(Value::Null)),
+    }
 }
 
 /// Unpacks and packs. The lines of `data` are a format, a position and the bytes.
