@@ -61,7 +61,7 @@ impl<S: StateMachine> Node<S> {
     #[inline]
     pub(super) fn advance_drain(&mut self) {
         if self.draining.as_ref().is_some_and(|it| it.tried_in < self.term)
-            && self.leads()
+            && self.replica().is_some_and(|it| it.raft().has_successor())
             && self.is_running()
         {
             self.draining = Some(Draining { tried_in: self.term, transfer: Some(self.begin_transfer()) });

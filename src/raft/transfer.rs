@@ -75,6 +75,11 @@ impl Raft {
         }
     }
 
+    /// Whether a transfer can begin. A new leader has heard nobody yet.
+    pub(crate) fn has_successor(&self) -> bool {
+        self.successor(None).is_ok()
+    }
+
     /// A request to transfer leadership to `to`, or to the best successor.
     pub(super) fn on_transfer(&mut self, transfer: TransferId, to: Option<NodeId>, out: &mut Actions) {
         match self.successor(to) {

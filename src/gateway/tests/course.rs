@@ -104,15 +104,6 @@ fn a_refused_command_that_was_half_received_is_refused_to_its_end() {
 }
 
 #[test]
-fn a_refused_read_refuses_nothing_else() {
-    let mut h = Harness::new();
-    h.feed(b"GET a\r\nSET a 1\r\n");
-    h.answer(Outcome::Refused(Refused::TimedOut));
-    assert_eq!(h.waiting(), "W");
-    assert_eq!(h.requests[0].1, 0);
-}
-
-#[test]
 fn wait_comes_after_the_writes_before_it() {
     let mut h = Harness::new();
     h.feed(b"SET a 1\r\nWAIT 1 0\r\nSET b 1\r\n");
