@@ -130,7 +130,7 @@ fn every_test_and_scenario_that_the_page_on_raft_names_is_there() {
     for tests in include_str!("raft.md").split("* Tests: ").skip(1) {
         let tests = tests.split(".\n").next().unwrap_or_default();
         for name in tests.split('`').skip(1).step_by(2) {
-            let scenario = root.join(format!("raft/testdata/{name}.txt"));
+            let scenario = root.join(format!("core/raft/testdata/{name}.txt"));
             assert!(all.contains(&format!("fn {name}()")) || scenario.exists(), "{name} is nowhere");
             named += 1;
         }

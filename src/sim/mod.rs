@@ -66,7 +66,7 @@ pub use workload::{KvWorkload, Requests, Workload};
 /// Whether what the code notices itself is a violation: not with a planted bug, which a checker from outside has to find.
 fn own_alarms_count() -> bool {
     #[cfg(any(test, feature = "planted-bugs"))]
-    return !crate::sim::planted::is_any_active();
+    return !quorate_core::planted::is_any_active();
     #[cfg(not(any(test, feature = "planted-bugs")))]
     true
 }

@@ -854,7 +854,7 @@ impl Restorer for Picture {
 }
 
 /// The simulator compares states at once, before the nodes do. (How a node halts that differs from the majority is shown by
-/// `row_21_a_state_that_differs_from_the_majority_halts_its_node` in src/node/tests.)
+/// `row_21_a_state_that_differs_from_the_majority_halts_its_node` in src/core/node/tests.)
 #[test]
 fn row_21_states_that_differ_are_caught() {
     for seed in 1230..1233 {

@@ -181,6 +181,7 @@ impl<S: StateMachine> Model for Itself<S> {
         next.into_iter().flat_map(|next| [next, until]).collect()
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn step(&mut self, at: Context, op: &Request) -> Bytes {
         let mut out = Vec::new();
         if S::LOG_TIME {
@@ -203,6 +204,7 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::Unblock
             | Request::Signed(_)
             | Request::Wrapped(_) => {}
+            _ => unreachable!(),
         }
         out.into()
     }

@@ -238,6 +238,7 @@ impl<S: StateMachine> Cluster<S> {
         self.clients[clerk].done.remove(&call)
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn wire(&mut self, wire: Wire) {
         match wire {
             Wire::Connects { clerk, link, endpoint } => self.accept(clerk, link, &endpoint),
@@ -259,6 +260,7 @@ impl<S: StateMachine> Cluster<S> {
                         client::Event::Received { bytes, .. } => self.received.push((clerk, Some(bytes))),
                         client::Event::Disconnected { .. } => self.received.push((clerk, None)),
                         client::Event::Connected { .. } | client::Event::Wake => {}
+                        _ => unreachable!(),
                     },
                     Caller::Pipeline(pipeline) => {
                         for ended in pipeline.step(self.now, event, &mut out) {
@@ -309,6 +311,7 @@ impl<S: StateMachine> Cluster<S> {
         self.queue.push(at.max(self.now), Happening::Wire(Wire::Clerk { clerk, event }));
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn perform_for_clerk(&mut self, clerk: ClerkId, actions: Vec<client::Action>) {
         self.clients[clerk].learn_names();
         for action in actions {
@@ -329,6 +332,7 @@ impl<S: StateMachine> Cluster<S> {
                     self.call_ended(clerk, Ended::alone(call, result));
                 }
                 client::Action::WakeAt(at) => self.tell_clerk(at, clerk, client::Event::Wake),
+                _ => unreachable!(),
             }
         }
     }

@@ -164,6 +164,7 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn step_gateway(&mut self, connection: u64, event: gateway::Event) {
         let Some(gateway) = self.gateways.get_mut(&connection) else { return };
         let node = gateway.node;
@@ -203,6 +204,7 @@ impl<S: StateMachine> Cluster<S> {
                     self.gateways.entry(connection).and_modify(|gateway| gateway.is_closing = true);
                     self.write_gateway(connection);
                 }
+                _ => unreachable!(),
             }
         }
     }

@@ -134,6 +134,7 @@ pub(super) fn written_bytes(batch: &DiskBatch) -> usize {
 }
 
 /// The kind of a request and the state machine's bytes.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn request_in_words(request: &Request) -> Vec<Bytes> {
     let words;
     let (kind, bytes): (&'static str, &[u8]) = match request {
@@ -149,7 +150,7 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::NextPiece => ("next-piece", b""),
         Request::DropPieces => ("drop-pieces", b""),
         Request::Signed(signed) => return request_in_words(&signed.request),
-        Request::Wrapped(data) => ("wrapped", &data.0),
+        Request::Wrapped(_) => ("wrapped", crate::codec::forward::payload(request)),
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {
@@ -161,6 +162,7 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
             ("transfer", words.as_bytes())
         }
         Request::Raise(_) => ("raise", b""),
+        _ => unreachable!(),
     };
     std::vec![Bytes::from_static(kind.as_bytes()), Bytes::copy_from_slice(bytes)]
 }

@@ -106,6 +106,7 @@ impl<S: StateMachine> Cluster<S> {
         Ok(())
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn perform_one(&mut self, node: NodeId, action: Action<S>) -> Checked<()> {
         if let Action::Log(batch) = &action {
             self.observe_batch(node, batch);
@@ -179,6 +180,7 @@ impl<S: StateMachine> Cluster<S> {
                     return Err(self.violation(node, words));
                 }
             }
+            _ => unreachable!(),
         }
         Ok(())
     }

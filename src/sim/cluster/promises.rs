@@ -115,7 +115,7 @@ impl Promises {
     ) -> Result<(), String> {
         let Some(claim) = self.made.get(&node) else { return Ok(()) };
         let vote = HardState { term: status.term, vote: status.vote };
-        claim.vote.is_kept_by(vote)?;
+        check_vote(claim.vote, vote)?;
         let Some((index, Some(chain))) = claim.log else { return Ok(()) };
         if index < status.first_index || log.chain(ledger, index) == Some(chain) {
             return Ok(());
@@ -136,23 +136,21 @@ fn acknowledged(index: LogIndex, log: &Log, ledger: &Ledger) -> Result<Option<u6
     Ok(log.chain(ledger, index))
 }
 
-impl HardState {
-    /// Whether this promise is kept by what a disk says.
-    fn is_kept_by(self, found: Self) -> Result<(), String> {
-        let is_kept = found.term > self.term
-            || (found.term == self.term && (self.vote.is_none() || self.vote == found.vote));
-        if is_kept {
-            Ok(())
-        } else {
-            Err(format!("promise: {self:?} was promised, and the disk says {found:?}"))
-        }
+/// Checks that the vote on a disk keeps a promise.
+fn check_vote(promised: HardState, found: HardState) -> Result<(), String> {
+    let is_kept = found.term > promised.term
+        || (found.term == promised.term && (promised.vote.is_none() || promised.vote == found.vote));
+    if is_kept {
+        Ok(())
+    } else {
+        Err(format!("promise: {promised:?} was promised, and the disk says {found:?}"))
     }
 }
 
 impl Claim {
     /// Whether the promise survives the loss of everything unsynced.
     pub(super) fn is_held_by(&self, disk: &Recovered, ledger: &Ledger) -> Result<(), String> {
-        self.vote.is_kept_by(disk.vote)?;
+        check_vote(self.vote, disk.vote)?;
         let Some((index, Some(chain))) = self.log else { return Ok(()) };
         if ledger.holds(disk, index, chain) {
             return Ok(());
@@ -238,7 +236,7 @@ mod tests {
     #[test]
     fn a_vote_is_kept_by_itself_and_by_any_later_term() {
         let promised = HardState { term: 3, vote: Some(B) };
-        let kept = |term, vote| promised.is_kept_by(HardState { term, vote }).is_ok();
+        let kept = |term, vote| check_vote(promised, HardState { term, vote }).is_ok();
         assert!(kept(3, Some(B)) && kept(4, None));
         assert!(!kept(3, None) && !kept(3, Some(C)) && !kept(2, Some(B)));
     }

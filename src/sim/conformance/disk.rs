@@ -136,6 +136,7 @@ fn told(result: &DiskResult) -> String {
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn rule(op: &DiskOp) -> &'static str {
     match op {
         DiskOp::List => "List all files of the storage with their lengths, in ascending order of FileName.",
@@ -155,5 +156,6 @@ fn rule(op: &DiskOp) -> &'static str {
         }
         DiskOp::Rename { .. } => "Replace the target, with its bytes. NotFound if the file does not exist.",
         DiskOp::Remove { .. } => "Remove the file. One that does not exist is no error.",
+        _ => unreachable!(),
     }
 }

@@ -61,6 +61,7 @@ pub enum OpKind {
 
 impl OpKind {
     /// The kind of `op`.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn of(op: &DiskOp) -> Self {
         match op {
             DiskOp::List | DiskOp::ReadAt { .. } => Self::Read,
@@ -71,6 +72,7 @@ impl OpKind {
             | DiskOp::Rename { .. }
             | DiskOp::Remove { .. }
             | DiskOp::SyncDirectory => Self::Names,
+            _ => unreachable!(),
         }
     }
 }
@@ -280,6 +282,7 @@ impl Disk {
         self.do_it(op, rng)
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn do_it(&mut self, op: &DiskOp, rng: &mut Rng) -> DiskResult {
         match op {
             DiskOp::List => return Ok(DiskReply::Files(self.list())),
@@ -321,6 +324,7 @@ impl Disk {
                 self.names.sync();
                 self.forget_nameless();
             }
+            _ => unreachable!(),
         }
         Ok(DiskReply::Done)
     }
@@ -401,6 +405,7 @@ impl Disk {
         share > 0 && rng.chance(u64::from(share), 1_000_000)
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn fail(&mut self, op: &DiskOp, rng: &mut Rng) -> DiskError {
         let file = match op {
             DiskOp::List | DiskOp::SyncDirectory => None,
@@ -416,6 +421,7 @@ impl Disk {
                 }
                 Some(*file)
             }
+            _ => unreachable!(),
         };
         DiskError::Io(file, EIO)
     }

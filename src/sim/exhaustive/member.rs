@@ -256,6 +256,7 @@ impl Member {
         effects
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn perform(&mut self, action: Action, effects: &mut Effects) {
         match action {
             Action::Persist(persist) => self.disk.ask(persist),
@@ -304,6 +305,7 @@ impl Member {
             | Action::CheckSnapshot { .. }
             | Action::RoleChanged(_)
             | Action::WakeAt(_) => {}
+            _ => unreachable!(),
         }
     }
 

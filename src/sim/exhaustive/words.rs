@@ -7,7 +7,7 @@ use std::vec::Vec;
 use super::cast::{Cast, MemberId, Stimulus};
 use super::member::Flight;
 use super::world::{Move, World};
-use crate::raft::{Entry, EntryKind, Message, Role, SnapshotProgress};
+use crate::raft::{Entry, EntryKind, Message, SnapshotProgress};
 
 /// What happened, what became of the node, and what it sent.
 pub(super) fn step(world: &World, step: Move, cast: &mut Cast) -> String {
@@ -50,12 +50,7 @@ fn cause(member: MemberId, step: Move, cast: &Cast) -> String {
 
 fn state(member: MemberId, cast: &Cast) -> String {
     let status = cast.member(member).raft.status();
-    let role = match status.role {
-        Role::Follower => "follower",
-        Role::PreCandidate => "pre-candidate",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
-    };
+    let role = status.role.name();
     let vote = status.vote.map_or(String::new(), |vote| format!(" vote=n{vote}"));
     format!(
         "{role}@{}{vote} log={:?} on disk={} commit={}",
@@ -63,6 +58,7 @@ fn state(member: MemberId, cast: &Cast) -> String {
     )
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn message(message: &Message) -> String {
     let term = message.term();
     let yes = |granted: &bool| if *granted { "yes" } else { "no" };
@@ -102,12 +98,15 @@ fn message(message: &Message) -> String {
                 SnapshotProgress::Written(offset) => format!("written={offset}"),
                 SnapshotProgress::Installed(index) => format!("installed={index}"),
                 SnapshotProgress::Corrupt => "corrupt".to_string(),
+                _ => unreachable!(),
             };
             format!("SnapshotReply@{term} of {:?} {progress}", snapshot.last)
         }
+        _ => unreachable!(),
     }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn run(entries: &[Entry]) -> String {
     let word = |entry: &Entry| match entry.kind {
         EntryKind::NoOp => format!("{:?}", entry.id),
@@ -115,6 +114,7 @@ fn run(entries: &[Entry]) -> String {
         EntryKind::Configuration => format!("{:?}:configuration", entry.id),
         EntryKind::Version => format!("{:?}:version", entry.id),
         EntryKind::Clock => format!("{:?}:clock", entry.id),
+        _ => unreachable!(),
     };
     entries.iter().map(word).collect::<Vec<_>>().join(" ")
 }

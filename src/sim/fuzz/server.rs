@@ -66,6 +66,7 @@ impl Server {
     }
 
     /// Steps the connection, and checks its actions.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(super) fn step(&mut self, event: Event) {
         let context = Context { node: &&self.status, process: &self.process };
         self.connection.step(NOW, event, &context, &mut self.actions);
@@ -86,6 +87,7 @@ impl Server {
                 Action::Listen { .. } => self.has_subscribed = true,
                 Action::Close => self.is_closed = true,
                 Action::TakeSnapshot => {}
+                _ => unreachable!(),
             }
         }
         let has = |is: fn(&Request) -> bool| {
@@ -122,6 +124,7 @@ impl Server {
     }
 
     /// No outcome contains an index, which depends on how many commands were joined.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn perform(&mut self, request: &Request) -> Outcome {
         let mut out = Vec::new();
         self.applied += 1;
@@ -150,6 +153,7 @@ impl Server {
             Request::Reconfigure(_) => return Outcome::Reconfigured(1),
             Request::Transfer(_) => return Outcome::Transferred,
             Request::Raise(_) => return Outcome::Raised(self.process.version),
+            _ => unreachable!(),
         }
         Outcome::Reply(out.into())
     }

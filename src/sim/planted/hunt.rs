@@ -143,7 +143,9 @@ mod tests {
         let calm = |_| outcome(None);
         let wild = |seed| match seed {
             1 => outcome(Some("liveness: with or without it")),
-            _ => outcome((seed == 3 && planted!("vote-twice")).then_some("election safety: two")),
+            _ => {
+                outcome((seed == 3 && quorate_core::planted!("vote-twice")).then_some("election safety: two"))
+            }
         };
         let profiles = [Profile { name: "calm", run: &calm }, Profile { name: "wild", run: &wild }];
         let hunted = hunt(bug, &profiles, 10, || true);

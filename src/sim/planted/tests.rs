@@ -2,6 +2,8 @@
 //! more seeds: `cargo run --release --features planted-bugs -- sim --planted`.
 
 use super::*;
+use quorate_core::planted;
+use quorate_core::planted::{guards, is_any_active};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::string::String;
@@ -28,7 +30,7 @@ fn every_bug_has_one_place_in_the_code() {
     sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut found);
     let places: BTreeMap<&str, usize> = all()
         .iter()
-        .chain(catalogue::GUARDS)
+        .chain(guards())
         .map(|bug| {
             let macro_call = format!("planted!(\"{}\"", bug.name);
             (bug.name, found.iter().map(|source| source.matches(&macro_call).count()).sum())
@@ -36,7 +38,7 @@ fn every_bug_has_one_place_in_the_code() {
         .collect();
     let odd: Vec<_> = places.iter().filter(|(_, count)| **count != 1).collect();
     assert!(odd.is_empty(), "not at one place: {odd:?}");
-    assert_eq!(places.len(), all().len() + catalogue::GUARDS.len(), "two bugs have one name");
+    assert_eq!(places.len(), all().len() + guards().len(), "two bugs have one name");
     assert!(all().len() >= 30);
 }
 

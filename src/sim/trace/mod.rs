@@ -206,6 +206,7 @@ impl Trace {
 }
 
 /// An operation without its bytes.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn put_in_words(to: &mut String, op: &DiskOp) -> core::fmt::Result {
     match op {
         DiskOp::List => to.write_str("list"),
@@ -221,5 +222,6 @@ fn put_in_words(to: &mut String, op: &DiskOp) -> core::fmt::Result {
         DiskOp::Rename { from, to: name } => write!(to, "rename {from} {name}"),
         DiskOp::Remove { file } => write!(to, "remove {file}"),
         DiskOp::SyncDirectory => to.write_str("sync directory"),
+        _ => unreachable!(),
     }
 }

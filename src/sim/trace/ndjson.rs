@@ -58,7 +58,7 @@ use super::event::{Ending, Fate, State, TraceEvent, What};
 use super::json::Json;
 use super::said::{EntryMark, Said, Value};
 use super::words::{in_text, kinds_of};
-use crate::raft::{EntryKind, LogId, NodeId, Role};
+use crate::raft::{EntryKind, LogId, NodeId};
 use crate::sim::network::{Region, Weather};
 
 /// The version of the schema.
@@ -233,12 +233,7 @@ fn write_weather<'a, 'b>(json: &'a mut Json<'b>, weather: &Weather) -> &'a mut J
 }
 
 fn write_state(json: &mut Json<'_>, state: &State) {
-    let role = match state.role {
-        Role::Follower => "follower",
-        Role::PreCandidate => "pre-candidate",
-        Role::Candidate => "candidate",
-        Role::Leader => "leader",
-    };
+    let role = state.role.name();
     json.text("role", role)
         .number("term", state.term)
         .maybe("vote", state.vote.map(|node| node.0))
@@ -258,6 +253,7 @@ fn write_position(json: &mut Json<'_>, position: LogId) {
     json.number("term", position.term).number("index", position.index);
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn write_mark(json: &mut Json<'_>, mark: &EntryMark) {
     let kind = match mark.kind {
         EntryKind::NoOp => "no-op",
@@ -265,6 +261,7 @@ fn write_mark(json: &mut Json<'_>, mark: &EntryMark) {
         EntryKind::Configuration => "configuration",
         EntryKind::Version => "version",
         EntryKind::Clock => "clock",
+        _ => unreachable!(),
     };
     json.number("term", mark.term).text("kind", kind).text("hash", format_args!("{:08x}", mark.hash));
 }

@@ -235,7 +235,7 @@ fn changes(before: Option<&State>, now: &State) -> SmallVec<[Change; 4]> {
         (_, Role::PreCandidate) => Some(Change::BecomePreCandidate),
         (Role::Leader, Role::Follower) => Some(Change::StepDown),
         (Role::Candidate | Role::PreCandidate, Role::Follower) => Some(Change::BecomeFollower),
-        (Role::Follower, Role::Follower) => None,
+        _ => None,
     };
     let voted = now.vote.is_some() && (new_term || now.vote != before.vote);
     let snapshot = now.snapshot != before.snapshot;

@@ -84,6 +84,7 @@ impl Said {
     }
 
     /// What a message says.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn of(message: &PeerMessage) -> Self {
         let (kind, fields) = match message {
             PeerMessage::Raft(message) => of_core(message),
@@ -117,6 +118,7 @@ impl Said {
                 (Kind::Unknown, Vec::new())
             }
             PeerMessage::Stamped { at, .. } => (Kind::Stamped, std::vec![position("at", *at)]),
+            _ => unreachable!(),
         };
         Self { kind, fields }
     }
@@ -134,6 +136,7 @@ fn of_facts(facts: &Facts) -> Fields {
     ]
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn of_core(message: &Message) -> (Kind, Fields) {
     let (kind, more) = match message {
         Message::PreVote { last, .. } => (Kind::PreVote, std::vec![position("last", *last)]),
@@ -194,9 +197,11 @@ fn of_core(message: &Message) -> (Kind, Fields) {
                 SnapshotProgress::Written(offset) => number("written", *offset),
                 SnapshotProgress::Installed(index) => number("installed", *index),
                 SnapshotProgress::Corrupt => flag("corrupt", true),
+                _ => unreachable!(),
             };
             (Kind::SnapshotReply, std::vec![position("snapshot", snapshot.last), progress])
         }
+        _ => unreachable!(),
     };
     let mut fields = std::vec![number("term", message.term())];
     fields.extend(more);

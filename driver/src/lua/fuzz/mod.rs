@@ -7,8 +7,7 @@ use bytes::Bytes;
 use mlua::{Function, LuaOptions, StdLib};
 use quorate::codec::resp::Value;
 use quorate::replica::StopFlag;
-use quorate::script::{Abort, Host, Interpreter};
-use quorate::sim::fuzz::script;
+use quorate::script::{Abort, Host, Interpreter, Script};
 
 use super::Lua;
 use super::cmsgpack::MAX_RESULTS;
@@ -109,7 +108,7 @@ fn run((id, body): Check, arguments: &[&[u8]], limit: Duration) -> Result<Value,
     let arguments: Vec<_> = arguments.iter().copied().map(Bytes::copy_from_slice).collect();
     let (mut lua, mut reply) = (Lua::new(limit, Some(StopFlag::default())), Vec::new());
     lua.begin();
-    lua.run(script(&[id; 20], body.as_bytes()), &[], &arguments, &mut NoStore, &mut reply)?;
+    lua.run(Script::new(&[id; 20], body.as_bytes()), &[], &arguments, &mut NoStore, &mut reply)?;
     Ok(Value::parse(&reply.into()).expect("a whole reply"))
 }
 

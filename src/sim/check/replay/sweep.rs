@@ -133,6 +133,7 @@ impl<'a, M: Model> Sweep<'a, M> {
     }
 
     /// Does what an entry asks for.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn take(&mut self, entry: &Committed) -> Result<(), Contradiction> {
         let now = entry.stamp.cluster_ms;
         let log_ms = entry.stamp.unix_ms;
@@ -180,6 +181,7 @@ impl<'a, M: Model> Sweep<'a, M> {
                 | Request::Wrapped(_),
             )
             | None => {}
+            _ => unreachable!(),
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ fn ask(store: &mut KvStore, at: Context, op: &KvOp) -> Value {
 fn the_model_answers_what_redis_answers() {
     let (mut model, mut at) = (KvModel::default(), START);
     let mut checked = 0;
-    for line in include_str!("../../../../kv/tests/commands.txt").lines() {
+    for line in include_str!("../../../../store/kv/tests/commands.txt").lines() {
         if let Some(ms) = line.strip_prefix("pass ") {
             at.unix_ms += ms.trim().parse::<u64>().unwrap();
             at.now_ms = at.unix_ms;

@@ -1,0 +1,303 @@
+//! An ordered map whose clones share their memory: a copy-on-write B+tree.
+//!
+//! A leader forks its state to run scripts, so no part of that state may take time to clone. The persistent
+//! maps of other crates need `std`, or several allocations for each entry.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::borrow::Borrow;
+use core::{fmt, mem};
+
+/// The most entries or children of a node.
+const MAX: usize = 32;
+
+/// A node with fewer is merged with a neighbour that has room.
+const MIN: usize = 8;
+
+#[derive(Clone)]
+pub struct CowMap<K, V> {
+    root: Arc<Node<K, V>>,
+    len: usize,
+}
+
+/// Only the root may be empty.
+#[derive(Clone)]
+enum Node<K, V> {
+    Leaf(Vec<(K, V)>),
+    Inner(Vec<Child<K, V>>),
+}
+
+/// A node, and a lower bound of its keys. The bound of a first child means nothing.
+type Child<K, V> = (K, Arc<Node<K, V>>);
+
+fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
+    children[1..].partition_point(|(bound, _)| bound.borrow() <= key)
+}
+
+fn position<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Result<usize, usize> {
+    entries.binary_search_by(|(other, _)| other.borrow().cmp(key))
+}
+
+/// Inserts `item`, and returns the right part if `items` was full. Deadlines and ids mostly grow, so a split at
+/// the end leaves the left part full.
+fn insert_at<T>(items: &mut Vec<T>, at: usize, item: T) -> Option<Vec<T>> {
+    if items.len() < MAX {
+        items.insert(at, item);
+        return None;
+    }
+    let cut = if at == MAX { MAX } else { MAX / 2 };
+    let mut right = Vec::with_capacity(MAX);
+    right.extend(items.drain(cut..));
+    match at.checked_sub(cut) {
+        Some(at) => right.insert(at, item),
+        None => items.insert(at, item),
+    }
+    Some(right)
+}
+
+impl<K, V> CowMap<K, V> {
+    pub fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    #[inline]
+    pub fn first(&self) -> Option<&(K, V)> {
+        let mut node = (self.len > 0).then_some(&*self.root)?;
+        loop {
+            match node {
+                Node::Leaf(entries) => return entries.first(),
+                Node::Inner(children) => node = &children.first()?.1,
+            }
+        }
+    }
+
+    pub fn last(&self) -> Option<&(K, V)> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf(entries) => return entries.last(),
+                Node::Inner(children) => node = &children.last()?.1,
+            }
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &(K, V)> {
+        let mut ahead = if self.is_empty() { Vec::new() } else { alloc::vec![&*self.root] };
+        let next_leaf = move || loop {
+            match ahead.pop()? {
+                Node::Leaf(entries) => return Some(entries),
+                Node::Inner(children) => ahead.extend(children.iter().rev().map(|(_, child)| &**child)),
+            }
+        };
+        core::iter::from_fn(next_leaf).flatten()
+    }
+
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf(entries) => return position(entries, key).ok().map(|at| &entries[at].1),
+                Node::Inner(children) => node = &children[child_of(children, key)].1,
+            }
+        }
+    }
+
+    /// The first entry whose key is not before some point.
+    pub(crate) fn seek(&self, is_before: impl Fn(&K) -> bool) -> Option<&(K, V)> {
+        let (mut node, mut next) = (&*self.root, None);
+        loop {
+            match node {
+                Node::Leaf(entries) => {
+                    match entries.get(entries.partition_point(|(key, _)| is_before(key))) {
+                        None => node = next.take()?,
+                        found => return found,
+                    }
+                }
+                Node::Inner(children) => {
+                    let at = children[1..].partition_point(|(bound, _)| is_before(bound));
+                    next = children.get(at + 1).map(|(_, child)| &**child).or(next);
+                    node = &children[at].1;
+                }
+            }
+        }
+    }
+
+    /// A random entry. It depends on the shape of the tree, which differs between equal maps.
+    pub fn draw(&self, rng: &mut crate::rng::Rng) -> Option<&(K, V)> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf(entries) => return entries.get(rng.below(entries.len() as u64) as usize),
+                Node::Inner(children) => node = &children[rng.below(children.len() as u64) as usize].1,
+            }
+        }
+    }
+
+    pub(crate) fn contains_key(&self, key: &K) -> bool
+    where
+        K: Ord,
+    {
+        self.get(key).is_some()
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let mut node = &mut self.root;
+        loop {
+            match Arc::make_mut(node) {
+                Node::Leaf(entries) => return position(entries, key).ok().map(|at| &mut entries[at].1),
+                Node::Inner(children) => {
+                    let at = child_of(children, key);
+                    node = &mut children[at].1;
+                }
+            }
+        }
+    }
+
+    pub fn insert(&mut self, key: K, value: V) {
+        if let Some(right) = Arc::make_mut(&mut self.root).insert(key, value, &mut self.len) {
+            let left = (right.0.clone(), Arc::clone(&self.root));
+            self.root = Arc::new(Node::Inner(alloc::vec![left, right]));
+        }
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        let value = Arc::make_mut(&mut self.root).remove(key)?;
+        self.len -= 1;
+        while let Node::Inner(children) = &*self.root
+            && let [(_, only)] = &children[..]
+        {
+            self.root = Arc::clone(only);
+        }
+        Some(value)
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Node<K, V> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Leaf(entries) => entries.len(),
+            Self::Inner(children) => children.len(),
+        }
+    }
+
+    /// Counts a new key in `len`. Returns the new right neighbour after a split.
+    fn insert(&mut self, key: K, value: V, len: &mut usize) -> Option<Child<K, V>> {
+        match self {
+            Self::Leaf(entries) => match position(entries, &key) {
+                Ok(at) => {
+                    entries[at].1 = value;
+                    None
+                }
+                Err(at) => {
+                    *len += 1;
+                    let right = insert_at(entries, at, (key, value))?;
+                    Some((right[0].0.clone(), Arc::new(Self::Leaf(right))))
+                }
+            },
+            Self::Inner(children) => {
+                let at = child_of(children, &key);
+                let new = Arc::make_mut(&mut children[at].1).insert(key, value, len)?;
+                let right = insert_at(children, at + 1, new)?;
+                Some((right[0].0.clone(), Arc::new(Self::Inner(right))))
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &K) -> Option<V> {
+        match self {
+            Self::Leaf(entries) => position(entries, key).ok().map(|at| entries.remove(at).1),
+            Self::Inner(children) => {
+                let at = child_of(children, key);
+                let child = Arc::make_mut(&mut children[at].1);
+                let value = child.remove(key)?;
+                match child.len() {
+                    0 => drop(children.remove(at)),
+                    1..MIN => Self::merge(children, at.max(1)),
+                    _ => {}
+                }
+                Some(value)
+            }
+        }
+    }
+
+    /// Merges the child `at` into the one before it, if that has room.
+    fn merge(children: &mut Vec<Child<K, V>>, at: usize) {
+        let Some([(_, left), (bound, right)]) = children.get_mut(at - 1..=at) else { return };
+        if left.len() + right.len() > MAX - MIN {
+            return;
+        }
+        match (Arc::make_mut(left), Arc::make_mut(right)) {
+            (Self::Leaf(left), Self::Leaf(right)) => left.append(right),
+            (Self::Inner(left), Self::Inner(right)) => {
+                mem::swap(&mut right[0].0, bound);
+                left.append(right);
+            }
+            _ => return debug_assert!(false, "all leaves are at one height"),
+        }
+        children.remove(at);
+    }
+}
+
+impl<K, V> Default for CowMap<K, V> {
+    fn default() -> Self {
+        Self { root: Arc::new(Node::Leaf(Vec::new())), len: 0 }
+    }
+}
+
+impl<K: PartialEq, V: PartialEq> PartialEq for CowMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for CowMap<K, V> {}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for CowMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+    use alloc::collections::BTreeMap;
+
+    #[test]
+    fn it_is_an_ordered_map_whose_clones_stay_as_they_were() {
+        let (mut rng, mut map, mut model, mut clones) =
+            (Rng::new(1), CowMap::default(), BTreeMap::new(), Vec::new());
+        for turn in 0..240_000_u64 {
+            // It grows at random, shrinks at random, grows at its end, and shrinks at its start.
+            let (inserts, key) = match (turn / 20_000 % 4, rng.below(20)) {
+                (0, _) | (_, 0) => (true, rng.below(5_000)),
+                (1, _) => (false, rng.below(5_000)),
+                (2, _) => (true, turn / 2),
+                _ => (false, model.keys().next().copied().unwrap_or(0)),
+            };
+            assert_eq!(map.get(&key), model.get(&key));
+            if inserts {
+                map.insert(key, turn);
+                *map.get_mut(&key).unwrap() += 1;
+                model.insert(key, turn + 1);
+            } else {
+                assert_eq!(map.remove(&key), model.remove(&key));
+            }
+            assert_eq!((map.len(), map.first().map(|it| &it.0)), (model.len(), model.keys().next()));
+            if turn % 3_001 == 0 {
+                clones.push((map.clone(), model.clone()));
+            }
+        }
+        assert!(clones.into_iter().all(|(map, model)| map.iter().copied().eq(model)));
+    }
+}

@@ -1,0 +1,152 @@
+//! Where the requests of clients wait: for a leader, or for their turn.
+
+use alloc::collections::VecDeque;
+
+use crate::budget;
+use crate::node::{Actions, Node, RequestId};
+use crate::replica::{Refused, Request, StateMachine};
+use crate::time::Micros;
+
+/// The most requests in one queue.
+const MAX_QUEUED: usize = 64 << 10;
+
+/// A request of one of this node's clients.
+#[derive(Debug)]
+pub(in crate::node) struct Asked {
+    pub(in crate::node) id: RequestId,
+    pub(super) epoch: u32,
+    pub(super) deadline: Micros,
+    /// Since when it has been where it is: in the queue, or in the replica.
+    pub(super) since: Micros,
+    pub(super) request: Request,
+}
+
+/// Requests that are not under way, in order.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    requests: VecDeque<Asked>,
+    /// The bytes of their payloads.
+    bytes: usize,
+    /// The earliest deadline of those that were added since the queue was last bounded.
+    soonest: Option<Micros>,
+}
+
+impl Queue {
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        self.requests.len()
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests.is_empty()
+    }
+
+    #[inline]
+    pub(super) fn front(&self) -> Option<&Asked> {
+        self.requests.front()
+    }
+
+    #[inline]
+    pub(super) fn push(&mut self, asked: Asked) {
+        self.count(&asked);
+        self.requests.push_back(asked);
+    }
+
+    pub(super) fn push_front(&mut self, asked: Asked) {
+        self.count(&asked);
+        self.requests.push_front(asked);
+    }
+
+    /// Puts requests back, each before the later ones of its connection.
+    pub(super) fn put_back(&mut self, requests: impl IntoIterator<Item = Asked>) {
+        requests.into_iter().for_each(|asked| self.push(asked));
+        self.requests.make_contiguous().sort_by_key(|asked| asked.id);
+    }
+
+    #[inline]
+    fn count(&mut self, asked: &Asked) {
+        self.bytes += asked.request.payload().len();
+        self.soonest = Some(self.soonest.map_or(asked.deadline, |at| at.min(asked.deadline)));
+    }
+
+    #[inline]
+    pub(super) fn pop(&mut self) -> Option<Asked> {
+        let asked = self.requests.pop_front()?;
+        self.bytes -= asked.request.payload().len();
+        Some(asked)
+    }
+
+    /// Removes the newest request if the queue is over a limit, so that no pipeline loses one from its middle.
+    fn pop_excess(&mut self) -> Option<Asked> {
+        if self.len() <= MAX_QUEUED && self.bytes <= budget::QUEUED {
+            return None;
+        }
+        let asked = self.requests.pop_back()?;
+        self.bytes -= asked.request.payload().len();
+        Some(asked)
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Whether so many bytes of requests wait for their turn that the driver should leave long commands in their
+    /// sockets for now. They would only use up their time here, and above 256 MiB they are refused.
+    pub fn is_congested(&self) -> bool {
+        self.queued_bytes() > budget::CONGESTED
+    }
+
+    pub(in crate::node) fn queued_bytes(&self) -> usize {
+        self.requests.writes.queue.bytes + self.requests.reads.queue.bytes
+    }
+
+    fn queues(&mut self) -> [&mut Queue; 2] {
+        [&mut self.requests.writes.queue, &mut self.requests.reads.queue]
+    }
+
+    fn take_queued(&mut self, take: impl Fn(&mut Queue) -> Option<Asked>) -> Option<Asked> {
+        self.queues().into_iter().find_map(take)
+    }
+
+    /// Keeps the queues within their limits, and asks for the wake-up that their requests need.
+    #[inline]
+    pub(super) fn bound_queues(&mut self, out: &mut Actions<S>) {
+        let soonest = self.queues().map(|queue| queue.soonest.take().filter(|_| !queue.is_empty()));
+        if let Some(deadline) = soonest.into_iter().flatten().min() {
+            self.requests.wake_by(deadline.min(self.now.mono.saturating_add(self.patience())));
+            while let Some(asked) = self.take_queued(Queue::pop_excess) {
+                self.refuse(&asked, Refused::Busy, out);
+            }
+        }
+    }
+
+    /// Refuses the requests that have reached their deadline, or have waited for a leader that is not to be
+    /// expected.
+    pub(super) fn expire_queued(&mut self, out: &mut Actions<S>) {
+        let (now, patience) = (self.now.mono, self.patience());
+        let (has_leader, hopeless_since) = (self.destination().is_some(), self.hopeless_since());
+        for which in 0..2 {
+            for asked in core::mem::take(self.queues()[which]).requests {
+                let given_up = hopeless_since.map(|since| since.max(asked.since).saturating_add(patience));
+                let end = given_up.map_or(asked.deadline, |at| at.min(asked.deadline));
+                if end > now {
+                    self.requests.wake_by(end);
+                    self.queues()[which].push(asked);
+                } else if asked.deadline <= now && !asked.request.is_write() {
+                    self.refuse(&asked, Refused::TimedOut, out);
+                } else {
+                    self.refuse(&asked, if has_leader { Refused::Busy } else { Refused::NoLeader }, out);
+                }
+            }
+        }
+    }
+
+    /// Refuses all queued requests, and the writes that wait to be sent again.
+    pub(in crate::node) fn refuse_queued(&mut self, refused: Refused, out: &mut Actions<S>) {
+        for asked in self.requests.writes.take_undone() {
+            self.refuse(&asked, refused, out);
+        }
+        while let Some(asked) = self.take_queued(Queue::pop) {
+            self.refuse(&asked, refused, out);
+        }
+    }
+}

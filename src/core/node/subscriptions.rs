@@ -1,0 +1,270 @@
+//! Subscriptions: this node's subscribers, which get the messages that it applies, and the
+//! subscriber counts of its peers.
+//!
+//! A node reports each change to its peers, and all counts on a new connection. The counts are
+//! valid while that connection lasts. A node that may miss messages closes its subscribers'
+//! connections, because they could not notice the gap otherwise.
+//!
+//! A client or a peer may have hundreds of thousands of topics. So to forget them, or to report all to a new peer,
+//! are *chores*, which are done in pieces.
+
+pub(super) mod delivery;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+
+use self::delivery::Undelivered;
+use super::{Action, Actions, LinkId, Node};
+use crate::codec::peer::PeerMessage;
+use crate::cow_map::CowMap;
+use crate::pubsub::{Audience, MAX_TOPIC_BYTES, Scope, Topic, counted};
+use crate::raft::NodeId;
+use crate::replica::StateMachine;
+use crate::time::Micros;
+
+/// Subscribers stay for this many election timeouts without a leader, and for at least a second.
+const LEADERLESS_TIMEOUTS: u64 = 6;
+
+/// Chores get through so many topics in such a time. Peers have to keep up with the reports.
+const CHORES: (usize, Micros) = (1024, 8_000);
+
+#[derive(Debug, Default)]
+pub(super) struct Subscriptions {
+    /// By scope and name.
+    connections: [CowMap<Bytes, Arc<BTreeSet<u64>>>; 3],
+    /// The bytes of the topics in `connections`.
+    bytes: usize,
+    topics: BTreeMap<u64, BTreeSet<Topic>>,
+    /// Those of `connections` that are about to unsubscribe.
+    uncounted: BTreeMap<Topic, BTreeSet<u64>>,
+    /// Topics whose counts have not been reported to the peers.
+    changed: BTreeSet<Topic>,
+    reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
+    pub(super) audience: Audience,
+    pub(super) undelivered: Undelivered,
+    /// The chores: the topics of connections and links that are gone, and the last topic that each new peer has.
+    leaving: VecDeque<(u64, BTreeSet<Topic>)>,
+    lost: Vec<BTreeMap<Topic, u64>>,
+    introduced: BTreeMap<NodeId, Option<Topic>>,
+    /// For how many topics chores have time, and until when.
+    allowance: (usize, Micros),
+    /// Whether the replica has an older audience, or chores or messages are left.
+    has_work: bool,
+    /// The replica's count of switches to a snapshot, as of its last step.
+    switches: u64,
+    pub(super) cut_off_since: Option<Micros>,
+}
+
+impl Subscriptions {
+    fn set(&mut self, connection: u64, topic: Topic, listens: bool) {
+        let topics = self.topics.entry(connection).or_default();
+        if listens {
+            topics.insert(topic.clone());
+            // So subscriptions cannot come faster than they go.
+            self.forget_one();
+        } else {
+            topics.remove(&topic);
+            if topics.is_empty() {
+                self.topics.remove(&connection);
+            }
+        }
+        self.recount(connection, topic, listens);
+    }
+
+    /// The subscribers of a topic that PUBLISH counts at this node.
+    fn count(&self, topic: &Topic) -> u64 {
+        let all = self.connections[topic.scope as usize].get(&topic.name).map_or(0, |all| all.len());
+        (all - self.uncounted.get(topic).map_or(0, BTreeSet::len)) as u64
+    }
+
+    pub(super) fn uncount(&mut self, connection: u64, topic: Topic) {
+        if self.topics.get(&connection).is_some_and(|all| all.contains(&topic)) {
+            let before = self.count(&topic);
+            self.uncounted.entry(topic.clone()).or_default().insert(connection);
+            self.note_change(topic, before);
+        }
+    }
+
+    fn recount(&mut self, connection: u64, topic: Topic, listens: bool) {
+        let before = self.count(&topic);
+        if self.uncounted.get_mut(&topic).is_some_and(|all| all.remove(&connection) && all.is_empty()) {
+            self.uncounted.remove(&topic);
+        }
+        let all = &mut self.connections[topic.scope as usize];
+        let mut shared =
+            all.remove(&topic.name).inspect(|_| self.bytes -= counted(&topic.name)).unwrap_or_default();
+        let connections = Arc::make_mut(&mut shared);
+        _ = if listens { connections.insert(connection) } else { connections.remove(&connection) };
+        if !shared.is_empty() {
+            self.bytes += counted(&topic.name);
+            all.insert(topic.name.clone(), shared);
+        }
+        self.note_change(topic, before);
+    }
+
+    fn note_change(&mut self, topic: Topic, before: u64) {
+        self.audience.recount(&topic, before, self.count(&topic));
+        self.changed.insert(topic);
+        self.has_work = true;
+    }
+
+    pub(super) fn forget(&mut self, connection: u64) {
+        self.leaving.extend(self.topics.remove_entry(&connection).inspect(|_| self.has_work = true));
+    }
+
+    pub(super) fn report(&mut self, link: LinkId, counts: Vec<(Topic, u32)>) {
+        let known = self.reported.entry(link).or_default();
+        for (topic, count) in counts {
+            let before =
+                if count == 0 { known.remove(&topic) } else { known.insert(topic.clone(), count.into()) };
+            self.audience.recount(&topic, before.unwrap_or(0), count.into());
+        }
+        self.has_work = true;
+    }
+
+    pub(super) fn forget_link(&mut self, link: LinkId) {
+        self.lost.extend(self.reported.remove(&link).inspect(|_| self.has_work = true));
+    }
+
+    /// Begins to report all counts to a peer that has just connected.
+    pub(super) fn introduce_to(&mut self, peer: NodeId) {
+        if self.bytes > 0 {
+            self.introduced.insert(peer, None);
+            self.has_work = true;
+        }
+    }
+
+    /// Forgets a topic of a connection or a link that is gone. Returns `false` if none is left.
+    fn forget_one(&mut self) -> bool {
+        if let Some(&mut (connection, ref mut topics)) = self.leaving.front_mut() {
+            match topics.pop_first() {
+                // A driver may have given the id to a new connection.
+                Some(topic) if self.topics.get(&connection).is_some_and(|new| new.contains(&topic)) => {}
+                Some(topic) => self.recount(connection, topic, false),
+                None => drop(self.leaving.pop_front()),
+            }
+            return true;
+        }
+        let counted = self.lost.last_mut().and_then(BTreeMap::pop_first);
+        counted.map(|(topic, count)| self.audience.recount(&topic, count, 0)).is_some()
+            || self.lost.pop().is_some()
+    }
+
+    fn topic_behind(&self, last: Option<&Topic>) -> Option<Topic> {
+        Scope::ALL.into_iter().find_map(|scope| {
+            let is_before = |name: &Bytes| last.is_some_and(|last| (scope, name) <= (last.scope, &last.name));
+            self.connections[scope as usize]
+                .seek(is_before)
+                .map(|(name, _)| Topic { scope, name: name.clone() })
+        })
+    }
+
+    /// The next topics for a new peer.
+    fn next_introduction(&mut self) -> Option<(NodeId, Vec<Topic>)> {
+        let (peer, last) = (self.allowance.0 > 0).then(|| self.introduced.pop_first())??;
+        let all = core::iter::successors(self.topic_behind(last.as_ref()), |it| self.topic_behind(Some(it)));
+        let topics: Vec<_> = all.take(self.allowance.0).collect();
+        self.allowance.0 -= topics.len();
+        self.introduced.extend(topics.last().map(|last| (peer, Some(last.clone()))));
+        Some((peer, topics))
+    }
+
+    fn reports(&self, topics: impl IntoIterator<Item = Topic>) -> Vec<PeerMessage> {
+        let count = |topic: Topic| {
+            let count = self.count(&topic);
+            (topic, count as u32)
+        };
+        let counts = topics.into_iter().map(count).collect();
+        let batches = super::requests::batches(counts, crate::codec::subscribers::packed_len);
+        batches.into_iter().map(PeerMessage::Subscribers).collect()
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// The subscribers of this node, and of all that it is connected to.
+    pub fn audience(&self) -> &Audience {
+        &self.subscriptions.audience
+    }
+
+    /// How much of [`MAX_TOPIC_BYTES`] is used.
+    #[doc(hidden)]
+    pub fn topic_bytes(&self) -> usize {
+        self.subscriptions.bytes
+    }
+
+    /// Subscribes or unsubscribes a connection. The gateway enforces the limit too, but it cannot
+    /// see the other connections of the same batch.
+    pub(super) fn listen(&mut self, connection: u64, topic: Topic, listens: bool, out: &mut Actions<S>) {
+        if listens && self.topic_bytes() > MAX_TOPIC_BYTES {
+            return out.push(Action::Dismiss { connection });
+        }
+        self.subscriptions.set(connection, topic, listens);
+    }
+
+    /// Goes on with messages and chores, and reports changes. These leave before the barrier of the same batch, so
+    /// the leader counts a subscription before it is confirmed.
+    #[inline]
+    pub(super) fn tend_subscriptions(&mut self, out: &mut Actions<S>) {
+        if self.subscriptions.has_work {
+            self.deliver(out);
+            self.do_chores(out);
+            self.report_changes(out);
+        }
+    }
+
+    #[inline(never)]
+    fn do_chores(&mut self, out: &mut Actions<S>) {
+        let (now, it) = (self.now.mono, &mut self.subscriptions);
+        if now >= it.allowance.1 {
+            it.allowance = (CHORES.0, now.saturating_add(CHORES.1));
+        }
+        while it.allowance.0 > 0 && it.forget_one() {
+            it.allowance.0 -= 1;
+        }
+        while let Some((peer, topics)) = self.subscriptions.next_introduction() {
+            self.subscriptions.reports(topics).iter().for_each(|report| self.send(peer, report, out));
+        }
+        let it = &mut self.subscriptions;
+        let next_chores = (it.allowance.0 == 0).then_some(it.allowance.1);
+        self.timers.chores_at = if it.undelivered.is_empty() { next_chores } else { Some(now) };
+        it.has_work = self.timers.chores_at.is_some() || self.member.is_none();
+    }
+
+    #[inline(never)]
+    fn report_changes(&mut self, out: &mut Actions<S>) {
+        let it = &mut self.subscriptions;
+        if let Some(member) = &mut self.member {
+            member.replica.set_audience(it.audience.clone(), !it.topics.is_empty());
+        }
+        let changed = mem::take(&mut it.changed);
+        for report in it.reports(changed) {
+            for peer in self.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
+                self.send(peer, &report, out);
+            }
+        }
+    }
+
+    /// Dismisses subscribers if this node gets no entries. Called once a second.
+    pub(super) fn check_subscribers(&mut self, out: &mut Actions<S>) {
+        let is_cut_off = self.leader.is_none() || (self.is_disk_full() && !self.leads());
+        let since = self.subscriptions.cut_off_since.unwrap_or(self.now.mono);
+        self.subscriptions.cut_off_since = is_cut_off.then_some(since);
+        if is_cut_off
+            && self.now.mono - since > self.config.raft.election_timeout.saturating_mul(LEADERLESS_TIMEOUTS)
+        {
+            self.dismiss_subscribers(out);
+        }
+    }
+
+    #[cold]
+    fn dismiss_subscribers(&mut self, out: &mut Actions<S>) {
+        while let Some(&connection) = self.subscriptions.topics.keys().next() {
+            self.subscriptions.forget(connection);
+            out.push(Action::Dismiss { connection });
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Leaders whose disk fails them.
+
+use super::*;
+
+/// Writes to `id` for a while; how many were answered, and how many were refused.
+fn write_for(world: &mut World, id: u64, times: u32) -> (u32, u32) {
+    let (mut done, mut refused) = (0, 0);
+    for _ in 0..times {
+        match world.write_through(id, b"a command of some length") {
+            Outcome::Reply(_) => done += 1,
+            _ => refused += 1,
+        }
+        world.run_for(200_000);
+    }
+    (done, refused)
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over_and_says_why() {
+    let mut world = World::new(3);
+    for id in 1..=3 {
+        world.machine(id).config.raft.max_uncommitted_bytes = 4096;
+    }
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    let leader = world.leader();
+    world.write_through(leader, b"a");
+    world.machine(leader).disk_stalls = true;
+    let (_, refused) = write_for(&mut world, leader, 100);
+    assert!(refused < 10, "{refused} of 100 writes were refused, with a majority of good disks");
+    let next = world.leader();
+    assert_ne!(next, leader);
+    let note = format!("the disk of this node hangs: transferring leadership to node {next}");
+    assert!(world.machines[&leader].notes.contains(&note), "{:?}", world.machines[&leader].notes);
+}
+
+/// Each on a connection of its own: behind a refused write of one connection the next ones are refused too.
+fn write_16_kib(world: &mut World, id: u64) -> Outcome {
+    let request = Request::Write(Bytes::from(alloc::vec![b'x'; 16 << 10]));
+    let write = world.ask_in(id, 2 + world.now, 0, request);
+    world.answer(id, write)
+}
+
+fn fill(world: &mut World, leader: u64) {
+    for _ in 0..200 {
+        if write_16_kib(world, leader) == Outcome::Refused(Refused::DiskFull) {
+            return;
+        }
+    }
+    panic!("the disk is never full");
+}
+
+#[test]
+fn a_leader_whose_disk_is_full_hands_over_and_is_a_successor_when_it_has_room() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    world.machine(leader).disk.full = true;
+    fill(&mut world, leader);
+    world.run_for(5_000_000);
+    let next = world.leader();
+    assert_ne!(next, leader);
+    let note = format!("the disk of this node is full: transferring leadership to node {next}");
+    assert!(world.machines[&leader].notes.contains(&note), "{:?}", world.machines[&leader].notes);
+    assert!(
+        matches!(write_16_kib(&mut world, leader), Outcome::Reply(_)),
+        "it is sent on to the next leader"
+    );
+    let transfer = |world: &mut World| {
+        let asked = world.ask(next, Request::Transfer(Some(NodeId(leader))));
+        world.answer(next, asked)
+    };
+    assert_ne!(transfer(&mut world), Outcome::Transferred);
+    world.machine(leader).disk.full = false;
+    world.run_for(5_000_000);
+    assert_eq!(transfer(&mut world), Outcome::Transferred);
+}
+
+#[test]
+fn leadership_does_not_wander_when_all_disks_are_full() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    (1..=3).for_each(|id| world.machine(id).disk.full = true);
+    fill(&mut world, leader);
+    let term = world.node(leader).term;
+    world.run_for(60_000_000);
+    assert_eq!((world.leader(), world.node(leader).term), (leader, term));
+    assert_eq!(write_16_kib(&mut world, leader), Outcome::Refused(Refused::DiskFull));
+}
+
+/// A log that is filled faster than its next segment is made is no full disk: clients wait as for any slow disk.
+#[test]
+fn writes_wait_for_the_next_segment_and_not_for_ever() {
+    let mut world = World::new(3);
+    (1..=3).for_each(|id| world.machine(id).config.raft.max_uncommitted_bytes = 64 << 20);
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    let leader = world.leader();
+    world.machine(leader).jobs_stall = true;
+    let request = Request::Write(Bytes::from(alloc::vec![b'x'; 16 << 10]));
+    let mut asked = Vec::new();
+    for connection in 0..200 {
+        asked.push(world.ask_in(leader, 10 + connection, 0, request.clone()));
+        world.round();
+    }
+    let answered = |world: &World, name| world.machines[&leader].replies.get(name).cloned();
+    let waiting: Vec<_> = asked.iter().filter(|name| answered(&world, name).is_none()).copied().collect();
+    assert!(waiting.len() > 10, "the log was never full");
+    world.machine(leader).jobs_stall = false;
+    world.run_for(1_000_000);
+    for name in &asked {
+        let answer = answered(&world, name);
+        assert!(matches!(answer.as_deref(), Some([Outcome::Reply(_)])), "{name:?}: {answer:?}");
+    }
+
+    world.machine(leader).jobs_stall = true;
+    let asked: Vec<_> = (0..200)
+        .map(|connection| {
+            world.round();
+            world.ask_in(leader, 300 + connection, 0, request.clone())
+        })
+        .collect();
+    world.run_for(2 * world.machines[&leader].config.request_timeout);
+    let late = asked
+        .iter()
+        .filter(|name| answered(&world, name) == Some(alloc::vec![Outcome::Refused(Refused::Busy)]));
+    assert!(late.count() > 10);
+}
+
+/// Counterexample: each read through a follower whose disk was full took five seconds, and was refused then.
+#[test]
+fn each_guard_is_felt() {
+    crate::planted::assert_fails("slow-reads-stay", a_node_that_cannot_answer_reads_sends_them_on);
+}
+
+#[test]
+fn a_node_that_cannot_answer_reads_sends_them_on() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.machine(follower).disk.full = true;
+    for _ in 0..200 {
+        assert!(matches!(write_16_kib(&mut world, leader), Outcome::Reply(_)));
+    }
+    let mut longest = 0;
+    for _ in 0..20 {
+        let asked = world.now;
+        assert!(matches!(world.query(follower, b"size"), Outcome::Reply(_)));
+        longest = longest.max(world.now - asked);
+        world.run_for(10_000);
+    }
+    let timeout = world.machines[&follower].config.raft.election_timeout;
+    assert!(longest < timeout, "a read took {longest} µs");
+    // One with room again answers by itself.
+    world.machine(follower).disk.full = false;
+    world.run_for(10_000_000);
+    let before = world.node(follower).status().counters.forwarded;
+    assert!(matches!(world.query(follower, b"size"), Outcome::Reply(_)));
+    assert_eq!(world.node(follower).status().counters.forwarded, before);
+}
+
+/// A follower refuses entries only after it has failed to make a spare segment. A record that outgrows its
+/// segment comes without that warning.
+#[test]
+fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches_up() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.run_for(1_000_000);
+    let long = 2 * world.machine(follower).config.segment_bytes as usize;
+    world.machine(follower).disk.full = true;
+    let write = world.ask(leader, Request::Write(alloc::vec![b'x'; long].into()));
+    assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
+    world.run_for(1_000_000);
+    assert!(world.machine(follower).log_waits && world.node(follower).space.is_full);
+    assert_eq!(world.query(follower, b"size"), world.query(leader, b"size"));
+
+    world.machine(follower).disk.full = false;
+    world.run_for(5_000_000);
+    // The next write needs this follower's disk.
+    world.crash(6 - leader - follower);
+    assert!(matches!(world.write_through(leader, b"next"), Outcome::Reply(_)));
+}
+
+#[test]
+fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long() {
+    fn scenario() {
+        let mut world = World::new(1);
+        world.machine(1).config.raft.max_uncommitted_bytes = 64 << 20;
+        world.start(1);
+        world.settle();
+        world.machine(1).jobs_stall = true;
+        while world.node(1).space.waiting.is_empty() {
+            world.ask_in(1, 7, 0, Request::Write(alloc::vec![b'x'; 16 << 10].into()));
+            world.round();
+        }
+        let most_of_a_timeout = world.machine(1).config.request_timeout * 2 / 3;
+        world.run_for(most_of_a_timeout);
+        let later = world.ask_in(1, 7, 0, Request::Write("later".into()));
+        world.run_for(most_of_a_timeout);
+        world.machine(1).jobs_stall = false;
+        assert_eq!(world.answer(1, later), Outcome::Refused(Refused::AfterRefusal));
+    }
+    scenario();
+    for bug in ["waiting-write-passes-a-refusal", "pipeline-goes-on-after-a-refusal"] {
+        crate::planted::assert_fails(bug, scenario);
+    }
+}
+
+#[test]
+fn a_follower_whose_disk_is_full_dismisses_its_subscribers() {
+    let mut world = World::running(3);
+    let follower = world.follower();
+    let topic = crate::pubsub::Topic::new(crate::pubsub::Scope::Channel, b"news");
+    world.tell(follower, Event::Listen { connection: 7, topic, listens: true });
+    world.run_for(5_000_000);
+    assert!(world.machines[&follower].dismissed.is_empty());
+    world.tell(follower, Event::DiskRoom(false));
+    world.run_for(5_000_000);
+    assert_eq!(world.machines[&follower].dismissed, [7]);
+}
+
+/// Counterexample: writes were refused for up to a second after a snapshot had made the log obsolete.
+#[test]
+fn a_full_log_gets_its_old_segments_as_soon_as_a_snapshot_is_saved() {
+    let mut world = World::running(1);
+    world.machine(1).disk.nearly_full = true;
+    // Together the rounds take less time than lies between two housekeepings.
+    for round in 0..3 {
+        fill(&mut world, 1);
+        world.tell(1, Event::TakeSnapshot);
+        world.run_for(50_000);
+        assert_eq!(world.node(1).status().counters.snapshots_saved, round + 1);
+        assert!(matches!(write_16_kib(&mut world, 1), Outcome::Reply(_)), "round {round}");
+    }
+}

@@ -1,0 +1,298 @@
+//! What clients notice when the leader or the way to it fails: only a pause.
+
+use super::*;
+use crate::node::RequestId;
+use crate::time::Micros;
+
+const TIMEOUT: Micros = 300_000;
+
+/// A cluster at the newest version, with its leader and a follower.
+pub(super) fn cluster() -> (World, u64, u64) {
+    let mut world = World::running(3);
+    world.run_for(100_000);
+    let (leader, follower) = (world.leader(), world.follower());
+    (world, leader, follower)
+}
+
+/// A write of `follower` is committed without it, and the reply does not reach it.
+fn commit_unseen(world: &mut World, leader: u64, follower: u64) -> RequestId {
+    world.cut.insert((leader, follower));
+    let write = world.write(follower, b"a");
+    world.run_for(10_000);
+    assert_eq!(world.query(leader, b"all"), reply("a,"));
+    write
+}
+
+fn assert_ran_in_order(world: &mut World, node: u64, [a, b]: [RequestId; 2]) {
+    assert_eq!([a, b].map(|write| world.answer(node, write)), [reply("1"), reply("2")]);
+    assert_eq!(world.query(node, b"all"), reply("a,b,"));
+}
+
+#[test]
+fn a_write_whose_reply_is_lost_with_the_leader_gets_it_from_the_log() {
+    let (mut world, leader, follower) = cluster();
+    let a = commit_unseen(&mut world, leader, follower);
+    world.crash(leader);
+    let b = world.write(follower, b"b");
+    assert_ran_in_order(&mut world, follower, [a, b]);
+    assert_eq!(world.node(follower).status().counters.resent, 0);
+}
+
+#[test]
+fn a_write_that_is_lost_with_the_leader_is_sent_again_before_later_ones() {
+    let (mut world, leader, follower) = cluster();
+    world.cut.insert((follower, leader));
+    let a = world.write(follower, b"a");
+    world.run_for(1_000);
+    world.crash(leader);
+    let b = world.write(follower, b"b");
+    assert_ran_in_order(&mut world, follower, [a, b]);
+    assert_eq!(world.node(follower).status().counters.resent, 1);
+}
+
+#[test]
+fn a_deposed_leader_passes_on_the_writes_and_reads_of_its_own_clients() {
+    let (mut world, leader, _) = cluster();
+    (1..=3).for_each(|other| world.cut.extend([(leader, other), (other, leader)]));
+    let (a, read) = (world.write(leader, b"a"), world.ask_in(leader, 2, 0, Request::Read("size".into())));
+    world.run_until(4 * TIMEOUT, |world| (1..=3).any(|id| id != leader && world.node(id).leads()));
+    world.cut.clear();
+    let b = world.write(leader, b"b");
+    assert_ran_in_order(&mut world, leader, [a, b]);
+    assert!(matches!(world.answer(leader, read), Outcome::Reply(_)));
+}
+
+#[test]
+fn after_a_broken_link_a_marker_shows_which_writes_have_arrived() {
+    let (mut world, leader, follower) = cluster();
+    let term = world.node(leader).term;
+    let a = commit_unseen(&mut world, leader, follower);
+    world.cut.insert((follower, leader));
+    let b = world.write(follower, b"b");
+    world.run_for(1_000);
+    world.cut.clear();
+    world.break_links(leader, follower);
+    assert_ran_in_order(&mut world, follower, [a, b]);
+    assert_eq!((world.node(follower).status().counters.resent, world.node(follower).term), (1, term));
+}
+
+#[test]
+fn a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken() {
+    let (mut world, leader, follower) = cluster();
+    let (term, link) = (world.node(leader).term, world.link(leader, follower));
+    for (id, command) in [(8, "later"), (7, "earlier")] {
+        let write = Forwarded {
+            id,
+            connection: 1,
+            epoch: 0,
+            budget: TIMEOUT,
+            request: Request::Write(command.into()),
+        };
+        world.inject(leader, link, &PeerMessage::Submit { term, process: 5, requests: alloc::vec![write] });
+    }
+    world.run_for(10_000);
+    assert_eq!(world.query(leader, b"all"), reply("later,"));
+}
+
+/// Counterexample: a node came back with an empty disk and the same seed. It took the entries of its former life for
+/// those of its new writes, and gave their replies to other clients.
+#[test]
+fn a_node_with_a_new_disk_is_another_origin_whatever_its_seed() {
+    let origins = [7, 8].map(|disk| {
+        let mut world = World::new(1);
+        world.machine(1).config.fresh_disk = DiskId(disk);
+        world.start(1);
+        world.settle();
+        world.node(1).process_number
+    });
+    assert_ne!(origins[0], origins[1]);
+}
+
+#[test]
+fn a_write_that_a_snapshot_skips_is_undetermined() {
+    let mut world = World::new(3);
+    (1..=3).for_each(|id| world.machine(id).config.raft.trailing_bytes = 0);
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    world.run_for(100_000);
+    let (leader, follower) = (world.leader(), world.follower());
+    let a = commit_unseen(&mut world, leader, follower);
+    world.tell(leader, Event::TakeSnapshot);
+    world.run_for(50_000);
+    world.cut.clear();
+    world.break_links(leader, follower);
+    assert_eq!(world.answer(follower, a), Outcome::Undetermined);
+    assert_eq!(world.query(follower, b"all"), reply("a,"));
+}
+
+#[test]
+fn before_version_6_a_forwarded_write_that_loses_its_leader_is_undetermined() {
+    let mut world = upgrade::first_version();
+    world.run_for(100_000);
+    let (leader, follower) = (world.leader(), world.follower());
+    let a = commit_unseen(&mut world, leader, follower);
+    world.crash(leader);
+    assert_eq!(world.answer(follower, a), Outcome::Undetermined);
+    assert_eq!(world.query(follower, b"all"), reply("a,"));
+}
+
+#[test]
+fn writes_above_the_limit_of_uncommitted_bytes_wait_their_turn_in_order() {
+    let mut world = World::new(3);
+    (1..=3).for_each(|id| world.machine(id).config.raft.max_uncommitted_bytes = 8 << 10);
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    // Each node may have one open, and no two fit.
+    let commands = |node| {
+        (0..20).map(move |n| (node, Bytes::from(alloc::vec![b'x'; if n % 2 == 0 { 5 << 10 } else { 1 }])))
+    };
+    let writes: Vec<_> =
+        (1..=3).flat_map(commands).map(|(node, it)| (node, world.ask(node, Request::Write(it)))).collect();
+    let places = writes.into_iter().map(|(node, write)| match world.answer(node, write) {
+        Outcome::Reply(place) => (node, core::str::from_utf8(&place).unwrap().parse::<u64>().unwrap()),
+        other => panic!("{other:?}"),
+    });
+    assert!(places.collect::<Vec<_>>().is_sorted());
+    assert_eq!(world.write_through(1, b"last"), reply("61"));
+}
+
+#[test]
+fn requests_outlast_a_slow_election_but_not_the_loss_of_the_majority() {
+    let (mut world, leader, follower) = cluster();
+    world.crash(leader);
+    (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
+    let a = world.write(follower, b"a");
+    world.run_for(10 * TIMEOUT);
+    assert!(!world.node(follower).is_stranded());
+    (1..=3).for_each(|id| world.machine(id).disk_stalls = false);
+    assert_eq!(world.answer(follower, a), reply("1"));
+    world.isolate(follower, true);
+    world.run_for(3 * TIMEOUT);
+    let began = world.now;
+    assert_eq!(world.write_through(follower, b"b"), Outcome::Refused(Refused::NoLeader));
+    assert!(world.now - began <= 5 * TIMEOUT && !world.node(follower).is_stranded());
+}
+
+#[test]
+fn a_node_that_alone_cannot_reach_the_leader_refuses_at_once() {
+    let (mut world, leader, follower) = cluster();
+    world.cut.extend([(leader, follower), (follower, leader)]);
+    world.run_until(8 * TIMEOUT, |world| world.node(follower).is_stranded());
+    let write = world.write(follower, b"a");
+    world.round();
+    assert_eq!(world.machines[&follower].replies[&write], [Outcome::Refused(Refused::NoLeader)]);
+    world.run_for(20 * TIMEOUT);
+    assert_eq!(
+        world.machines[&follower].notes.iter().filter(|note| note.contains("cannot reach")).count(),
+        1
+    );
+    world.cut.clear();
+    world.run_until(TIMEOUT, |world| !world.node(follower).is_stranded());
+    let write = world.ask_in(follower, 1, 1, Request::Write("a".into()));
+    assert_eq!((world.answer(follower, write), world.leader()), (reply("1"), leader));
+}
+
+#[test]
+fn the_clients_of_a_follower_whose_disk_hangs_are_served() {
+    let (mut world, _, follower) = cluster();
+    world.machine(follower).disk_stalls = true;
+    let writes = [b"a", b"b"].map(|command| world.write(follower, command));
+    assert_ran_in_order(&mut world, follower, writes);
+}
+
+#[test]
+fn a_process_that_stood_still_says_so_once() {
+    let (mut world, leader, _) = cluster();
+    assert_eq!(world.node(leader).status().counters.stalls, 0);
+    world.now += 10 * TIMEOUT;
+    world.run_for(10 * TIMEOUT);
+    let notes =
+        world.machines[&leader].notes.iter().filter(|note| note.contains("stood still for at least 29"));
+    assert_eq!((notes.count(), world.node(leader).status().counters.stalls), (1, 1));
+}
+
+/// What these nodes send each other takes ten election timeouts. Its bytes arrive all the time, but for a stall of
+/// three timeouts.
+fn trickle(world: &mut World, directions: &[(u64, u64)]) {
+    let term = world.node(1).term;
+    let ends: Vec<_> = directions.iter().map(|&(from, to)| (to, world.link(to, from))).collect();
+    world.held = directions.iter().map(|&(from, to)| world.link(from, to)).collect();
+    let began = world.now;
+    while world.now < began + 10 * TIMEOUT {
+        if !(3..6).contains(&((world.now - began) / TIMEOUT)) {
+            ends.iter().for_each(|&(to, link)| world.tell(to, Event::LinkProgress { link }));
+        }
+        world.run_for(10_000);
+    }
+    world.release();
+    world.run_for(10_000);
+    assert!((1..=3).all(|id| world.node(id).term == term && world.node(id).leader.is_some()));
+}
+
+#[test]
+fn a_long_message_of_the_leader_costs_no_election() {
+    let (mut world, leader, _) = cluster();
+    let write = world.write(leader, b"a");
+    trickle(&mut world, &[leader % 3 + 1, (leader + 1) % 3 + 1].map(|follower| (leader, follower)));
+    assert_eq!(world.answer(leader, write), reply("1"));
+}
+
+#[test]
+fn long_messages_of_the_followers_cost_no_election() {
+    let (mut world, leader, _) = cluster();
+    trickle(&mut world, &[leader % 3 + 1, (leader + 1) % 3 + 1].map(|follower| (follower, leader)));
+}
+
+#[test]
+fn each_of_these_mistakes_is_felt() {
+    let tests: [(&str, fn()); 9] = [
+        (
+            "write-is-sent-again-before-the-new-term",
+            a_write_whose_reply_is_lost_with_the_leader_gets_it_from_the_log,
+        ),
+        ("later-writes-do-not-wait", a_write_that_is_lost_with_the_leader_is_sent_again_before_later_ones),
+        (
+            "write-is-sent-again-without-a-marker",
+            after_a_broken_link_a_marker_shows_which_writes_have_arrived,
+        ),
+        ("overtaken-write-is-taken", a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken),
+        ("covered-write-is-sent-again", a_write_that_a_snapshot_skips_is_undetermined),
+        (
+            "lost-forward-is-sent-again",
+            before_version_6_a_forwarded_write_that_loses_its_leader_is_undetermined,
+        ),
+        ("receiver-is-silent", a_long_message_of_the_leader_costs_no_election),
+        ("slow-link-gets-no-patience", a_long_message_of_the_leader_costs_no_election),
+        ("sender-is-silent", long_messages_of_the_followers_cost_no_election),
+    ];
+    tests.into_iter().for_each(|(bug, test)| crate::planted::assert_fails(bug, test));
+}
+
+#[test]
+fn a_draining_leader_hands_over_each_time_and_refuses_nothing() {
+    let (mut world, leader, _) = cluster();
+    world.tell(leader, Event::Drain);
+    let a = world.write(leader, b"a");
+    world.run_until(TIMEOUT, |world| !world.node(leader).leads() && !world.node(leader).is_handing_over());
+    world.run_for(TIMEOUT);
+    let term = world.node(leader).term;
+    world.ask(world.leader(), Request::Transfer(Some(NodeId(leader))));
+    let b = world.write(leader, b"b");
+    world.run_for(2 * TIMEOUT);
+    assert_eq!((world.node(leader).term, world.node(leader).leads()), (term + 2, false));
+    assert_ran_in_order(&mut world, leader, [a, b]);
+}
+
+#[test]
+fn a_node_is_cut_off_after_a_request_timeout_without_a_leader() {
+    let (mut world, leader, follower) = cluster();
+    let mut states_after = |is_isolated, time| {
+        world.isolate(leader, is_isolated);
+        world.run_for(time);
+        assert!(world.node(follower).can_serve() && !world.node(follower).is_cut_off());
+        (world.node(leader).can_serve(), world.node(leader).is_cut_off())
+    };
+    assert_eq!(states_after(true, 4_000_000), (false, false));
+    assert_eq!(states_after(true, 3_000_000), (false, true));
+    assert_eq!(states_after(false, 5_000_000), (true, false));
+}

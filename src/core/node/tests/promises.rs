@@ -1,0 +1,315 @@
+//! Disks that were set back to an earlier state, or copied while their node runs.
+
+use alloc::string::String;
+
+use super::world::{Disk, World};
+use super::*;
+use crate::codec::peer::{Facts, PeerMessage};
+use crate::node::{Event, Fault, LinkId};
+use crate::raft::{Entries, Entry, EntryKind, LogId, Message, NodeId, Stamp};
+use crate::storage::FileName;
+
+/// Why a node has halted.
+fn fence(world: &World, id: u64) -> Option<&str> {
+    match &world.machines[&id].halted {
+        Some(Fault::Fenced(text)) => Some(text),
+        Some(other) => panic!("{other}"),
+        None => None,
+    }
+}
+
+/// Writes a while, with time for everybody to hear what others have promised.
+fn write_on(world: &mut World, id: u64) {
+    for _ in 0..10 {
+        world.write_through(id, b"a");
+    }
+    world.run_for(2_500_000);
+}
+
+/// Sets the disk of a node that is off back to `disk`, and starts it.
+fn restore(world: &mut World, id: u64, disk: Disk) {
+    world.machine(id).disk = disk;
+    world.start(id);
+}
+
+fn others(id: u64) -> [u64; 2] {
+    let mut others = (1..=3).filter(|other| *other != id);
+    [others.next().unwrap(), others.next().unwrap()]
+}
+
+#[test]
+fn row_19_a_follower_and_a_leader_that_were_set_back_are_fenced() {
+    for leads in [false, true] {
+        let mut world = World::running(3);
+        let back = if leads { world.leader() } else { world.follower() };
+        let leader = world.leader();
+        write_on(&mut world, leader);
+        let copy = world.machines[&back].disk.clone();
+        write_on(&mut world, leader);
+        world.crash(back);
+        world.settle();
+        restore(&mut world, back, copy);
+        world.run_until(10_000_000, |world| world.machines[&back].halted.is_some());
+        let text = fence(&world, back).unwrap();
+        assert!(text.contains("was restored to an earlier state; remove node"), "{text}");
+        let leader = world.leader();
+        world.write_through(leader, b"b");
+        assert!(others(back).iter().all(|id| world.machines[id].halted.is_none()));
+    }
+}
+
+/// All lose power, and who was set back starts with the one that has not got what the two others had committed.
+pub(in crate::node) fn nothing_is_lost_with_who_was_away() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    let [back, behind] = others(leader);
+    write_on(&mut world, leader);
+    let copy = world.machines[&back].disk.clone();
+    world.machine(behind).disk_stalls = true;
+    write_on(&mut world, leader);
+    let expected = world.query(leader, b"count");
+    (1..=3).for_each(|id| world.crash(id));
+    restore(&mut world, back, copy);
+    world.start(behind);
+    world.run_until(10_000_000, |world| world.machines[&back].halted.is_some());
+    assert!(fence(&world, back).is_some_and(|text| text.contains(&format!("node {behind} has a record"))));
+    world.start(leader);
+    world.run_until(10_000_000, |world| [leader, behind].iter().any(|id| world.node(*id).leads()));
+    let leader = world.leader();
+    assert_eq!(world.query(leader, b"count"), expected);
+}
+
+#[test]
+fn row_19_acknowledged_writes_survive_a_disk_that_was_set_back_while_all_were_down() {
+    nothing_is_lost_with_who_was_away();
+}
+
+#[test]
+fn row_19_who_was_found_out_stays_out_whomever_it_meets_next() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    let [back, other] = others(leader);
+    let copy = world.machines[&back].disk.clone();
+    write_on(&mut world, leader);
+    world.crash(back);
+    restore(&mut world, back, copy);
+    world.run_until(10_000_000, |world| world.machines[&back].halted.is_some());
+    // The others have forgotten, and are not there.
+    for id in [leader, other] {
+        world.crash(id);
+        world.machine(id).disk.files.remove(&FileName::Promises);
+    }
+    world.crash(back);
+    world.start(back);
+    world.run_for(1_000_000);
+    assert!(fence(&world, back).is_some_and(|text| text.starts_with("this directory itself has a record")));
+}
+
+#[test]
+fn row_19_what_was_promised_last_is_written_down_at_a_stop() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    write_on(&mut world, leader);
+    let [back, other] = others(leader);
+    let copy = world.machines[&back].disk.clone();
+    world.write_through(leader, b"last");
+    world.run_for(100_000);
+    for id in [back, leader, other] {
+        world.tell(id, Event::Stop);
+        world.run_until(5_000_000, |world| world.machines[&id].stopped);
+    }
+    (1..=3).for_each(|id| world.crash(id));
+    restore(&mut world, back, copy);
+    world.start(other);
+    world.run_until(10_000_000, |world| world.machines[&back].halted.is_some());
+    assert!(fence(&world, back).is_some());
+}
+
+#[test]
+fn row_19_promises_that_cannot_be_read_stop_nobody() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    write_on(&mut world, leader);
+    (1..=3).for_each(|id| world.crash(id));
+    for id in 1..=3 {
+        let file = world.machine(id).disk.files.get_mut(&FileName::Promises).expect("it was written");
+        file.iter_mut().for_each(|byte| *byte ^= 0x55);
+        world.start(id);
+    }
+    world.settle();
+    let leader = world.leader();
+    write_on(&mut world, leader);
+    assert!((1..=3).all(|id| fence(&world, id).is_none()));
+}
+
+/// A copy of the directory of `original` is started at another address; its name among the machines.
+fn copy(world: &mut World, original: u64) -> u64 {
+    let (id, machine) = (100 + original, &world.machines[&original]);
+    let (disk, mut config) = (machine.disk.clone(), machine.config.clone());
+    config.raft.seed += 1;
+    world.add(id, config);
+    restore(world, id, disk);
+    id
+}
+
+pub(in crate::node) fn the_copy_ends_and_its_original_never_notices() {
+    for leads in [true, false] {
+        let mut world = World::running(3);
+        let leader = world.leader();
+        let original = if leads { leader } else { world.follower() };
+        write_on(&mut world, leader);
+        let term = world.node(leader).term;
+        let copy = copy(&mut world, original);
+        world.run_until(10_000_000, |world| world.machines[&copy].halted.is_some());
+        let text = fence(&world, copy).unwrap();
+        assert!(text.starts_with("a copy of this directory is running already as node"), "{text}");
+        write_on(&mut world, leader);
+        assert!((1..=3).all(|id| fence(&world, id).is_none()));
+        assert_eq!((world.leader(), world.node(leader).term), (leader, term));
+    }
+}
+
+#[test]
+fn a_copy_beside_its_living_original_is_refused() {
+    the_copy_ends_and_its_original_never_notices();
+}
+
+#[test]
+fn the_next_life_of_a_node_whose_connection_never_ended_is_let_in_after_a_while() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    let dead = world.follower();
+    write_on(&mut world, leader);
+    // Nobody is told that the machine lost power: its connections look open.
+    let disk = world.machines[&dead].disk.clone();
+    let config = world.machines[&dead].config.clone();
+    world.machine(dead).node = None;
+    world.add(50, config);
+    restore(&mut world, 50, disk);
+    world.run_for(5_000_000);
+    assert_eq!(fence(&world, 50), None);
+    assert_eq!(world.node(50).leader, Some(NodeId(leader)), "it follows");
+}
+
+/// Two nodes dial each other at the same time. One hello is late, as after a lost packet, and the other connection is used meanwhile.
+#[test]
+fn a_late_hello_is_no_proof_of_a_disk_that_was_set_back() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.write_through(leader, b"a");
+    world.run_for(2_000_000);
+    world.break_links(leader, follower);
+    world.round();
+    for id in [leader, follower] {
+        let now = world.now;
+        world.machine(id).node.as_mut().unwrap().links.redial_now(now);
+        world.tell(id, Event::Wake);
+    }
+    world.round();
+    let (late, used) = (world.dialled(follower, leader), world.dialled(leader, follower));
+    assert_eq!((late.len(), used.len()), (1, 1), "both have dialled");
+    world.held.extend(late);
+    for _ in 0..50 {
+        world.write_through(leader, b"b");
+    }
+    world.run_for(1_500_000);
+    assert_eq!(world.kept.len(), 1, "its hello");
+    world.release();
+    world.run_for(1_000_000);
+    assert_eq!(fence(&world, follower), None);
+}
+
+/// The same with a peer of release 0.1.0, which cannot convict itself: asked again, it shows the log that it has.
+#[test]
+fn a_late_hello_of_the_first_release_is_asked_again() {
+    let mut world = super::upgrade::first_version();
+    let (leader, follower) = (world.leader(), world.follower());
+    let (now, early) = (world.now, world.node(follower).facts().unwrap());
+    write_on(&mut world, leader);
+    assert!(now < world.now && early.last < world.node(follower).facts().unwrap().last);
+    let hello = |world: &mut World, facts: &Facts| -> (LinkId, String) {
+        let link = world.connect(leader);
+        world.inject(leader, link, &PeerMessage::Hello(facts.clone()));
+        world.run_for(100_000);
+        (link, world.machines[&leader].notes.last().cloned().unwrap_or_default())
+    };
+    let (link, note) = hello(&mut world, &early);
+    assert!(note.contains("was restored to an earlier state"), "{note}");
+    assert_eq!(world.node(leader).links.stage(link), None, "it may try again");
+    let facts = world.node(follower).facts().unwrap();
+    world.crash(follower);
+    let (link, _) = hello(&mut world, &facts);
+    assert_eq!(world.node(leader).links.peer_of(link), Some(NodeId(follower)));
+}
+
+/// The follower that was set back and the one that was away elect a leader in a term that was used already. When the old leader
+/// returns, its log and theirs have different entries at one position of one term.
+pub(in crate::node) fn two_leaders_of_one_term_are_found_out() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    write_on(&mut world, leader);
+    let follower = world.follower();
+    let last = world.node(follower).status().raft.unwrap().last;
+    let link = world.link(follower, leader);
+    let stamp = Stamp { unix_ms: 5, cluster_ms: 5 };
+    world.inject(follower, link, &PeerMessage::Stamped { at: LogId::new(last.term, last.index + 9), stamp });
+    world.run_for(100_000);
+    assert_eq!(world.machines[&follower].halted, None, "it has no such entry");
+    world.inject(follower, link, &PeerMessage::Stamped { at: last, stamp });
+    world.run_for(100_000);
+    let halted =
+        world.machines[&follower].halted.as_ref().map(|fault| format!("{fault}")).unwrap_or_default();
+    assert!(halted.contains("two leaders have had that term"), "{halted}");
+    assert!(halted.contains("keep this directory"), "{halted}");
+}
+
+#[test]
+fn two_entries_of_one_position_are_told_apart_by_their_clocks() {
+    two_leaders_of_one_term_are_found_out();
+}
+
+/// A leader of a later release has appended an entry of a kind that this build does not know.
+#[test]
+fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
+    let mut world = World::running(3);
+    let (leader, follower) = (world.leader(), world.follower());
+    world.write_through(leader, b"a");
+    world.run_for(1_000_000);
+    let link = world.link(follower, leader);
+    let (last, term) = (world.node(follower).status().raft.unwrap().last, world.node(leader).term);
+    let stamp = Stamp { unix_ms: u64::MAX / 4, cluster_ms: u64::MAX / 4 };
+    let id = LogId::new(term, last.index + 1);
+    let entry = Entry { id, kind: EntryKind::Command, stamp, data: Bytes::from_static(b"new") };
+    let entries: Entries = [entry].into_iter().collect();
+    let message = PeerMessage::Raft(Message::Append { term, previous: last, entries, commit: last.index });
+    let frame = message.seal(|entries| {
+        let mut packed = bytes::BytesMut::new();
+        entries.pack(&mut packed);
+        packed[4] = 77;
+        packed.freeze()
+    });
+    let frame: Bytes = frame.0.iter().flatten().copied().skip(8).collect::<alloc::vec::Vec<u8>>().into();
+    for _ in 0..5 {
+        world.tell(follower, Event::LinkFrame { link, frame: frame.clone() });
+        world.run_for(1_000);
+    }
+    assert_eq!(world.node(follower).links.link_of(NodeId(leader)), Some(link));
+    let told =
+        world.machines[&follower].notes.iter().filter(|note| note.contains("entries of kind 77")).count();
+    assert_eq!(told, 1, "a person is told, once");
+    write_on(&mut world, leader);
+    assert_eq!(world.node(follower).status().digest, world.node(leader).status().digest, "it goes on");
+}
+
+#[test]
+fn each_guard_is_felt() {
+    let cases: [(&str, fn()); 4] = [
+        ("promises-are-not-given-back", nothing_is_lost_with_who_was_away),
+        ("rolled-back-disk-is-welcome", nothing_is_lost_with_who_was_away),
+        ("copy-replaces-its-original", the_copy_ends_and_its_original_never_notices),
+        ("stamps-are-not-compared", two_leaders_of_one_term_are_found_out),
+    ];
+    for (guard, test) in cases {
+        crate::planted::assert_fails(guard, test);
+    }
+}

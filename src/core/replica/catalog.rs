@@ -1,0 +1,281 @@
+//! The cluster's own records, such as users and `maxmemory`: names and values beside the state
+//! machine, from cluster version 4 on.
+//!
+//! The replica compares and replaces bytes. It never reads a user's rules, so builds with different
+//! commands cannot disagree. Numbers are little-endian, and a field is its length as `u32` and its bytes.
+//!
+//! ```text
+//! catalog    term u64 | index u64 | (name, value)*       sorted by name; no bytes before the first change
+//! amendment  (name, expected value, new value)*          an empty value means that there is no record
+//! reply      verdict u8 | catalog
+//! ```
+//!
+//! From cluster version 6 on, a new record `user/NAME` gets a companion `identity/NAME` with the
+//! index of its entry, as `u64`. The two are removed together, so a later user of that name can be
+//! distinguished from this one.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use bytes::{BufMut, Bytes};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::envelope::take_u64;
+use super::{MemoryLimit, Request};
+use crate::raft::{LogId, LogIndex, NodeId, Priority, Version};
+
+/// The bytes before the first record.
+const HEADER: usize = 16;
+/// The names of the records with users' identities begin with this.
+const IDENTITY: &[u8] = b"identity/";
+
+/// The records of a cluster at one index. Clones share their memory.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Catalog {
+    bytes: Bytes,
+    changed: LogId,
+    digest: u128,
+}
+
+/// Changes to a [`Catalog`]. All are made if each record still has its expected value, and none otherwise.
+#[derive(Debug, Default)]
+pub struct Amendment(Vec<u8>);
+
+/// The result of an [`Amendment`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Amended {
+    /// All changes were made.
+    Done = 0,
+    /// A record had another value than expected.
+    Conflict = 1,
+    /// The amendment was malformed, or the result would exceed [`Catalog::MAX_BYTES`].
+    Refused = 2,
+}
+
+impl Catalog {
+    /// The first cluster version with a catalog.
+    pub const SINCE: u16 = 4;
+
+    /// The first cluster version with [priorities](Self::priorities).
+    #[doc(hidden)]
+    pub const PRIORITIES_SINCE: u16 = 6;
+
+    /// The first cluster version with all policies for `maxmemory`.
+    #[doc(hidden)]
+    pub const POLICIES_SINCE: u16 = 6;
+
+    /// The most bytes of all records together.
+    pub const MAX_BYTES: usize = 1 << 20;
+
+    /// The record with [`MemoryLimit::bytes`], in decimal digits.
+    pub const MAXMEMORY: &[u8] = b"config/maxmemory";
+
+    /// The record with [`MemoryLimit::policy`], unless that is `noeviction`.
+    pub const MAXMEMORY_POLICY: &[u8] = b"config/maxmemory-policy";
+
+    /// The record with the letters of `notify-keyspace-events`.
+    pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
+
+    /// With a node's id behind it, the name of the record with its [`Priority`], both in decimal digits.
+    #[doc(hidden)]
+    pub const PRIORITY: &str = "priority/";
+
+    /// The names of users' records begin with this.
+    #[doc(hidden)]
+    pub const USER: &[u8] = b"user/";
+
+    /// The index of the entry that created a user. 0 if there is none, or it is older than cluster version 6.
+    #[doc(hidden)]
+    pub fn identity(&self, user: &[u8]) -> LogIndex {
+        take_u64(self.get(&[IDENTITY, user].concat())).map_or(0, |(index, _)| index)
+    }
+
+    /// The names of its users.
+    pub(super) fn users(&self) -> BTreeSet<&[u8]> {
+        self.iter().filter_map(|(name, _)| name.strip_prefix(Self::USER)).collect()
+    }
+
+    /// The entry that changed it last, or [`LogId::ZERO`].
+    pub fn changed(&self) -> LogId {
+        self.changed
+    }
+
+    /// All names and values, sorted by name.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut rest = self.bytes.get(HEADER..).unwrap_or_default();
+        core::iter::from_fn(move || Some((take_field(&mut rest)?, take_field(&mut rest)?)))
+    }
+
+    /// The value of a record, which is empty if there is none. Takes time linear in their number.
+    pub fn get(&self, name: &[u8]) -> &[u8] {
+        self.iter().find(|(other, _)| *other == name).map_or(&[], |(_, value)| value)
+    }
+
+    /// The limit for the state machine's data.
+    pub fn memory_limit(&self) -> MemoryLimit {
+        let digits = core::str::from_utf8(self.get(Self::MAXMEMORY)).unwrap_or_default();
+        MemoryLimit::named(digits.parse().unwrap_or(0), self.get(Self::MAXMEMORY_POLICY))
+    }
+
+    /// The priorities that were set for members, for [`Raft::set_priorities`](crate::raft::Raft::set_priorities).
+    pub fn priorities(&self) -> BTreeMap<NodeId, Priority> {
+        let parse = |(name, value)| {
+            let id = core::str::from_utf8(name).ok()?.strip_prefix(Self::PRIORITY)?.parse().ok()?;
+            Some((NodeId(id), core::str::from_utf8(value).ok()?.parse().ok()?))
+        };
+        self.iter().filter_map(parse).collect()
+    }
+
+    /// What it adds to the digest of a replica: 0 before the first change.
+    pub(super) fn digest(&self) -> u128 {
+        self.digest
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// `None` unless [`bytes`](Self::bytes) could have returned these.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        if bytes.is_empty() {
+            return Some(Self::default());
+        }
+        let (term, rest) = take_u64(bytes)?;
+        let (index, _) = take_u64(rest)?;
+        let unchecked = Self { bytes: Bytes::copy_from_slice(bytes), ..Self::default() };
+        Self::of(LogId::new(term, index), unchecked.iter().collect()).filter(|again| again.bytes == bytes)
+    }
+
+    fn of(changed: LogId, records: BTreeMap<&[u8], &[u8]>) -> Option<Self> {
+        let mut bytes = Vec::new();
+        bytes.put_u64_le(changed.term);
+        bytes.put_u64_le(changed.index);
+        for (name, value) in records.into_iter().filter(|(_, value)| !value.is_empty()) {
+            put_fields(&mut bytes, &[name, value]);
+        }
+        (bytes.len() <= Self::MAX_BYTES).then(|| Self {
+            digest: xxh3_128(&bytes),
+            bytes: bytes.into(),
+            changed,
+        })
+    }
+
+    /// Applies the amendment of the entry `id`, and appends the reply.
+    #[doc(hidden)]
+    pub fn amend(&mut self, id: LogId, version: Version, amendment: &[u8], out: &mut Vec<u8>) {
+        let verdict =
+            self.amended(id, version, amendment).map(|new| *self = new).err().unwrap_or(Amended::Done);
+        out.push(verdict as u8);
+        out.extend_from_slice(&self.bytes);
+    }
+
+    fn amended(&self, id: LogId, version: Version, mut amendment: &[u8]) -> Result<Self, Amended> {
+        let mut records: BTreeMap<_, _> = self.iter().collect();
+        let (mut changes, mut identities, index) = (false, Vec::new(), id.index.to_le_bytes());
+        while !amendment.is_empty() {
+            let mut field = || take_field(&mut amendment).ok_or(Amended::Refused);
+            let (name, expected, new) = (field()?, field()?, field()?);
+            if records.insert(name, new).unwrap_or_default() != expected {
+                return Err(Amended::Conflict);
+            }
+            changes |= new != expected;
+            if let Some(user) = name.strip_prefix(Self::USER)
+                && version.has_identities()
+                && new.is_empty() != expected.is_empty()
+            {
+                identities.push(([IDENTITY, user].concat(), if new.is_empty() { new } else { &index[..] }));
+            }
+        }
+        records.extend(identities.iter().map(|(name, value)| (&name[..], *value)));
+        if changes { Self::of(id, records).ok_or(Amended::Refused) } else { Ok(self.clone()) }
+    }
+}
+
+/// Leaves out the records, which contain hashes of passwords.
+impl core::fmt::Debug for Catalog {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Catalog").field("changed", &self.changed).finish_non_exhaustive()
+    }
+}
+
+impl Amendment {
+    /// Replaces the value that the record `name` has in `seen`. An empty `value` removes the record.
+    pub fn set(&mut self, seen: &Catalog, name: &[u8], value: &[u8]) {
+        put_fields(&mut self.0, &[name, seen.get(name), value]);
+    }
+
+    /// The request for a node. Without changes, it only reads the catalog.
+    pub fn into_request(self) -> Request {
+        Request::Amend(self.0.into())
+    }
+}
+
+impl Amended {
+    /// Reads the reply to an amendment: the verdict, and the committed catalog after it.
+    pub fn decode(reply: &[u8]) -> Option<(Self, Catalog)> {
+        let (&code, catalog) = reply.split_first()?;
+        let verdict = [Self::Done, Self::Conflict, Self::Refused].into_iter().find(|it| *it as u8 == code)?;
+        Some((verdict, Catalog::decode(catalog)?))
+    }
+}
+
+fn put_fields(out: &mut Vec<u8>, fields: &[&[u8]]) {
+    for field in fields {
+        // Entries are far shorter than 4 GiB.
+        out.put_u32_le(field.len() as u32);
+        out.put_slice(field);
+    }
+}
+
+fn take_field<'a>(from: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (len, rest) = from.split_first_chunk()?;
+    let (field, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+    *from = rest;
+    Some(field)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn amend(catalog: &mut Catalog, seen: &Catalog, changes: &[(&str, &str)]) -> Amended {
+        let (mut amendment, mut reply) = (Amendment::default(), Vec::new());
+        changes.iter().for_each(|(name, value)| amendment.set(seen, name.as_bytes(), value.as_bytes()));
+        catalog.amend(LogId::new(1, catalog.changed.index + 1), Version::new(6, 0), &amendment.0, &mut reply);
+        let (verdict, after) = Amended::decode(&reply).unwrap();
+        assert_eq!(&after, catalog);
+        verdict
+    }
+
+    #[test]
+    fn all_changes_are_made_or_none() {
+        let (mut catalog, empty) = (Catalog::default(), Catalog::default());
+        assert_eq!(amend(&mut catalog, &empty, &[("a", "")]), Amended::Done);
+        assert_eq!(catalog.digest(), 0, "nothing has changed");
+        assert_eq!(amend(&mut catalog, &empty, &[("b", "1")]), Amended::Done);
+        assert_eq!(amend(&mut catalog, &empty, &[("a", "2")]), Amended::Done, "another record");
+        let seen = catalog.clone();
+        assert_eq!(amend(&mut catalog, &empty, &[("c", "3"), ("b", "4")]), Amended::Conflict);
+        let long = "x".repeat(Catalog::MAX_BYTES);
+        assert_eq!(amend(&mut catalog, &seen, &[("a", ""), ("c", &long)]), Amended::Refused);
+        assert_eq!(catalog, seen);
+        assert_eq!(amend(&mut catalog, &seen, &[("a", "")]), Amended::Done);
+        assert_eq!(catalog.iter().collect::<Vec<_>>(), [(&b"b"[..], &b"1"[..])]);
+        assert_ne!(catalog.digest(), seen.digest());
+    }
+
+    #[test]
+    fn bytes_cut_off_or_out_of_order_are_refused() {
+        let mut bytes = alloc::vec![1; HEADER];
+        put_fields(&mut bytes, &[b"b", b"1"]);
+        assert!(Catalog::decode(&bytes).is_some());
+        assert!((1..bytes.len()).all(|cut| cut == HEADER || Catalog::decode(&bytes[..cut]).is_none()));
+        assert_eq!(
+            Catalog::default().amended(LogId::ZERO, Version::FIRST, &bytes[HEADER..]),
+            Err(Amended::Refused)
+        );
+        put_fields(&mut bytes, &[b"a", b"1"]);
+        assert!(Catalog::decode(&bytes).is_none());
+    }
+}

@@ -1,0 +1,424 @@
+//! The data of a [`Command`](crate::raft::EntryKind::Command) entry: an operation code, its fields,
+//! and finally the state machine's own bytes, unchanged.
+//!
+//! All numbers are little-endian. The code is also the version: a changed form gets a new code,
+//! which may only be proposed when every member supports it. An entry that cannot be decoded has no
+//! effect, on every node.
+//!
+//! ```text
+//! 1 Write          1 | command
+//! 2 Once           2 | session u64 | seq u64 | ack u64 | command
+//! 3 OpenSession    3 | max_sessions u64 | window u64 | reply_bytes u64 | ttl_ms u64 | nonce, 0 to 64 bytes
+//! 4 CloseSession   4 | session u64
+//! 5 Tick           5
+//! 6 Amend          6 | amendment (see `catalog`), from cluster version 4 on
+//! 7 Owned          7 | owner u128 | Once or CloseSession, from cluster version 6 on
+//! 8 Traced         8 | process u64 | tag u64 | any of the above, from cluster version 6 on
+//! ```
+
+use core::mem;
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::session::Limits;
+use super::{MAX_NONCE, Origin, Request, SessionId, Signed, StateMachine, Wrapped};
+use crate::raft::{Entries, Entry, EntryKind, LogId, PACKED_HEADER, Packed};
+
+const WRITE: u8 = 1;
+const ONCE: u8 = 2;
+const OPEN_SESSION: u8 = 3;
+const CLOSE_SESSION: u8 = 4;
+const TICK: u8 = 5;
+const AMEND: u8 = 6;
+const OWNED: u8 = 7;
+const TRACED: u8 = 8;
+
+/// The bytes that an owner adds to an envelope, and so does an origin.
+const SENDER_LEN: usize = 17;
+
+/// The most bytes that an envelope adds to a command.
+#[doc(hidden)]
+pub const ENVELOPE_ROOM: usize = 25;
+
+/// The most bytes that an entry has besides its command: its packed header and the envelope.
+pub(crate) const ENTRY_OVERHEAD: usize = PACKED_HEADER + 128;
+
+/// Bytes reserved at a time for the entries of many requests.
+const BLOCK: usize = 16 << 10;
+
+/// A decoded entry; its bytes are the entry's own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Envelope<'a> {
+    Write(&'a [u8]),
+    Once {
+        session: SessionId,
+        seq: u64,
+        ack: u64,
+        command: &'a [u8],
+    },
+    /// The entry contains the limits, so that nodes with different settings decide alike.
+    OpenSession {
+        max_sessions: u64,
+        limits: Limits,
+        nonce: &'a [u8],
+    },
+    CloseSession {
+        session: SessionId,
+    },
+    /// Only the clocks of its entry matter.
+    Tick,
+    Amend(&'a [u8]),
+}
+
+impl<'a> Envelope<'a> {
+    /// What a request asks of the log; `None` for a read.
+    pub(super) fn of(request: &'a Request, max_sessions: u64, limits: Limits) -> Option<Self> {
+        match request {
+            Request::Signed(signed) => Self::of(&signed.request, max_sessions, limits),
+            Request::Wrapped(Wrapped(data)) => Self::decode(data),
+            Request::Write(command) => Some(Self::Write(command)),
+            Request::Once { session, seq, ack, command } => {
+                Some(Self::Once { session: *session, seq: *seq, ack: *ack, command })
+            }
+            Request::OpenSession { nonce } => Some(Self::OpenSession { max_sessions, limits, nonce }),
+            Request::CloseSession { session } => Some(Self::CloseSession { session: *session }),
+            Request::Amend(amendment) => Some(Self::Amend(amendment)),
+            Request::Read(_)
+            | Request::Barrier
+            | Request::ReadIndex
+            | Request::NextPiece
+            | Request::DropPieces
+            | Request::Block { .. }
+            | Request::Unblock
+            | Request::ReadLocal(_)
+            | Request::Reconfigure(_)
+            | Request::Transfer(_)
+            | Request::Raise(_) => None,
+        }
+    }
+
+    /// The request that the entry came from.
+    #[cfg(feature = "sim")]
+    pub(super) fn to_request(self) -> Option<Request> {
+        let bytes = Bytes::copy_from_slice;
+        Some(match self {
+            Self::Write(command) => Request::Write(bytes(command)),
+            Self::Once { session, seq, ack, command } => {
+                Request::Once { session, seq, ack, command: bytes(command) }
+            }
+            Self::OpenSession { nonce, .. } => Request::OpenSession { nonce: bytes(nonce) },
+            Self::CloseSession { session } => Request::CloseSession { session },
+            Self::Amend(amendment) => Request::Amend(bytes(amendment)),
+            Self::Tick => return None,
+        })
+    }
+
+    /// Bytes that [`encode`](Self::encode) yields.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::Write(bytes) | Self::Amend(bytes) => 1 + bytes.len(),
+            Self::Once { command, .. } => ENVELOPE_ROOM + command.len(),
+            Self::OpenSession { nonce, .. } => 33 + nonce.len(),
+            Self::CloseSession { .. } => 9,
+            Self::Tick => 1,
+        }
+    }
+
+    /// Whether [`decode`](Self::decode) would take it back.
+    pub(super) fn is_well_formed(&self) -> bool {
+        !matches!(self, Self::OpenSession { nonce, .. } if nonce.len() > MAX_NONCE)
+    }
+
+    /// The entry's data. `space` is kept between calls, so that many small entries share one allocation.
+    pub(super) fn encode(&self, space: &mut BytesMut) -> Bytes {
+        make_space(space, self.len());
+        self.put(space);
+        space.split().freeze()
+    }
+
+    fn put(&self, space: &mut BytesMut) {
+        match *self {
+            Self::Write(command) => {
+                space.put_u8(WRITE);
+                space.put_slice(command);
+            }
+            Self::Once { session, seq, ack, command } => {
+                space.put_u8(ONCE);
+                space.put_u64_le(session);
+                space.put_u64_le(seq);
+                space.put_u64_le(ack);
+                space.put_slice(command);
+            }
+            Self::OpenSession { max_sessions, limits, nonce } => {
+                space.put_u8(OPEN_SESSION);
+                space.put_u64_le(max_sessions);
+                space.put_u64_le(limits.window);
+                space.put_u64_le(limits.reply_bytes);
+                space.put_u64_le(limits.ttl_ms);
+                space.put_slice(nonce);
+            }
+            Self::CloseSession { session } => {
+                space.put_u8(CLOSE_SESSION);
+                space.put_u64_le(session);
+            }
+            Self::Tick => space.put_u8(TICK),
+            Self::Amend(amendment) => {
+                space.put_u8(AMEND);
+                space.put_slice(amendment);
+            }
+        }
+    }
+
+    /// The same, behind the sender of `signed`.
+    pub(super) fn encode_signed(&self, signed: &Signed, space: &mut BytesMut) -> Bytes {
+        make_space(space, sender_len(signed) + self.len());
+        if let Some(Origin { process, tag }) = signed.origin {
+            space.put_u8(TRACED);
+            space.put_u64_le(process);
+            space.put_u64_le(tag);
+        }
+        if let Some(owner) = signed.owner {
+            space.put_u8(OWNED);
+            space.put_u128_le(owner);
+        }
+        self.put(space);
+        space.split().freeze()
+    }
+
+    #[inline(never)]
+    fn decode_signed(data: &'a [u8]) -> Option<Self> {
+        let inner = data.get(SENDER_LEN..)?;
+        let fits = matches!(
+            (data, inner),
+            ([OWNED, ..], [ONCE | CLOSE_SESSION, ..]) | ([TRACED, ..], [WRITE..TRACED, ..])
+        );
+        Self::decode(Some(inner).filter(|_| fits)?)
+    }
+
+    /// Reads an entry's data, without its [owner](owner_of) and [origin](origin_of); `None` when it is not one of ours.
+    pub(super) fn decode(data: &'a [u8]) -> Option<Self> {
+        let (&code, rest) = data.split_first()?;
+        match code {
+            WRITE => Some(Self::Write(rest)),
+            ONCE => {
+                let (session, rest) = take_u64(rest)?;
+                let (seq, rest) = take_u64(rest)?;
+                let (ack, command) = take_u64(rest)?;
+                Some(Self::Once { session, seq, ack, command })
+            }
+            OPEN_SESSION => {
+                let (max_sessions, rest) = take_u64(rest)?;
+                let (window, rest) = take_u64(rest)?;
+                let (reply_bytes, rest) = take_u64(rest)?;
+                let (ttl_ms, nonce) = take_u64(rest)?;
+                let limits = Limits { window, reply_bytes, ttl_ms };
+                (nonce.len() <= MAX_NONCE).then_some(Self::OpenSession { max_sessions, limits, nonce })
+            }
+            CLOSE_SESSION => {
+                let (session, rest) = take_u64(rest)?;
+                rest.is_empty().then_some(Self::CloseSession { session })
+            }
+            TICK => rest.is_empty().then_some(Self::Tick),
+            AMEND => Some(Self::Amend(rest)),
+            OWNED | TRACED => Self::decode_signed(data),
+            _ => None,
+        }
+    }
+}
+
+#[inline]
+fn make_space(space: &mut BytesMut, len: usize) {
+    if space.capacity() < len {
+        // The rest of a block would stay unused behind a long entry.
+        *space = BytesMut::with_capacity(if len < Packed::LONG { BLOCK } else { len });
+    }
+}
+
+/// The bytes that the sender of `signed` adds to its envelope.
+pub(super) fn sender_len(signed: &Signed) -> usize {
+    SENDER_LEN * (usize::from(signed.owner.is_some()) + usize::from(signed.origin.is_some()))
+}
+
+/// The origin that an entry's data names.
+#[inline]
+pub(super) fn origin_of(data: &[u8]) -> Option<Origin> {
+    let (process, rest) = take_u64(data.strip_prefix(&[TRACED])?)?;
+    Some(Origin { process, tag: take_u64(rest)?.0 })
+}
+
+#[inline]
+fn without_origin(data: &[u8]) -> &[u8] {
+    if data.first() == Some(&TRACED) { data.get(SENDER_LEN..).unwrap_or_default() } else { data }
+}
+
+/// The owner that an entry's data names.
+#[inline]
+pub(super) fn owner_of(data: &[u8]) -> Option<u128> {
+    without_origin(data).strip_prefix(&[OWNED])?.first_chunk().copied().map(u128::from_le_bytes)
+}
+
+/// The last of `entries` that amends the catalog.
+pub(crate) fn last_amendment(entries: &Entries) -> Option<LogId> {
+    let amends = |entry: &Entry| {
+        entry.kind == EntryKind::Command && without_origin(&entry.data).first() == Some(&AMEND)
+    };
+    entries.iter().fold(None, |last, entry| if amends(entry) { Some(entry.id) } else { last })
+}
+
+/// A copy of a write for the replica. A plain clone would share the memory of a long command, which then could not
+/// be [wrapped in place](wrap_in_place). So that happens here, and `request` keeps its part of the result.
+#[inline]
+pub(crate) fn share<S: StateMachine>(request: &mut Request) -> Request {
+    if let Request::Write(command) | Request::Once { command, .. } = request
+        && let len @ Packed::LONG.. = command.len()
+        && !S::is_script(command)
+        && let Some(data) = wrap_in_place(request)
+    {
+        if let Request::Write(command) | Request::Once { command, .. } = request {
+            *command = data.slice(data.len() - len..);
+        }
+        return Request::Wrapped(Wrapped(data));
+    }
+    request.clone()
+}
+
+/// The entry's data for a long command, made in the command's own memory: moving bytes that were just
+/// written is much cheaper than filling new memory. `None`, and `request` is unchanged, if the command is
+/// short, shared, or has no [room](ENVELOPE_ROOM) behind it.
+#[inline]
+pub(super) fn wrap_in_place(request: &mut Request) -> Option<Bytes> {
+    let (envelope, command) = match request {
+        Request::Write(command) => (Envelope::Write(&[]), command),
+        &mut Request::Once { session, seq, ack, ref mut command } => {
+            (Envelope::Once { session, seq, ack, command: &[] }, command)
+        }
+        _ => return None,
+    };
+    let (head, len) = (envelope.len(), command.len());
+    if len < Packed::LONG || !command.is_unique() {
+        return None;
+    }
+    let mut data = BytesMut::from(mem::take(command));
+    // The log counts the bytes of its entries, so an entry must not keep much more alive.
+    if !(len + head..=len + len / 8).contains(&data.capacity()) {
+        *command = data.freeze();
+        return None;
+    }
+    envelope.put(&mut data);
+    data.rotate_right(head);
+    Some(data.freeze())
+}
+
+/// The first eight bytes as a number, and the rest.
+pub(super) fn take_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (head, rest) = bytes.split_first_chunk()?;
+    Some((u64::from_le_bytes(*head), rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rng::Rng;
+    use alloc::vec::Vec;
+
+    const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 60_000 };
+
+    fn samples() -> [Envelope<'static>; 8] {
+        [
+            Envelope::Write(b""),
+            Envelope::Write(b"\x02 looks like another code"),
+            Envelope::Once { session: 7, seq: u64::MAX, ack: 3, command: b"append" },
+            Envelope::Once { session: 0, seq: 0, ack: 0, command: b"" },
+            Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce: b"" },
+            Envelope::OpenSession { max_sessions: 9, limits: LIMITS, nonce: &[5; MAX_NONCE] },
+            Envelope::CloseSession { session: 1 << 40 },
+            Envelope::Tick,
+        ]
+    }
+
+    #[test]
+    fn every_form_comes_back_and_its_length_is_known() {
+        let mut space = BytesMut::new();
+        for envelope in samples() {
+            let data = envelope.encode(&mut space);
+            assert_eq!(data.len(), envelope.len());
+            assert_eq!(Envelope::decode(&data), Some(envelope));
+        }
+    }
+
+    #[test]
+    fn the_forms_on_disk_do_not_change() {
+        let mut space = BytesMut::new();
+        assert_eq!(&Envelope::Write(b"x").encode(&mut space)[..], b"\x01x");
+        let once = Envelope::Once { session: 1, seq: 2, ack: 3, command: b"x" };
+        let expected = b"\x02\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0x";
+        assert_eq!(&once.encode(&mut space)[..], expected);
+        let close = Envelope::CloseSession { session: 0x0102 };
+        assert_eq!(&close.encode(&mut space)[..], b"\x04\x02\x01\0\0\0\0\0\0");
+        assert_eq!(&Envelope::Tick.encode(&mut space)[..], b"\x05");
+    }
+
+    #[test]
+    fn entries_encoded_in_a_row_do_not_disturb_each_other() {
+        let mut space = BytesMut::new();
+        let all: Vec<_> = (0..3).flat_map(|_| samples()).map(|e| (e, e.encode(&mut space))).collect();
+        for (envelope, data) in &all {
+            assert_eq!(Envelope::decode(data), Some(*envelope));
+        }
+    }
+
+    #[test]
+    fn a_nonce_that_is_too_long_is_refused_on_both_sides() {
+        let long = Envelope::OpenSession { max_sessions: 1, limits: LIMITS, nonce: &[1; MAX_NONCE + 1] };
+        assert!(!long.is_well_formed());
+        assert_eq!(Envelope::decode(&long.encode(&mut BytesMut::new())), None);
+    }
+
+    #[test]
+    fn arbitrary_bytes_decode_to_nothing_or_to_what_encodes_to_them() {
+        let mut rng = Rng::new(11);
+        let (mut nothing, mut something) = (0, 0);
+        for _ in 0..20_000 {
+            let len = rng.below(120) as usize;
+            let mut data: Vec<u8> = (0..len).map(|_| rng.next_u64() as u8).collect();
+            if let Some(code) = data.first_mut() {
+                *code %= 7;
+            }
+            match Envelope::decode(&data) {
+                None => nothing += 1,
+                Some(envelope) => {
+                    something += 1;
+                    assert_eq!(&envelope.encode(&mut BytesMut::new())[..], &data[..]);
+                }
+            }
+        }
+        assert!(nothing > 1000 && something > 1000);
+        assert_eq!(Envelope::decode(b""), None);
+    }
+
+    #[test]
+    fn a_long_command_becomes_its_entry_unless_it_is_shared_or_has_the_wrong_room() {
+        let text: Vec<u8> = (0..5_000).map(|i| (i % 251) as u8).collect();
+        let once = |command| Request::Once { session: 1, seq: 2, ack: 3, command };
+        for ask in [Request::Write, once] {
+            for (room, is_shared, in_place) in [
+                (ENVELOPE_ROOM, false, true),
+                (ENVELOPE_ROOM, true, false),
+                (0, false, false),
+                (5_000, false, false),
+            ] {
+                let mut space = BytesMut::with_capacity(text.len() + room);
+                space.put_slice(&text);
+                let command = space.split().freeze();
+                drop(space);
+                let (address, _other) = (command.as_ptr(), is_shared.then(|| command.clone()));
+                let mut request = ask(command);
+                let encode =
+                    |request: &_| Envelope::of(request, 1, LIMITS).unwrap().encode(&mut BytesMut::new());
+                let expected = encode(&request);
+                let data = wrap_in_place(&mut request).unwrap_or_else(|| encode(&request));
+                assert_eq!((data.as_ptr() == address, data), (in_place, expected));
+            }
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Replicas over real cores, in memory.
+
+mod ahead;
+mod cluster;
+mod one;
+mod seams;
+mod three;
+mod ticks;
+mod time;
+mod versions;
+mod work;

@@ -1,0 +1,156 @@
+//! Changes the cluster's catalog, for ACL SETUSER, ACL DELUSER, CONFIG SET and MEMBER PRIORITY.
+//!
+//! The gateway computes new records from the catalog that it knows, and sends them guarded by the old ones.
+//! Each reply contains the committed catalog. After a conflict, the gateway computes them again from that.
+//! After success, the change is in force on this node before the client has its reply.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::gateway::acl::{Rule, User, record_of};
+use crate::gateway::connection::{Continuation, Kind, NodeRequest};
+use crate::gateway::process::Process;
+use crate::gateway::reply::Reply;
+use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
+use crate::replica::{Amended, Amendment, Catalog, Outcome, Request};
+
+/// How often a change is sent while others change the same records.
+const MAX_TRIES: u32 = 16;
+
+/// A change of one record.
+#[derive(Debug)]
+pub(crate) enum Edit {
+    User(Vec<u8>, Vec<Rule>),
+    DeleteUser(Vec<u8>),
+    Setting(&'static [u8], String),
+    /// A `maxmemory-policy` by which the leader chooses victims.
+    Policy(String),
+    Priority(NodeId, Priority),
+}
+
+/// Pending changes.
+#[derive(Debug)]
+pub(crate) struct Editing {
+    command: &'static str,
+    edits: Vec<Edit>,
+    /// The reply if the amendment is made. `None` while this node catches up.
+    reply: Option<Reply>,
+    tries: u32,
+}
+
+pub(crate) fn too_many_rules() -> Reply {
+    Reply::error(&format!("ERR a user has at most {} rules; nothing was done", Rule::MAX))
+}
+
+impl Editing {
+    /// The cluster version that the changes need, if `version` is below it.
+    fn missing(&self, version: Version) -> Option<u16> {
+        let missing = self.edits.iter().filter_map(|edit| match edit {
+            Edit::Priority(..) => (!version.has_priorities()).then_some(Catalog::PRIORITIES_SINCE),
+            Edit::Policy(_) => (!version.has_nominations()).then_some(Catalog::POLICIES_SINCE),
+            Edit::User(..) | Edit::DeleteUser(_) | Edit::Setting(..) => {
+                (!version.has_catalog()).then_some(Catalog::SINCE)
+            }
+        });
+        missing.max()
+    }
+
+    /// The request that makes the changes to `catalog`.
+    fn plan(&mut self, catalog: &Catalog) -> Result<Request, Reply> {
+        let (mut amendment, mut deleted) = (Amendment::default(), None);
+        for edit in &self.edits {
+            match edit {
+                Edit::User(name, rules) => {
+                    let record = record_of(name);
+                    let user = User::stored(name, catalog.get(&record)).unwrap_or_else(|| User::new(name));
+                    let rules = user.with(rules).map_err(|error| Reply::error(&error.text()))?.rules();
+                    if rules.split(|byte| *byte == b' ').count() > Rule::MAX {
+                        return Err(too_many_rules());
+                    }
+                    amendment.set(catalog, &record, &rules);
+                }
+                Edit::DeleteUser(name) => {
+                    let record = record_of(name);
+                    *deleted.get_or_insert(0) += u64::from(!catalog.get(&record).is_empty());
+                    amendment.set(catalog, &record, b"");
+                }
+                Edit::Setting(name, value) => amendment.set(catalog, name, value.as_bytes()),
+                Edit::Policy(name) => amendment.set(catalog, Catalog::MAXMEMORY_POLICY, name.as_bytes()),
+                Edit::Priority(id, priority) => {
+                    let value =
+                        if *priority == DEFAULT_PRIORITY { String::new() } else { format!("{priority}") };
+                    amendment.set(catalog, format!("{}{id}", Catalog::PRIORITY).as_bytes(), value.as_bytes());
+                }
+            }
+        }
+        self.tries += 1;
+        self.reply = Some(deleted.map_or_else(Reply::ok, Reply::number));
+        Ok(amendment.into_request())
+    }
+
+    /// Handles an outcome. `Ok` is the next request, `Err` the result.
+    pub(in crate::gateway) fn next(
+        &mut self,
+        outcome: Outcome,
+        process: &Process,
+    ) -> Result<Request, Outcome> {
+        let missing = self.missing(process.version);
+        let (verdict, catalog) = match outcome {
+            Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
+            Outcome::Applied(_) if missing.is_none() => (Amended::Done, process.access.catalog()),
+            // A new cluster raises itself after its first commit. A write without effect waits behind that.
+            Outcome::Applied(_) if self.tries == 0 => {
+                self.tries += 1;
+                return Ok(Request::MARKER);
+            }
+            Outcome::SessionClosed => return Ok(Request::Barrier),
+            Outcome::Applied(_) => {
+                let (command, since) = (self.command, missing.unwrap_or_default());
+                let text = format!(
+                    "ERR {command} needs cluster version {since}: upgrade every node, then run 'quorate upgrade'"
+                );
+                return Err(Reply::error(&text).into_outcome());
+            }
+            failed => return Err(failed),
+        };
+        process.access.adopt(&catalog);
+        let next = match (verdict, self.reply.take()) {
+            (Amended::Done, Some(reply)) => Err(reply),
+            (Amended::Refused, _) => {
+                Err(Reply::error("ERR all users together may take 1 MiB: delete some; nothing was done"))
+            }
+            _ if self.tries >= MAX_TRIES => {
+                Err(Reply::error("TRYAGAIN others keep changing the same user or setting; nothing was done"))
+            }
+            _ => self.plan(&catalog),
+        };
+        next.map_err(Reply::into_outcome)
+    }
+}
+
+impl Edit {
+    /// The first request for the changes of `command`.
+    pub(crate) fn request(
+        command: &'static str,
+        edits: Vec<Self>,
+        process: &Process,
+    ) -> Result<NodeRequest, Reply> {
+        for edit in &edits {
+            if let Self::User(name, _) | Self::DeleteUser(name) = edit
+                && process.access.is_in_file(name)
+            {
+                let why = "' is set in this node's aclfile: change it there, on every node";
+                return Err(Reply::quoting("ERR user '", name, why));
+            }
+        }
+        let mut editing = Box::new(Editing { command, edits, reply: None, tries: 0 });
+        // Before it refuses, this node makes sure that what it knows is not outdated.
+        let request = match editing.missing(process.version).is_none() {
+            true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),
+            false => Request::Barrier,
+        };
+        Ok(NodeRequest::new(Kind::Write, request, 0).then(Continuation::Edit(editing)))
+    }
+}

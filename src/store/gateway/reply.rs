@@ -1,0 +1,294 @@
+//! How the outcome of a request is reported to the client.
+//!
+//! | outcome | error | what the client does |
+//! | --- | --- | --- |
+//! | not done | `MOVED`, `CLUSTERDOWN`, `TRYAGAIN` | retries by itself |
+//! | not done, and a retry does not help before somebody acts | `ERR`, `MISCONF` | reports it |
+//! | unknown | `UNDETERMINED` | reports it. The connection stays open, because clients resend after a lost one |
+//! | refused by the session | `SESSIONEXPIRED`, `STALESEQ`, `SESSIONWINDOW`, `SESSIONFULL`, `SESSIONLIMIT` | the clerk handles it |
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::topology::{Look, split_address};
+use crate::codec::resp::{ProtocolError, downgrade, write};
+use crate::command::CommandError;
+use crate::raft::ChangeRefused;
+use crate::replica::{Outcome, Refused, SessionError};
+
+/// The protocol version of a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Resp2,
+    Resp3,
+}
+
+impl Protocol {
+    pub(super) fn number(self) -> u8 {
+        match self {
+            Self::Resp2 => 2,
+            Self::Resp3 => 3,
+        }
+    }
+}
+
+/// A reply, encoded as RESP3.
+#[derive(Debug)]
+pub(super) enum Reply {
+    /// The bytes that the state machine returned.
+    Canonical(Bytes),
+    /// Bytes that were written here.
+    Own(Vec<u8>),
+    /// Pushes for a subscriber, already in its version of the protocol.
+    Encoded(Bytes),
+    /// A long reply, whose pieces the node has.
+    InPieces,
+}
+
+impl Reply {
+    /// Creates a reply with the bytes that `write` appends.
+    pub(super) fn of(write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let mut out = Vec::new();
+        write(&mut out);
+        Self::Own(out)
+    }
+
+    /// Creates an error.
+    pub(super) fn error(text: &str) -> Self {
+        Self::of(|out| write::error(out, text))
+    }
+
+    /// Creates an error that repeats the beginning of a client's argument.
+    pub(super) fn quoting(before: &str, argument: &[u8], after: &str) -> Self {
+        Self::quoting_all(before, argument.get(..256).unwrap_or(argument), after)
+    }
+
+    /// The same with the whole argument, where Redis repeats it.
+    pub(super) fn quoting_all(before: &str, argument: &[u8], after: &str) -> Self {
+        Self::of(|out| write::error_bytes(out, &[before.as_bytes(), c_string(argument), after.as_bytes()]))
+    }
+
+    pub(super) fn into_outcome(self) -> Outcome {
+        Outcome::Reply(Bytes::copy_from_slice(self.bytes()))
+    }
+
+    /// `+OK`.
+    pub(super) fn ok() -> Self {
+        Self::of(|out| write::simple(out, "OK"))
+    }
+
+    /// An integer.
+    pub(super) fn number(value: u64) -> Self {
+        Self::of(|out| number(out, value))
+    }
+
+    /// A string.
+    pub(super) fn bulk(text: &[u8]) -> Self {
+        Self::of(|out| write::bulk(out, text))
+    }
+
+    /// An array of strings.
+    pub(super) fn list(items: impl IntoIterator<Item: AsRef<[u8]>>) -> Self {
+        let items: Vec<_> = items.into_iter().collect();
+        Self::of(|out| write::request(out, &items))
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Canonical(bytes) | Self::Encoded(bytes) => bytes,
+            Self::Own(bytes) => bytes,
+            Self::InPieces => &[],
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.bytes().len()
+    }
+
+    /// Whether it is an error.
+    pub(super) fn is_error(&self) -> bool {
+        self.bytes().first() == Some(&b'-')
+    }
+
+    /// Appends the reply in the version `protocol`.
+    pub(super) fn render(&self, protocol: Protocol, out: &mut Vec<u8>) {
+        match protocol {
+            Protocol::Resp3 => out.extend_from_slice(self.bytes()),
+            Protocol::Resp2 => {
+                if downgrade(self.bytes(), out).is_err() {
+                    write::error(
+                        out,
+                        "ERR the command ran, and the state machine's reply to it is not RESP3",
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Appends an integer. RESP integers are signed, so larger values become the largest one.
+pub(super) fn number(out: &mut Vec<u8>, number: u64) {
+    write::integer(out, i64::try_from(number).unwrap_or(i64::MAX));
+}
+
+/// Appends key-value pairs of a map.
+pub(super) fn fields<'a>(out: &mut Vec<u8>, pairs: impl IntoIterator<Item = (&'a str, &'a str)>) {
+    for (key, value) in pairs {
+        write::bulk(out, key.as_bytes());
+        write::bulk(out, value.as_bytes());
+    }
+}
+
+/// The reply for a request that ended with `outcome`. `slot` is the hash slot of its first key, for
+/// `MOVED`.
+#[deny(clippy::wildcard_enum_match_arm)]
+pub(super) fn of_outcome(outcome: Outcome, slot: u16, redirect: bool, node: &Look<'_>) -> Reply {
+    match outcome {
+        Outcome::Reply(bytes) => Reply::Canonical(bytes),
+        Outcome::Piece(_) => Reply::InPieces,
+        Outcome::SessionOpened(session) => Reply::number(session),
+        Outcome::SessionClosed | Outcome::Transferred => Reply::ok(),
+        Outcome::Reconfigured(index) | Outcome::Applied(index) | Outcome::ReadIndex(index) => {
+            Reply::number(index)
+        }
+        Outcome::Raised(version) => Reply::number(version.cluster.into()),
+        Outcome::Session(error) => Reply::error(session_error(error)),
+        Outcome::Refused(Refused::NotLeader(leader)) => match node.members.get(&leader) {
+            Some(member) if redirect => moved(slot, &member.client),
+            _ => Reply::of(|out| {
+                let text =
+                    alloc::format!("TRYAGAIN node {leader} leads and the command could not be sent on to it");
+                write::error(out, &text);
+            }),
+        },
+        Outcome::Refused(Refused::Change(reason)) => refused_because(change_code(&reason), &reason),
+        Outcome::Refused(Refused::Transfer(reason)) => refused_because("ERR", &reason),
+        Outcome::Refused(Refused::Raise(reason)) => refused_because("ERR", &reason),
+        Outcome::Refused(refused) => Reply::error(refusal(refused)),
+        Outcome::Undetermined if planted!("undetermined-is-try-again") => {
+            Reply::error(refusal(Refused::Busy))
+        }
+        Outcome::Undetermined => Reply::error(
+            "UNDETERMINED the command may have been done or not: its time was up, or this node lost track of it",
+        ),
+        _ => Reply::error("UNDETERMINED the node has given an unknown answer"),
+    }
+}
+
+/// Redirects the client to the leader.
+pub(super) fn moved(slot: u16, address: &str) -> Reply {
+    // As Redis writes it: an IPv6 host without its brackets, the port behind the last colon.
+    let (host, port) = split_address(address);
+    Reply::of(|out| write::error(out, &alloc::format!("MOVED {slot} {host}:{port}")))
+}
+
+fn refused_because(code: &str, reason: &impl core::fmt::Display) -> Reply {
+    Reply::of(|out| write::error(out, &alloc::format!("{code} {reason}; nothing was done")))
+}
+
+/// The error code, which says whether a retry can help.
+fn change_code(reason: &ChangeRefused) -> &'static str {
+    match reason {
+        ChangeRefused::UnderWay { .. } | ChangeRefused::TooEarly => "TRYAGAIN",
+        ChangeRefused::NotCaughtUp { .. } => "BEHIND",
+        ChangeRefused::Unreachable(_) | ChangeRefused::CouldNotCommit { .. } => "UNREACHABLE",
+        _ => "ERR",
+    }
+}
+
+/// Refuses a command that needs a driver with orders or messages.
+pub(super) const NO_DRIVER: &str = "ERR the driver of this server does not support the command";
+
+/// Refuses a command between MULTI and EXEC.
+pub(super) const NOT_IN_TRANSACTION: &str = "ERR Command not allowed inside a transaction";
+
+/// The reply of a node that is still reading its disk. Clients know Redis's code `LOADING`, and
+/// retry.
+pub(super) const LOADING: &str = "LOADING this node is loading its data; nothing was done";
+
+/// Refuses a command that followed a refused write in the same pipeline.
+pub(super) fn after_refusal() -> Reply {
+    Reply::error(refusal(Refused::AfterRefusal))
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn refusal(refused: Refused) -> &'static str {
+    match refused {
+        Refused::NotLeader(_) => "TRYAGAIN another node leads",
+        Refused::NoLeader => "CLUSTERDOWN no leader is known; nothing was done",
+        Refused::Busy => "TRYAGAIN too many commands wait already; nothing was done",
+        Refused::TooLarge => "ERR the command is longer than a log entry may be; nothing was done",
+        Refused::DiskFull => {
+            "MISCONF the disk has no room for the log: make room, then write again; nothing was done, and reads go on"
+        }
+        Refused::AfterRefusal => {
+            "TRYAGAIN an earlier command of this pipeline was refused; this one was not done"
+        }
+        Refused::Stopping => "CLUSTERDOWN this node is stopping; nothing was done",
+        Refused::TimedOut => "TRYAGAIN the read did not get its answer in time",
+        Refused::Transferring => "TRYAGAIN the leader is handing over; nothing was done",
+        Refused::NotRaised => {
+            "ERR the command needs a newer cluster version: upgrade every node, then run 'quorate upgrade'"
+        }
+        Refused::TooManyBlocked => {
+            "TRYAGAIN too many commands are blocked, or they wait for too many keys; nothing was done"
+        }
+        Refused::Change(_) => "ERR the membership cannot be changed like this; nothing was done",
+        Refused::Transfer(_) => "ERR leadership cannot be handed over; nothing was done",
+        Refused::Raise(_) => "ERR the cluster's version cannot be raised now; nothing was done",
+        _ => "ERR the command was refused; nothing was done",
+    }
+}
+
+#[deny(clippy::wildcard_enum_match_arm)]
+fn session_error(error: SessionError) -> &'static str {
+    match error {
+        SessionError::Expired => {
+            "SESSIONEXPIRED no such session: it was never opened, was closed, or was idle for too long; this time the \
+             command was not done"
+        }
+        SessionError::Stale => {
+            "STALESEQ the client has acknowledged the reply to this number; this time the command was not done"
+        }
+        SessionError::BeyondWindow => {
+            "SESSIONWINDOW the number is too far above the acknowledged ones; the command was not done"
+        }
+        SessionError::RepliesFull => {
+            "SESSIONFULL the replies kept for the session take all its space: acknowledge some; the command was not done"
+        }
+        SessionError::TooMany => "SESSIONLIMIT all sessions are taken; no session was opened",
+        SessionError::ReplyDropped => {
+            "STALESEQ the command has run, and its reply was dropped because sessions keep too much; it did not run again"
+        }
+        _ => "ERR the session does not admit the command",
+    }
+}
+
+/// The reply to malformed bytes.
+pub(super) fn of_protocol_error(error: ProtocolError, is_logged_in: bool) -> Reply {
+    Reply::of(|out| match error {
+        ProtocolError::MultibulkLength if !is_logged_in => {
+            write::error(out, "ERR Protocol error: unauthenticated multibulk length")
+        }
+        ProtocolError::BulkLength | ProtocolError::TooBigRequest if !is_logged_in => {
+            write::error(out, "ERR Protocol error: unauthenticated bulk length")
+        }
+        // Redis sends the byte itself, which need not be text.
+        ProtocolError::ExpectedDollar(got) => {
+            write::error_bytes(out, &[b"ERR Protocol error: expected '$', got '", &[got], b"'"]);
+        }
+        other => write::error(out, &alloc::format!("ERR {other}")),
+    })
+}
+
+/// `text` up to the first NUL, because Redis formats errors as C strings.
+fn c_string(text: &[u8]) -> &[u8] {
+    text.split(|&byte| byte == 0).next().unwrap_or_default()
+}
+
+impl From<CommandError> for Reply {
+    fn from(error: CommandError) -> Self {
+        Self::of(|out| error.reply(out))
+    }
+}

@@ -1,0 +1,260 @@
+//! A connection between a scripted client and a node that is a bare key-value store.
+
+mod acl;
+mod audit;
+mod blocking;
+mod budgets;
+mod clerk;
+mod control;
+mod course;
+mod databases;
+mod drain;
+mod fuzz;
+mod generic;
+mod membership;
+mod mixed;
+mod pieces;
+mod pipelines;
+mod subscribers;
+mod table;
+mod transactions;
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Action, Actions, Connection, Context, Event, Process, Settings};
+use crate::kv::KvStore;
+use crate::node::{Addresses, Counters, Phase, Status};
+use crate::raft::{self, LogId, NodeId, Role};
+use crate::replica::{self, Outcome, Request, StateMachine};
+use crate::time::Now;
+
+/// Three members; node 1 leads.
+pub(super) fn status() -> Status {
+    let addresses = |n: u64| Addresses {
+        peer: alloc::format!("10.0.0.{n}:720{n}"),
+        client: alloc::format!("10.0.0.{n}:710{n}"),
+    };
+    let raft = raft::Status {
+        id: NodeId(1),
+        role: Role::Leader,
+        term: 7,
+        vote: None,
+        leader: Some(NodeId(1)),
+        first_index: 1,
+        last: LogId { term: 7, index: 42 },
+        commit: 41,
+        applied: 40,
+        persisted: 42,
+        snapshot: None,
+        log_bytes: 1234,
+    };
+    let mut counters = Counters::default();
+    counters.log_batches = 9;
+    Status {
+        roster: alloc::sync::Arc::default(),
+        id: NodeId(1),
+        phase: Phase::Running,
+        cluster: Some(0xc0ffee),
+        raft: Some(raft),
+        matched: BTreeMap::from([(NodeId(2), 42), (NodeId(3), 40)]),
+        members: (1..=3).map(|n| (NodeId(n), addresses(n))).collect(),
+        connected: BTreeSet::from([NodeId(1), NodeId(2)]),
+        digest: 0xd16e57,
+        size: replica::StateSize { keys: 12, mortal: 3 },
+        sessions: 0,
+        pending: 0,
+        saves: replica::Saves::default(),
+        counters,
+    }
+}
+
+/// Both sides of one connection.
+pub(super) struct Harness {
+    pub(super) connection: Connection,
+    pub(super) status: Status,
+    pub(super) process: Process,
+    pub(super) now: Now,
+    pub(super) store: KvStore,
+    /// Requests that wait for their outcome, in the order in which they came.
+    pub(super) requests: VecDeque<(u64, u32, Request)>,
+    pub(super) lists: usize,
+    /// How many subscriptions each step has changed, if any.
+    pub(super) listens: Vec<usize>,
+    pub(super) snapshots: usize,
+    pub(super) unblocks: usize,
+    pub(super) closed: bool,
+    pub(super) actions: Actions,
+    pub(super) catalog: replica::Catalog,
+    pub(super) audit: Vec<String>,
+    applied: u64,
+}
+
+impl Harness {
+    pub(super) fn new() -> Self {
+        Self::with(&Settings::default())
+    }
+
+    pub(super) fn with(settings: &Settings) -> Self {
+        let now = Now::new(1_000_000, 1_700_000_000_000);
+        Self {
+            connection: Connection::new(5, "10.9.9.9:4711", now, settings),
+            status: status(),
+            process: Process { pid: 77, port: 7101, clients: 3, log_syncs: 11, ..Process::default() },
+            now,
+            store: KvStore::empty(1),
+            requests: VecDeque::new(),
+            lists: 0,
+            listens: Vec::new(),
+            snapshots: 0,
+            unblocks: 0,
+            closed: false,
+            actions: Actions::new(),
+            catalog: replica::Catalog::default(),
+            audit: Vec::new(),
+            applied: 0,
+        }
+    }
+
+    pub(super) fn step(&mut self, event: Event) {
+        let context = Context { node: &&self.status, process: &self.process };
+        self.connection.step(self.now, event, &context, &mut self.actions);
+        assert!(self.actions.batch.is_empty(), "the next step may be another connection's");
+        let mut listens = 0;
+        while let Some(action) = self.actions.pop() {
+            assert!(!self.closed, "nothing comes after Close: {action:?}");
+            match action {
+                Action::Request { request: Request::Unblock, .. } => self.unblocks += 1,
+                Action::Request { id, epoch, request } => {
+                    assert_eq!(id.connection, 5);
+                    self.requests.push_back((id.number, epoch, request));
+                }
+                Action::ListClients => self.lists += 1,
+                Action::TakeSnapshot => self.snapshots += 1,
+                Action::Order { order, .. } => panic!("{order:?} needs a driver"),
+                Action::Observe(_) | Action::Tell { .. } => panic!("this driver does not relay"),
+                Action::Listen { .. } => listens += 1,
+                Action::Audit { line, is_routine } => self.audit.extend((!is_routine).then_some(line)),
+                Action::Close => self.closed = true,
+            }
+        }
+        self.listens.extend((listens > 0).then_some(listens));
+    }
+
+    /// Puts bytes in without looking at whether they are wanted.
+    pub(super) fn feed(&mut self, bytes: &[u8]) {
+        self.connection.space(bytes.len())[..bytes.len()].copy_from_slice(bytes);
+        self.connection.advance(bytes.len());
+        self.step(Event::Input);
+    }
+
+    /// What the store says to the next request; sessions count from 100.
+    #[deny(clippy::wildcard_enum_match_arm)]
+    pub(super) fn outcome(&mut self, request: &Request) -> Outcome {
+        let mut out = Vec::new();
+        match request {
+            Request::Block { command, .. } if !self.store.is_ready(command, true) => {
+                return Outcome::Refused(replica::Refused::TooManyBlocked);
+            }
+            Request::Unblock => panic!("it has no outcome"),
+            Request::Write(command) | Request::Once { command, .. } | Request::Block { command, .. } => {
+                self.applied += 1;
+                let context = replica::Context::at(self.applied, self.now.wall);
+                self.store.apply(context, command, &mut out);
+            }
+            Request::Read(query) | Request::ReadLocal(query) => {
+                let context = replica::Context::at(self.applied, self.now.wall);
+                self.store.query(context, query, &mut out);
+            }
+            Request::Amend(amendment) => {
+                self.applied += 1;
+                self.catalog.amend(LogId::new(7, self.applied), self.process.version, amendment, &mut out);
+            }
+            Request::Barrier => {
+                self.process.access.adopt(&self.catalog);
+                return Outcome::Applied(self.applied);
+            }
+            Request::ReadIndex => return Outcome::ReadIndex(self.applied),
+            Request::NextPiece | Request::DropPieces => panic!("this store answers at once"),
+            Request::Wrapped(_) => panic!("only nodes wrap"),
+            Request::Signed(signed) => return self.outcome(&signed.request),
+            Request::OpenSession { .. } => return Outcome::SessionOpened(100),
+            Request::CloseSession { .. } => return Outcome::SessionClosed,
+            Request::Reconfigure(_) => return Outcome::Reconfigured(self.applied),
+            Request::Transfer(_) => return Outcome::Transferred,
+            Request::Raise(version) => {
+                return Outcome::Raised(version.common(crate::raft::Version::new(2, 0)));
+            }
+            _ => unreachable!(),
+        }
+        Outcome::Reply(out.into())
+    }
+
+    /// Another client's command, whose words are these.
+    pub(super) fn store_runs(&mut self, line: &str) {
+        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+        let Ok(crate::kv::Call::Write(command)) = crate::kv::parse(&words) else { panic!("it is a write") };
+        self.outcome(&Request::Write(command));
+    }
+
+    /// Answers the first request that waits by `outcome`.
+    pub(super) fn answer(&mut self, outcome: Outcome) {
+        let (number, ..) = self.requests.pop_front().expect("a request waits");
+        self.step(Event::Reply { number, outcome });
+    }
+
+    /// Answers everything by the store until nothing waits.
+    pub(super) fn settle(&mut self) {
+        loop {
+            if let Some((number, _, request)) = self.requests.pop_front() {
+                let outcome = self.outcome(&request);
+                self.step(Event::Reply { number, outcome });
+            } else if self.lists > 0 {
+                self.lists -= 1;
+                let mut lines = Vec::new();
+                self.connection.describe(self.now, &mut lines);
+                lines.extend_from_slice(b"id=9 addr=x\n");
+                self.step(Event::Clients(lines));
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Takes what is to be written.
+    pub(super) fn output(&mut self) -> Bytes {
+        let output = Bytes::copy_from_slice(self.connection.output());
+        self.connection.written(output.len());
+        output
+    }
+
+    /// Takes what is to be written, as text.
+    pub(super) fn text(&mut self) -> String {
+        String::from_utf8_lossy(&self.output()).into_owned()
+    }
+
+    /// Feeds, settles, and takes the output as text.
+    pub(super) fn say(&mut self, bytes: impl AsRef<[u8]>) -> String {
+        self.feed(bytes.as_ref());
+        self.settle();
+        self.text()
+    }
+
+    /// The names of the requests that wait: W, R, L (local read), O (once), S (session), A (administration).
+    pub(super) fn waiting(&self) -> String {
+        let letter = |(_, _, request): &(u64, u32, Request)| match request {
+            Request::Write(_) => 'W',
+            Request::Read(_) => 'R',
+            Request::ReadLocal(_) => 'L',
+            Request::Once { .. } | Request::Signed(_) | Request::Wrapped(_) => 'O',
+            Request::OpenSession { .. } | Request::CloseSession { .. } => 'S',
+            Request::NextPiece | Request::DropPieces => 'P',
+            Request::Block { .. } | Request::Unblock => 'B',
+            _ => 'A',
+        };
+        self.requests.iter().map(letter).collect()
+    }
+}

@@ -1,0 +1,82 @@
+//! Where a subscription begins, and subscribers that read too slowly.
+
+use super::*;
+use crate::gateway::Push;
+use crate::pubsub::{Delivery, Message, Scope, Topic};
+
+/// Delivers so many bytes, so many seconds later. Returns whether the connection stays.
+fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
+    h.now.mono += seconds * 1_000_000;
+    let topic = Topic::new(Scope::Channel, b"news");
+    let message = Message { channel: topic.clone(), payload: alloc::vec![0; bytes].into() };
+    h.connection.deliver(h.now, &Push::new(Delivery::new(100, topic, message)))
+}
+
+#[test]
+fn a_subscriber_is_closed_when_8_mib_have_waited_for_a_minute() {
+    for catches_up in [false, true] {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        assert!(h.say("SUBSCRIBE news\r\n").ends_with(":1\r\n"));
+        assert!(deliver(&mut h, 0, 8 << 20) && deliver(&mut h, 0, 1) && deliver(&mut h, 59, 1));
+        if catches_up {
+            h.output();
+        }
+        assert_eq!(deliver(&mut h, 1, 1), catches_up);
+    }
+}
+
+#[test]
+fn a_subscription_begins_at_the_index_of_the_leader_or_not_at_all() {
+    let subscribed = |outcome| {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        h.feed(b"SUBSCRIBE news\r\nPING\r\n");
+        assert_eq!(h.requests[0].2, Request::ReadIndex);
+        h.answer(outcome);
+        let confirmed = h.text().contains("subscribe");
+        // The message has index 100, and this node has committed 41.
+        assert!(deliver(&mut h, 0, 1));
+        (confirmed, h.text().contains("message"), h.closed)
+    };
+    assert_eq!(subscribed(Outcome::ReadIndex(99)), (true, true, false));
+    assert_eq!(subscribed(Outcome::ReadIndex(100)), (true, false, false));
+    assert_eq!(subscribed(Outcome::Refused(replica::Refused::TimedOut)), (false, false, true));
+}
+
+#[test]
+fn no_message_that_is_published_behind_an_unsubscribe_overtakes_it() {
+    for (barrier, gets_it) in [(100, true), (99, false)] {
+        let mut h = Harness::new();
+        h.process.delivers = true;
+        h.say("SUBSCRIBE news\r\n");
+        h.feed(b"UNSUBSCRIBE news\r\n");
+        assert!(deliver(&mut h, 0, 1));
+        h.answer(Outcome::Applied(barrier));
+        h.answer(Outcome::ReadIndex(100));
+        assert_eq!(h.text().contains("message"), gets_it);
+    }
+}
+
+/// Counterexample: Jedis got an address for `prod`, and waited for ever for that name to be announced.
+#[test]
+fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
+    use crate::node::Reports;
+    use crate::node::Vitals;
+    use crate::raft::NodeId;
+
+    let (mut h, mut peer) = (Harness::new(), Harness::new());
+    let mut is_answered =
+        |name: &str| h.say(alloc::format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}\r\n")).starts_with('*');
+    assert!(is_answered("prod") && !is_answered("'mymaster 1 1 10.6.6.6 1'"));
+    assert_eq!((0..100).filter(|n| is_answered(&alloc::format!("name{n}"))).count(), 63);
+    assert!(is_answered("prod") && is_answered("mymaster"));
+    let (mut vitals, mut reports) = (Vitals::default(), Reports::default());
+    vitals.master_names = h.process.asked_master_names();
+    reports.vitals.insert(NodeId(1), vitals.into());
+    peer.process.asked_names.learn(&reports);
+    for node in [h, peer] {
+        let all = node.process.switch_master(&node.status, NodeId(1), NodeId(2));
+        assert_eq!((all.len(), &all[64].payload[..]), (65, &b"prod 10.0.0.1 7101 10.0.0.2 7102"[..]));
+    }
+}

@@ -1,0 +1,144 @@
+//! The rows of all commands: whether they agree with each other and with the manual, and the gate of levels.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::Harness;
+use crate::command::{Argument, ArgumentKind, CommandInfo};
+use crate::gateway::server::{RUNNER_COMMANDS, SERVER_COMMANDS};
+use crate::gateway::{Commands, Connection, Settings};
+use crate::kv;
+use crate::raft::Version;
+use crate::replica::{Outcome, Refused};
+
+const ALL: Commands = Commands::KEY_VALUE;
+
+#[test]
+fn every_row_is_found_by_its_name_in_any_case() {
+    assert!(SERVER_COMMANDS.is_sorted_by_key(|command| command.info.name));
+    assert!(RUNNER_COMMANDS.is_sorted_by_key(|info| info.name));
+    let names: Vec<_> = ALL.offered_with_subcommands().map(|row| row.info().name).collect();
+    assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len(), "two rows have the same name");
+    assert_eq!(ALL.offered().count(), ALL.rows().count(), "a command of the store hides another");
+    for name in names {
+        let words: Vec<Bytes> = name.split('|').map(|word| word.to_uppercase().into()).collect();
+        assert_eq!(ALL.resolve(&words).map(|row| row.name), Some(name));
+    }
+}
+
+/// The fewest words that satisfy an argument.
+fn fewest(argument: &Argument) -> usize {
+    let value = match &argument.kind {
+        ArgumentKind::Token => 0,
+        ArgumentKind::Value { .. } => 1,
+        ArgumentKind::Block(parts) => parts.iter().map(fewest).sum(),
+        ArgumentKind::OneOf(parts) => parts.iter().map(fewest).min().unwrap(),
+    };
+    if argument.is_optional { 0 } else { usize::from(argument.token.is_some()) + value }
+}
+
+#[test]
+fn the_arguments_of_every_row_agree_with_its_arity() {
+    for row in ALL.offered_with_subcommands().filter(|row| !row.is_container()) {
+        let words = row.name.split('|').count() + row.arguments().iter().map(fewest).sum::<usize>();
+        assert_eq!(words, row.arity.unsigned_abs() as usize, "{}", row.name);
+        assert!(!row.summary.is_empty(), "{}", row.name);
+    }
+}
+
+#[test]
+fn the_manual_lists_the_commands_of_the_table() {
+    let mut table = BTreeMap::<_, BTreeSet<String>>::new();
+    for command in ALL.offered() {
+        let rows = [command].into_iter().filter(|row| !row.is_container() || row.takes(1));
+        let names = rows.chain(command.subcommands()).map(|row| row.name.replace('|', " ").to_uppercase());
+        table.entry(command.group.name()).or_default().extend(names.filter(|name| !name.ends_with(" HELP")));
+    }
+    let page = std::fs::read_to_string("../docs/redis_compatibility.md").unwrap();
+    let (_, section) = page.split_once("\n## Commands\n").unwrap();
+    let (section, _) = section.split_once("\n## ").unwrap();
+    let listed = section.split("\n* ").skip(1).map(|item| {
+        let (group, names) = item.split_once(':').unwrap();
+        (group, names.split('`').skip(1).step_by(2).map(String::from).collect())
+    });
+    assert_eq!(listed.collect::<BTreeMap<_, _>>(), table);
+}
+
+#[test]
+fn subcommands_have_rows_of_their_own() {
+    let mut h = Harness::new();
+    let info = h.say("COMMAND INFO CLIENT|LIST client|nonsense get|x\r\n");
+    assert!(info.starts_with("*3\r\n*10\r\n$11\r\nclient|list\r\n:-2\r\n*4\r\n+admin\r\n"), "{info}");
+    assert!(info.ends_with("$-1\r\n$-1\r\n"), "{info}");
+    let listed = h.say("COMMAND LIST FILTERBY PATTERN SCRIPT|[KL]*\r\n");
+    assert_eq!(listed, "*2\r\n$11\r\nscript|kill\r\n$11\r\nscript|load\r\n");
+    assert!(h.say("SCRIPT HELP\r\n").contains("+FLUSH [ASYNC|SYNC]\r\n"));
+    let aborted = h.say("MULTI\r\nCONFIG GET\r\nEXEC\r\n");
+    assert!(aborted.contains("'config|get' command\r\n-EXECABORT"), "{aborted}");
+}
+
+#[test]
+fn describing_commands_and_settings_has_a_budget() {
+    let mut h = Harness::new();
+    assert!(h.say(format!("COMMAND DOCS{}\r\n", " client".repeat(100))).starts_with("-ERR too many names"));
+    let slow = format!(" *[{}]", "#".repeat(1000));
+    assert_eq!(h.say(format!("CONFIG GET{slow}\r\n")), "*0\r\n");
+    assert!(
+        h.say(format!("CONFIG GET{}\r\n", slow.repeat(50))).starts_with("-ERR the patterns take too many")
+    );
+}
+
+/// A connection to a server whose one command needs level 1, on a node that knows of `version`.
+fn with_a_new_command(version: Version) -> Harness {
+    static NEWER: Commands = Commands::new(&[CommandInfo::write("newset", 1, |_, _| {
+        kv::parse(&["SET", "k", "v"].map(Bytes::from))
+    })
+    .from_level(1)]);
+    let mut h = Harness::new();
+    h.connection = Connection::serving(5, "10.9.9.9:4711", h.now, &Settings::default(), &NEWER);
+    h.process.version = version;
+    h
+}
+
+#[test]
+fn a_command_above_the_level_of_the_cluster_is_refused_with_and_without_a_session() {
+    for version in [Version::FIRST, Version::new(5, 0)] {
+        let mut h = with_a_new_command(version);
+        for command in ["NEWSET", "ONCE 100 1 0 NEWSET"] {
+            let replies = h.say(format!("{command}\r\nPING\r\n"));
+            assert!(
+                replies.starts_with("-ERR NEWSET is new") && replies.ends_with("UPGRADE\r\n+PONG\r\n"),
+                "{replies}"
+            );
+        }
+        assert!(h.store.is_empty());
+    }
+}
+
+#[test]
+fn a_command_above_the_level_of_the_cluster_fails_its_transaction() {
+    let mut h = Harness::new();
+    h.process.version = Version::new(5, 0);
+    let replies = h.say("MULTI\r\nSET k v\r\nBITOP NOT d k\r\nEXEC\r\n");
+    assert!(replies.starts_with("+OK\r\n+QUEUED\r\n-ERR BITOP is new"), "{replies}");
+    assert!(replies.contains("\r\n-EXECABORT") && h.store.is_empty(), "{replies}");
+}
+
+#[test]
+fn a_node_that_has_not_applied_the_raise_yet_catches_up_before_it_refuses() {
+    let mut h = with_a_new_command(Version::FIRST);
+    h.feed(b"NEWSET\r\nPING\r\n");
+    assert_eq!((h.waiting(), h.text()), ("A".into(), String::new()));
+    h.process.version = Version::new(6, 1);
+    h.settle();
+    assert_eq!((h.text(), h.store.len()), ("+OK\r\n+PONG\r\n".into(), 1));
+
+    let mut h = with_a_new_command(Version::FIRST);
+    h.feed(b"NEWSET\r\n");
+    h.answer(Outcome::Refused(Refused::NoLeader));
+    assert!(h.text().starts_with("-CLUSTERDOWN") && h.requests.is_empty());
+}

@@ -1,0 +1,170 @@
+//! DEL, EXISTS and TYPE, and the versions of keys for WATCH.
+
+use alloc::vec::Vec;
+
+use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
+use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
+use crate::kv::encoding::*;
+use crate::kv::reply;
+use crate::kv::store::{Db, DbIndex, DbMut, KvStore};
+
+#[rustfmt::skip]
+const COMMANDS: &[CommandInfo] = &[
+    command("del", -2, WRITE, KeyPositions::ALL, positional::<Del>)
+        .with_arguments("key...").using(KeyAccess::RM_DELETE)
+        .docs(Group::Generic, "1.0.0", "Delete a key")
+        .complexity("O(N) where N is the number of keys that will be removed."),
+    command("exists", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
+        .with_arguments("key...").using(KeyAccess::RO)
+        .docs(Group::Generic, "1.0.0", "Determine if a key exists")
+        .complexity("O(N) where N is the number of keys to check."),
+    command("touch", -2, READ_FAST, KeyPositions::ALL, positional::<Exists>)
+        .with_arguments("key...").using(KeyAccess::RO)
+        .docs(Group::Generic, "3.2.1", "Count the keys that exist; no access times are kept")
+        .complexity("O(N) where N is the number of keys that will be touched."),
+    command("type", 2, READ_FAST, KeyPositions::ONE, positional::<Type>)
+        .with_arguments("key").using(KeyAccess::RO)
+        .docs(Group::Generic, "1.0.0", "Determine the type stored at key"),
+    command("unlink", -2, WRITE_FAST, KeyPositions::ALL, positional::<Del>)
+        .with_arguments("key...").using(KeyAccess::RM_DELETE)
+        .docs(Group::Generic, "4.0.0", "Delete keys; the same as DEL")
+        .complexity("O(N) where N is the number of keys that will be removed."),
+];
+
+pub(crate) const FAMILY: Family = Family {
+    commands: COMMANDS,
+    operations: &[Row::write::<Del>(), Row::read::<Exists>(), Row::read::<Type>(), Row::read::<Versions>()],
+    #[cfg(test)]
+    examples: &["del a b", "exists a b", "touch a b", "type k", "unlink a b"],
+};
+
+struct Del;
+
+impl Operation for Del {
+    const OPCODE: u8 = 0x05;
+    const NAME: &'static str = "DEL";
+    const IS_BOUNDED: bool = true;
+    type Arguments<'a> = Keys<'a>;
+
+    /// A removed value is read, to subtract its digest.
+    fn cost<'a>(meter: &mut Meter<'a>, mut keys: Keys<'a>) -> u64 {
+        let finding = keys.len() as u64 * STORE;
+        // Beyond the limit, the exact sum does not matter.
+        let sum =
+            keys.try_fold(finding, |sum, Key(key)| (sum <= MOST).then(|| sum + copying(meter.len(key))));
+        sum.unwrap_or(MOST + 1)
+    }
+}
+
+impl Write for Del {
+    const PROLONGS: bool = false;
+
+    fn run(db: &mut DbMut<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::count(out, keys.filter(|Key(key)| db.delete(key)).count());
+        Ok(())
+    }
+}
+
+struct Exists;
+
+impl Operation for Exists {
+    const OPCODE: u8 = 0x84;
+    const NAME: &'static str = "EXISTS";
+    const IS_BOUNDED: bool = true;
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        keys.len() as u64 * FIND
+    }
+}
+
+impl Read for Exists {
+    fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::count(out, keys.filter(|Key(key)| db.get(key).is_some()).count());
+        Ok(())
+    }
+}
+
+struct Type;
+
+impl Operation for Type {
+    const OPCODE: u8 = 0x94;
+    const NAME: &'static str = "TYPE";
+    const MAY_JOIN: bool = true;
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, _: Key<'a>) -> u64 {
+        FIND
+    }
+}
+
+impl Read for Type {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::simple(out, db.get(key).map_or("none", |entry| entry.value().type_name()).as_bytes());
+        Ok(())
+    }
+}
+
+/// The versions of keys, with 0 for a missing key of database 0.
+///
+/// The high bits of a version name its database, so one transaction can watch keys of several.
+#[doc(hidden)]
+pub struct Versions;
+
+impl Versions {
+    /// The database stands in the four bits below the sign. No index of the log reaches them, and the version
+    /// of a hash, which is drawn, does without them.
+    const SHIFT: u32 = 59;
+
+    /// Marks an even version as "missing since the index in its other bits". Those of hashes are odd.
+    const MISSING: u64 = 1 << (Self::SHIFT - 1);
+
+    /// The version of a key that is missing at a log index.
+    pub const fn missing_at(index: u64) -> u64 {
+        Self::MISSING | (index << 1) & (Self::MISSING - 1)
+    }
+
+    /// The inverse of [`missing_at`](Self::missing_at).
+    pub fn missing_since(version: u64) -> Option<u64> {
+        (version & (Self::MISSING | 1) == Self::MISSING).then_some((version & (Self::MISSING - 1)) >> 1)
+    }
+
+    /// Appends the versions of keys, with `missing` in place of 0.
+    pub(in crate::kv) fn answer(db: Db<'_>, keys: Keys<'_>, missing: u64, out: &mut Vec<u8>) {
+        reply::array(out, keys.len());
+        keys.for_each(|Key(key)| reply::integer(out, Self::of(db, key, missing).cast_signed()));
+    }
+
+    fn of(db: Db<'_>, key: &[u8], missing: u64) -> u64 {
+        let version = Some(db.version(key)).filter(|it| *it != 0).unwrap_or(missing);
+        (db.index().get() as u64) << Self::SHIFT | version & ((1 << Self::SHIFT) - 1)
+    }
+
+    /// Whether `key` still has a version that this query has returned.
+    pub(in crate::kv) fn is_current(store: &KvStore, key: &[u8], version: u64) -> bool {
+        let index = DbIndex::new(version >> Self::SHIFT).filter(|_| store.level >= 1);
+        let db = store.db(index.unwrap_or(DbIndex::DEFAULT));
+        match Self::missing_since(version).filter(|_| store.has_tombstones()) {
+            Some(since) => db.is_missing_since(key, since),
+            None => Self::of(db, key, 0) == version,
+        }
+    }
+}
+
+impl Operation for Versions {
+    const OPCODE: u8 = 0x89;
+    const NAME: &'static str = "WATCH";
+    type Arguments<'a> = Keys<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, keys: Keys<'a>) -> u64 {
+        keys.len() as u64 * FIND
+    }
+}
+
+impl Read for Versions {
+    fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        Self::answer(db, keys, 0, out);
+        Ok(())
+    }
+}

@@ -1,0 +1,349 @@
+//! What a replica asks of the store, and what others ask about encoded commands.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::any::Any;
+use core::mem;
+use core::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::encoding::{Operation, READ_BIT, Refused, Words, fields, whole};
+use super::pipeline::Asker;
+use super::prefix::Prefix;
+use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
+use super::strings::get::Get;
+use super::{blocking, effects, pipeline, scripted, table, transaction};
+use crate::pubsub::Message;
+use crate::raft::Version;
+use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
+use crate::time::Millis;
+
+impl StateMachine for KvStore {
+    type View = KvView;
+    type Restorer = KvRestorer;
+
+    fn empty(seed: u128) -> Self {
+        Self::new(seed)
+    }
+
+    /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6. At level 2 a
+    /// transaction that meets a limit does nothing, and WATCH notices a key that came and went.
+    ///
+    /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
+    /// agree on any bytes in the log, and none has to halt at a client's malformed command.
+    const LEVEL: u64 = 2;
+
+    fn raised(&mut self, level: u64) {
+        self.level = level.min(Self::LEVEL);
+        self.set_limit(self.limit);
+    }
+
+    const LOG_TIME: bool = true;
+
+    fn next_deadline(&self) -> Option<Millis> {
+        self.first_deadline().map(|deadline| self.time.end(deadline))
+    }
+
+    /// A key that expired at a date must not come back, so it has to be removed first.
+    fn correct_unix_time(&mut self, offset: i64) -> bool {
+        if self.has_dates
+            && offset < self.time.offset
+            && self.has_expired_date()
+            && !planted!("dates-live-twice")
+        {
+            return false;
+        }
+        self.time.offset = offset;
+        self.has_dates = true;
+        true
+    }
+
+    fn prolongs(command: &[u8]) -> bool {
+        match command.split_first() {
+            None | Some((&NOMINATION, _)) => false,
+            Some((&pipeline::WRITES, commands)) => fields(commands).any(Self::prolongs),
+            Some(_) => {
+                table::find(command).is_none_or(|(_, operation, arguments)| (operation.prolongs)(arguments))
+            }
+        }
+    }
+
+    /// Removes expired keys. That only frees memory: commands do not see them anyway.
+    fn expire(&mut self, context: Context, most: usize) {
+        self.time.log_ms = context.unix_ms;
+        self.remove_expired(most);
+    }
+
+    /// Runs an encoded command, or answers an encoded read as of its entry.
+    fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+        run(self, context, command, Asker::Whole, out);
+    }
+
+    #[inline]
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        run(self, context, command, if is_awaited { Asker::InPieces } else { Asker::Nobody }, out)
+    }
+
+    fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
+        let done = match query.split_first() {
+            Some((&transaction::READS, all)) => transaction::answer(self, context, all, out),
+            Some((&pipeline::READS, all)) => match pipeline::answer(self, context, all, out) {
+                Ok(Some(long)) => table::read(self, context, long, false, out),
+                answered => answered.map(drop),
+            },
+            Some((&blocking::PROBE, command)) if self.level >= 1 => {
+                return blocking::answer_probe(self, command, out);
+            }
+            Some((&transaction::WATCH, query)) if self.has_tombstones() => {
+                transaction::answer_watch(self, context, query, out)
+            }
+            _ => table::read(self, context, query, false, out),
+        };
+        done.unwrap_or_else(|refused| refused.reply(out));
+    }
+
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        if let Some((&Get::OPCODE, arguments)) = query.split_first()
+            && let Ok(key) = whole::<Get>(arguments)
+        {
+            return Get::run_or_share(self.db(DbIndex::DEFAULT), key, out);
+        }
+        if let Some((prefix, [Get::OPCODE, arguments @ ..])) = Prefix::split(query)
+            && prefix.level() <= self.level
+            && let Ok(key) = whole::<Get>(arguments)
+        {
+            return Get::run_or_share(prefix.db(self), key, out);
+        }
+        self.query(context, query, out);
+        None
+    }
+
+    #[inline]
+    fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
+        if query.first() != Some(&Get::OPCODE)
+            && let Some(answer) = answer_listings(self, context, query, out)
+        {
+            return answer;
+        }
+        self.query_or_share(context, query, out).into()
+    }
+
+    fn work(&self, command: &[u8]) -> u64 {
+        match table::split(command) {
+            Some((operation, arguments)) => (operation.work)(self.db(DbIndex::DEFAULT), arguments),
+            None => work_of_several(self, command),
+        }
+    }
+
+    /// Prefetches the first key of each command, in the database of the first one.
+    fn prefetch<'a>(&self, mut commands: impl Iterator<Item = &'a [u8]>) {
+        // A single command has no other search to overlap with.
+        if let (Some(first), Some(second)) = (commands.next(), commands.next()) {
+            let keys = [first, second].into_iter().chain(commands).filter_map(table::first_key);
+            Prefix::strip(first).0.db(self).prefetch(keys);
+        }
+    }
+
+    fn words(command: &[u8]) -> Vec<Bytes> {
+        words(command)
+    }
+
+    fn view(&self) -> KvView {
+        KvView::new(self)
+    }
+
+    fn restorer() -> KvRestorer {
+        KvRestorer::new()
+    }
+
+    fn digest(&self) -> u128 {
+        self.digest_of_keys().wrapping_add(self.sources.digest())
+    }
+
+    fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
+        self.garbage.take()
+    }
+
+    fn usage(&self) -> Usage {
+        let [hits, misses] = [&self.hits, &self.misses].map(|count| count.load(Ordering::Relaxed) as u64);
+        let mut other_databases = [StateSize::default(); DATABASES - 1];
+        // This runs after every step, and most stores use only database 0.
+        if self.db(DbIndex::DEFAULT).len() < self.len() {
+            for (size, db) in
+                other_databases.iter_mut().zip(DbIndex::all().skip(1).map(|index| self.db(index)))
+            {
+                *size = StateSize { keys: db.len() as u64, mortal: db.expiring() as u64 };
+            }
+        }
+        let mut usage = Usage::default();
+        (usage.bytes, usage.is_full) = (Some(self.bytes()), self.is_full());
+        (usage.hits, usage.misses, usage.expired, usage.evicted) = (hits, misses, self.expired, self.evicted);
+        (usage.other_databases, usage.scripts) = (other_databases, self.sources.counts());
+        usage
+    }
+
+    fn limit_memory(&mut self, limit: MemoryLimit) {
+        self.set_limit(limit);
+    }
+
+    fn evictor(&mut self) -> Option<&mut dyn Evictor> {
+        if self.level >= 1 { Some(self) } else { None }
+    }
+
+    /// Only an empty store changes its order: cursors of SCAN would skip keys.
+    fn cluster_raised(&mut self, cluster: u16, secret: u128) {
+        if Version::new(cluster, 0).has_scripts()
+            && !mem::replace(&mut self.has_scripts, true)
+            && self.is_empty()
+        {
+            self.hasher = KeyHasher::new(self.hasher.seed ^ secret);
+            self.hasher.by_slot = true;
+        }
+    }
+
+    #[inline]
+    fn is_script(command: &[u8]) -> bool {
+        scripted::is_script(command)
+    }
+
+    fn fork_state(&self) -> Option<Self> {
+        Some(self.fork())
+    }
+
+    fn keep_published(&mut self, events: Option<&[u8]>) {
+        self.events.has_listeners = events.is_some();
+        self.events.publish_only(events.and_then(Classes::parse).unwrap_or_default());
+    }
+
+    fn take_published(&mut self) -> Vec<Message> {
+        mem::take(&mut self.events.messages)
+    }
+
+    fn is_ready(&self, command: &[u8], is_new: bool) -> bool {
+        blocking::is_ready(self, command, is_new)
+    }
+
+    fn awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64)) {
+        blocking::awaits(command, visit);
+    }
+
+    fn keep_invalidated(&mut self, keeps: bool) {
+        self.events.keep_invalidated(keeps);
+    }
+
+    fn take_invalidated(&mut self, visit: &mut dyn FnMut(Option<Bytes>, bool)) {
+        let all = self.events.invalidated.iter_mut().flat_map(mem::take);
+        all.for_each(|(key, is_written)| visit(key, is_written));
+    }
+
+    fn keep_changes(&mut self, keeps: bool) {
+        self.events.keep_changes(keeps);
+    }
+
+    fn take_changes(&mut self, visit: &mut dyn FnMut(Option<&[u8]>)) {
+        self.events.take_changes(visit);
+    }
+
+    fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
+        blocking::feeds(command, visit);
+    }
+
+    fn size(&self) -> StateSize {
+        StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
+    }
+}
+
+/// Applies the command of an entry.
+#[inline(always)]
+fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
+    store.time.log_ms = at.unix_ms;
+    if !store.has_room_for(command, out) {
+        return Answer::Appended;
+    }
+    let done = match command.split_first() {
+        Some((opcode, _)) if opcode & READ_BIT != 0 => return answer_entry(store, at, command, asker, out),
+        Some((&transaction::WRITES, all)) => transaction::run(store, at, all, out),
+        Some((&pipeline::WRITES, all)) => return pipeline::run(store, at, all, asker, out),
+        Some((&effects::OPCODE, all)) if store.has_scripts => effects::run(store, at, all, out),
+        Some((&NOMINATION, all)) if store.level >= 1 => {
+            store.accept_victims(all).map(|()| out.extend(b"+OK\r\n")).ok_or(Refused::Arguments(NOMINATION))
+        }
+        _ => table::write(store, at, command, false, out),
+    };
+    done.unwrap_or_else(|refused| refused.reply(out));
+    Answer::Appended
+}
+
+/// Answers a read that is an entry by itself.
+#[inline(never)]
+fn answer_entry(store: &KvStore, at: Context, query: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
+    match asker {
+        Asker::Nobody => {}
+        Asker::InPieces if store.level >= 1 && pipeline::may_join(query) => {
+            return store.query_in_pieces(at, query, out);
+        }
+        Asker::InPieces | Asker::Whole => store.query(at, query, out),
+    }
+    Answer::Appended
+}
+
+/// Answers a query that may have a long reply: a listing or a pipeline. `None` for any other.
+#[inline(never)]
+fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Answer> {
+    let answer = match query.split_first()? {
+        (&pipeline::READS, all) => match pipeline::answer(store, at, all, out) {
+            Ok(Some(long)) => return answer_listings(store, at, long, out),
+            answered => answered.map(|_| Answer::Appended),
+        },
+        _ => {
+            let (prefix, operation, arguments) = table::find_at(query, store.level)?;
+            operation.in_pieces?(prefix.db(store).at(at.now_ms), arguments, out)
+        }
+    };
+    Some(answer.unwrap_or_else(|refused| {
+        refused.reply(out);
+        Answer::Appended
+    }))
+}
+
+/// The work of a transaction, a pipeline, a script's effects, a probe or a command with a prefix. Inlined, its
+/// loops would make every single command save their registers.
+#[inline(never)]
+fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
+    match command.split_first() {
+        Some((&(transaction::WRITES | transaction::READS), all)) => transaction::work(store, all),
+        Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
+        Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
+        Some((&effects::OPCODE, all)) => effects::work(store, all),
+        Some((&blocking::PROBE, command)) => blocking::work_of_probe(command),
+        Some((&transaction::WATCH, query)) => table::work(store, query),
+        _ => table::work(store, command),
+    }
+}
+
+/// The arguments of an encoded command. Several commands can have the same encoding, such as INCR
+/// and INCRBY; then the most general one is returned. For joined commands, the result is only
+/// `EXEC` or `PIPELINE`. It is empty if the bytes are not a command of this build.
+pub fn words(packed: &[u8]) -> Vec<Bytes> {
+    let words = match packed.split_first() {
+        Some((&(transaction::WRITES | transaction::READS), all)) => {
+            transaction::unpack(all, KvStore::LEVEL).map(|_| Words::of("EXEC"))
+        }
+        Some((&(pipeline::WRITES | pipeline::READS), all)) => {
+            pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
+        }
+        Some((&transaction::WATCH, query)) if table::find(query).is_some() => return words(query),
+        Some((&NOMINATION, _)) => Some(Words::of("EVICT")),
+        Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
+        _ if scripted::is_script(packed) => return scripted::shown(packed),
+        _ => table::find(packed).and_then(|(_, operation, arguments)| (operation.words)(arguments)),
+    };
+    words.map(|words| words.0).unwrap_or_default()
+}

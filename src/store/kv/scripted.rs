@@ -1,0 +1,79 @@
+//! Commands for the [runner](crate::replica::Runner) of scripts. They travel between nodes, and the store
+//! itself refuses them like any unknown opcode.
+//!
+//! ```text
+//! 0x44 · word*              a command as the client sent it: EVAL, SCRIPT, PUBLISH, …
+//! 0x45 · …                  a transaction, as 0x40, that contains such commands
+//! 0x46 · rules · command    either of them, for a user with these ACL rules
+//! ```
+//!
+//! The highest bit is set in those that only read. The first form may have a [`Prefix`], for its database.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
+
+use super::encoding::{Packer, READ_BIT, Unpacker, fields};
+use super::prefix::Prefix;
+use crate::command::Call;
+
+const WORDS: u8 = 0x44;
+pub(super) const TRANSACTION: u8 = 0x45;
+const RESTRICTED: u8 = 0x46;
+
+#[inline]
+pub(crate) fn is_script(packed: &[u8]) -> bool {
+    match packed.first().map(|opcode| opcode & !READ_BIT) {
+        Some(WORDS..=RESTRICTED) => true,
+        Some(Prefix::OPCODE) => behind(WORDS, Prefix::strip(packed).1).is_some(),
+        _ => false,
+    }
+}
+
+/// An encoded command as a write or a read.
+pub(crate) fn call_of(packed: Bytes) -> Call {
+    if is_read(&packed) { Call::Read(packed) } else { Call::Write(packed) }
+}
+
+pub fn is_read(packed: &[u8]) -> bool {
+    packed.first().is_some_and(|opcode| opcode & READ_BIT != 0)
+}
+
+pub(crate) fn pack(words: &[Bytes], writes: bool, space: &mut BytesMut) -> Call {
+    let room = words.iter().map(|word| Packer::room(word)).sum();
+    call_of(Packer::new(space, if writes { WORDS } else { WORDS | READ_BIT }, room).all(words).finish())
+}
+
+/// The prefix and the words of [`pack`], if a store at `level` knows that prefix.
+pub(crate) fn words(packed: &Bytes, level: u64) -> Option<(Prefix, SmallVec<[Bytes; 8]>)> {
+    let (prefix, command) = Prefix::strip(packed);
+    let words = behind(WORDS, command).filter(|_| prefix.level() <= level)?;
+    Some((prefix, fields(words).map(|word| packed.slice_ref(word)).collect()))
+}
+
+pub(crate) fn restrict(script: &[u8], rules: &[u8]) -> Bytes {
+    let opcode = if is_read(script) { RESTRICTED | READ_BIT } else { RESTRICTED };
+    Packer::new(&mut BytesMut::new(), opcode, Packer::room(rules) + script.len())
+        .bytes(rules)
+        .raw(script)
+        .finish()
+}
+
+/// The rules of [`restrict`], if there are any, and the script.
+pub(crate) fn unrestrict(packed: &Bytes) -> (Option<&[u8]>, Bytes) {
+    match behind(RESTRICTED, packed).map(Unpacker::new) {
+        Some(mut from) => (Some(from.field().unwrap_or_default()), packed.slice_ref(from.rest())),
+        None => (None, packed.clone()),
+    }
+}
+
+/// For the slow log.
+pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
+    words(&unrestrict(&Bytes::copy_from_slice(packed)).1, u64::MAX)
+        .map_or_else(|| alloc::vec!["EXEC".into()], |(_, words)| words.into_vec())
+}
+
+pub(super) fn behind(opcode: u8, packed: &[u8]) -> Option<&[u8]> {
+    packed.split_first().filter(|(first, _)| *first & !READ_BIT == opcode).map(|(_, rest)| rest)
+}

@@ -1,0 +1,508 @@
+//! The tables of all commands and operations, made of those of the families.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::encoding::{Done, Family, Meter, Refused, Row, Run, Unpacker};
+use super::prefix::Prefix;
+use super::store::{DbIndex, KvStore};
+use super::{
+    collections, generic, geo, hashes, hyperloglog, keys, lists, sets, sorted_sets, streams, strings,
+};
+use crate::command::{Call, CommandError, CommandInfo, position_by_name};
+use crate::replica::Context;
+use crate::time::Millis;
+
+/// The families of each folder.
+const FOLDERS: &[&[Family]] = &[
+    KEYS_AND_STRINGS,
+    &[collections::FAMILY],
+    generic::FAMILIES,
+    geo::FAMILIES,
+    hashes::FAMILIES,
+    &[hyperloglog::FAMILY],
+    lists::FAMILIES,
+    sets::FAMILIES,
+    sorted_sets::FAMILIES,
+    streams::FAMILIES,
+];
+
+const KEYS_AND_STRINGS: &[Family] = &[
+    keys::databases::FAMILY,
+    keys::expiry::FAMILY,
+    keys::keyspace::FAMILY,
+    keys::presence::FAMILY,
+    keys::rename::FAMILY,
+    keys::scan::FAMILY,
+    strings::assign::FAMILY,
+    strings::bitfield::FAMILY,
+    strings::bitop::FAMILY,
+    strings::bits::FAMILY,
+    strings::counters::FAMILY,
+    strings::get::FAMILY,
+    strings::lcs::FAMILY,
+    strings::multi_key::FAMILY,
+    strings::ranges::FAMILY,
+];
+
+/// The family with `before` others before it.
+const fn nth_family(mut before: usize) -> Option<&'static Family> {
+    let mut folder = 0;
+    while folder < FOLDERS.len() {
+        if before < FOLDERS[folder].len() {
+            return Some(&FOLDERS[folder][before]);
+        }
+        before -= FOLDERS[folder].len();
+        folder += 1;
+    }
+    None
+}
+
+/// All commands of the state machine, sorted by name.
+pub const COMMANDS: &[CommandInfo] = &sorted();
+
+const COUNT: usize = {
+    let (mut count, mut family) = (0, 0);
+    while let Some(of) = nth_family(family) {
+        count += of.commands.len();
+        family += 1;
+    }
+    count
+};
+
+/// An insertion sort of all rows.
+const fn sorted() -> [CommandInfo; COUNT] {
+    let mut all = [FOLDERS[0][0].commands[0]; COUNT];
+    let (mut len, mut family) = (0, 0);
+    while let Some(of) = nth_family(family) {
+        let mut row = 0;
+        while row < of.commands.len() {
+            let new = of.commands[row];
+            let mut at = len;
+            while at > 0 && is_before(new.name, all[at - 1].name) {
+                all[at] = all[at - 1];
+                at -= 1;
+            }
+            all[at] = new;
+            len += 1;
+            row += 1;
+        }
+        family += 1;
+    }
+    all
+}
+
+const fn is_before(one: &str, other: &str) -> bool {
+    let (one, other, mut at) = (one.as_bytes(), other.as_bytes(), 0);
+    while at < one.len() && at < other.len() {
+        if one[at] != other[at] {
+            return one[at] < other[at];
+        }
+        at += 1;
+    }
+    one.len() < other.len()
+}
+
+static BY_OPCODE: [Option<&Row>; 256] = {
+    let mut all = [None; 256];
+    let mut family = 0;
+    while let Some(of) = nth_family(family) {
+        let rows: &'static [Row] = of.operations;
+        let mut row = 0;
+        while row < rows.len() {
+            let opcode = rows[row].opcode as usize;
+            assert!(all[opcode].is_none(), "two operations have the same opcode");
+            all[opcode] = Some(&rows[row]);
+            row += 1;
+        }
+        family += 1;
+    }
+    all
+};
+
+/// The operation of an opcode. Transactions and pipelines, which contain others, are not among them.
+pub(super) fn operation(opcode: u8) -> Option<&'static Row> {
+    BY_OPCODE.get(usize::from(opcode)).copied().flatten()
+}
+
+/// The operation of encoded bytes without a prefix, and its arguments.
+#[inline]
+pub(super) fn split(packed: &[u8]) -> Option<(&'static Row, &[u8])> {
+    let (&opcode, arguments) = packed.split_first()?;
+    Some((operation(opcode)?, arguments))
+}
+
+/// The same for bytes that may have a prefix. Only a command that has one pays for it.
+#[inline]
+pub(super) fn find(packed: &[u8]) -> Option<(Prefix, &'static Row, &[u8])> {
+    if let Some((operation, arguments)) = split(packed) {
+        return Some((Prefix::NONE, operation, arguments));
+    }
+    let (prefix, command) = Prefix::split(packed)?;
+    split(command).map(|(operation, arguments)| (prefix, operation, arguments))
+}
+
+/// The same, if the operation and its prefix exist at `level`.
+#[inline]
+pub(super) fn find_at(packed: &[u8], level: u64) -> Option<(Prefix, &'static Row, &[u8])> {
+    find(packed).filter(|(prefix, operation, _)| operation.level.max(prefix.level()) <= level)
+}
+
+/// Whether an encoded command exists at `level`, and may add data.
+pub(super) fn grows(packed: &[u8], level: u64) -> bool {
+    find_at(packed, level).is_some_and(|(_, operation, _)| operation.grows)
+}
+
+/// The first key of an encoded command, if that is quickly found.
+pub(super) fn first_key(packed: &[u8]) -> Option<&[u8]> {
+    let (_, operation, arguments) = find(packed)?;
+    Unpacker::new(arguments.get(operation.key_at?..)?).key()
+}
+
+/// Runs an encoded write. `is_joined`: as part of a pipeline. An error means that nothing was done
+/// or answered.
+pub(super) fn write(
+    store: &mut KvStore,
+    at: Context,
+    packed: &[u8],
+    is_joined: bool,
+    out: &mut Vec<u8>,
+) -> Done {
+    let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
+    match operation(opcode) {
+        Some(Row { run: Run::Write(run), level, .. }) if *level <= store.level => {
+            run(&mut store.db_mut(DbIndex::DEFAULT, at.index), arguments, is_joined, out)
+        }
+        None => {
+            write_prefixed(store, at.index, packed, is_joined, out).unwrap_or(Err(Refused::Opcode(opcode)))
+        }
+        Some(_) => Err(Refused::Opcode(opcode)),
+    }
+}
+
+#[inline(never)]
+fn write_prefixed(
+    store: &mut KvStore,
+    version: u64,
+    packed: &[u8],
+    is_joined: bool,
+    out: &mut Vec<u8>,
+) -> Option<Done> {
+    let (prefix, Row { run: Run::Write(run), .. }, arguments) = find_at(packed, store.level)? else {
+        return None;
+    };
+    Some(run(&mut prefix.db_mut(store, version), arguments, is_joined, out))
+}
+
+/// Answers an encoded read, as [`write`] runs a write.
+pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
+    match operation(opcode) {
+        Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
+            run(store.db(DbIndex::DEFAULT).at(at.now_ms), arguments, is_joined, out)
+        }
+        None => {
+            read_prefixed(store, at.now_ms, packed, is_joined, out).unwrap_or(Err(Refused::Opcode(opcode)))
+        }
+        Some(_) => Err(Refused::Opcode(opcode)),
+    }
+}
+
+/// Answers a read on which writes may rely. It fails for a limit rather than leave anything out.
+pub(super) fn read_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
+    store.is_all_or_nothing = true;
+    let done = read(store, at, packed, false, out);
+    store.is_all_or_nothing = false;
+    done
+}
+
+#[inline(never)]
+fn read_prefixed(
+    store: &KvStore,
+    now_ms: Millis,
+    packed: &[u8],
+    is_joined: bool,
+    out: &mut Vec<u8>,
+) -> Option<Done> {
+    let (prefix, Row { run: Run::Read(run), .. }, arguments) = find_at(packed, store.level)? else {
+        return None;
+    };
+    Some(run(prefix.db(store).at(now_ms), arguments, is_joined, out))
+}
+
+/// About how many nanoseconds an encoded command takes. 0 if it is not in the table.
+pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
+    find(packed).map_or(0, |(prefix, operation, arguments)| (operation.work)(prefix.db(store), arguments))
+}
+
+/// What an encoded command costs at most, as far as the meter knows the data.
+pub(super) fn cost<'a>(meter: &mut Meter<'a>, packed: &'a [u8]) -> u64 {
+    find(packed).map_or(0, |(prefix, operation, arguments)| {
+        meter.select(prefix.index());
+        (operation.cost)(meter, arguments)
+    })
+}
+
+impl CommandInfo {
+    /// Finds a command by its name, in any case.
+    pub fn find(name: &[u8]) -> Option<&'static Self> {
+        COMMANDS.get(position_by_name(COMMANDS, name, |info| info.name)?)
+    }
+}
+
+/// Checks the arguments of a command, whose first is its name, and encodes it for database 0.
+///
+/// The cluster's level is not known here, so a command gets the oldest encoding that it has. That of FLUSHALL
+/// is FLUSHDB, which leaves other databases as they are. [`Commands::parse_at`](crate::gateway::Commands::parse_at) takes
+/// the level.
+///
+/// ```
+/// use bytes::Bytes;
+/// use quorate_store::kv::{Call, parse};
+///
+/// let args = [Bytes::from_static(b"GET"), Bytes::from_static(b"answer")];
+/// assert!(matches!(parse(&args), Ok(Call::Read(_))));
+/// assert_eq!(parse(&args[..1]).unwrap_err().to_string(), "ERR wrong number of arguments for 'get' command");
+/// ```
+pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
+    let name = args.first().ok_or(CommandError::Empty)?;
+    CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode_oldest(args)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::encoding::Packer;
+    use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+    use alloc::string::String;
+    use bytes::BytesMut;
+
+    /// What running packed bytes as a write comes to.
+    fn write(packed: &[u8]) -> Done {
+        super::write(&mut KvStore::new(1), Context::at(1, 1), packed, false, &mut Vec::new())
+    }
+
+    fn packer(space: &mut BytesMut, opcode: u8) -> Packer<'_> {
+        Packer::new(space, opcode, 0)
+    }
+
+    const SET: u8 = 0x01;
+    const DEL: u8 = 0x05;
+    const MSET: u8 = 0x06;
+    const GET: u8 = 0x81;
+
+    #[test]
+    fn the_table_is_sorted_and_every_name_is_found_in_any_case() {
+        let names: Vec<_> = COMMANDS.iter().map(|c| c.name).collect();
+        assert!(names.is_sorted_by(|a, b| a < b), "{names:?}");
+        for name in names {
+            assert_eq!(CommandInfo::find(name.as_bytes()).map(|c| c.name), Some(name));
+            assert_eq!(CommandInfo::find(name.to_ascii_uppercase().as_bytes()).map(|c| c.name), Some(name));
+        }
+        for name in ["", "ge", "gets", "zzz", "get ", "\u{e9}"] {
+            assert!(CommandInfo::find(name.as_bytes()).is_none(), "{name}");
+        }
+    }
+
+    fn examples() -> impl Iterator<Item = (&'static CommandInfo, &'static str, Call)> {
+        FOLDERS.iter().copied().flatten().flat_map(|family| family.examples).map(|&line| {
+            let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+            (CommandInfo::find(&words[0]).expect(line), line, parse(&words).expect(line))
+        })
+    }
+
+    #[test]
+    fn the_words_of_a_packed_command_pack_to_the_same_bytes() {
+        for (_, line, call) in examples() {
+            let (Call::Write(packed) | Call::Read(packed)) = &call;
+            assert_eq!(parse(&crate::kv::words(packed)).as_ref(), Ok(&call), "{line}");
+        }
+        assert!(crate::kv::words(b"").is_empty() && crate::kv::words(&[0x7f, 1]).is_empty());
+    }
+
+    #[test]
+    fn a_command_and_its_operation_agree_on_maxmemory_and_level() {
+        for (info, line, Call::Write(packed) | Call::Read(packed)) in examples() {
+            let (operation, _) = split(&packed).expect(line);
+            let is_called = |row: &&CommandInfo| row.names().1 == line.split(' ').nth(1);
+            let row = info.subcommands.iter().find(is_called).unwrap_or(info);
+            assert_eq!(operation.grows, row.flags.contains(&"denyoom"), "{line}");
+            assert_eq!(operation.level, info.level(), "{line}");
+        }
+    }
+
+    #[test]
+    fn flags_say_whether_a_command_goes_to_the_log() {
+        for info in COMMANDS {
+            let own = examples().filter(|(of, ..)| of.name == info.name);
+            let writes = own.map(|(.., call)| matches!(call, Call::Write(_))).max();
+            let writes = writes.unwrap_or_else(|| panic!("{} has no example in its family", info.name));
+            // A container has the flags in its subcommands.
+            let has = |flag| [info].into_iter().chain(info.subcommands).any(|row| row.flags.contains(&flag));
+            assert_eq!((has("write"), has("readonly")), (writes, !writes), "{}", info.name);
+            assert!(!info.summary.is_empty(), "{}", info.name);
+        }
+    }
+
+    #[test]
+    fn keys_are_found_among_the_arguments() {
+        let keys = |line: &'static str| {
+            let args: Vec<_> = line.split(' ').map(|word| Bytes::from_static(word.as_bytes())).collect();
+            let info = CommandInfo::find(&args[0]).unwrap();
+            info.keys.among(&args).map(|key| key.to_vec()).collect::<Vec<_>>().concat()
+        };
+        assert_eq!(keys("get a"), b"a");
+        assert_eq!(keys("set a v nx get"), b"a");
+        assert_eq!(keys("mget a b c"), b"abc");
+        assert_eq!(keys("mset a 1 b 2 c 3"), b"abc");
+        assert_eq!(keys("mset a 1 b"), b"ab");
+        assert_eq!(keys("rename a b"), b"ab");
+        assert_eq!(keys("msetex 2 a 1 b 2 ex 10"), b"ab");
+        assert_eq!(keys("msetex 9 a 1"), b"a");
+        assert_eq!(keys("msetex -1 a 1"), b"");
+        assert_eq!(keys("msetex x a 1"), b"");
+        assert_eq!(keys("scan 0 match a"), b"");
+        assert_eq!(keys("dbsize"), b"");
+        assert_eq!(keys("del"), b"");
+    }
+
+    #[test]
+    fn arities_count_the_name() {
+        let get = CommandInfo::find(b"get").unwrap();
+        assert!(get.takes(2) && !get.takes(1) && !get.takes(3));
+        let del = CommandInfo::find(b"del").unwrap();
+        assert!(!del.takes(1) && del.takes(2) && del.takes(100));
+    }
+
+    #[test]
+    fn bytes_cut_off_or_left_over_are_malformed() {
+        let set = packer(&mut BytesMut::new(), SET).byte(0).bytes(b"key").bytes(b"value").finish();
+        assert_eq!(write(&set), Ok(()));
+        for cut in 1..set.len() {
+            assert_eq!(write(&set[..cut]), Err(Refused::Arguments(SET)));
+        }
+        let mut more = set.to_vec();
+        more.push(0);
+        assert_eq!(write(&more), Err(Refused::Arguments(SET)));
+        assert_eq!(write(b""), Err(Refused::Empty));
+        assert_eq!(write(&[GET, 0]), Err(Refused::Opcode(GET)));
+        let asked = read(&KvStore::new(1), Context::at(1, 1), &set, false, &mut Vec::new());
+        assert_eq!(asked, Err(Refused::Opcode(SET)));
+    }
+
+    #[test]
+    fn what_the_parser_would_refuse_is_malformed_too() {
+        let mut space = BytesMut::new();
+        let both = packer(&mut space, SET).byte(3).bytes(b"k").bytes(b"v").finish();
+        let unknown = packer(&mut space, SET).byte(16).bytes(b"k").bytes(b"v").finish();
+        let long = packer(&mut space, SET).byte(0).bytes(&alloc::vec![0; MAX_KEY + 1]).bytes(b"v").finish();
+        let value = alloc::vec![0; MAX_VALUE + 1];
+        let longer = packer(&mut space, SET).byte(0).bytes(b"k").bytes(&value).finish();
+        for packed in [both, unknown, long, longer] {
+            assert_eq!(write(&packed), Err(Refused::Arguments(SET)));
+        }
+        let half = packer(&mut space, MSET).bytes(b"k").bytes(b"v").bytes(b"k").finish();
+        assert_eq!(write(&half), Err(Refused::Arguments(MSET)));
+        assert_eq!(write(&[DEL]), Err(Refused::Arguments(DEL)));
+    }
+
+    #[test]
+    fn the_first_key_of_a_command_is_found_where_the_parser_put_it() {
+        for line in [
+            "set k v",
+            "set k v keepttl",
+            "set k v nx",
+            "setnx k v",
+            "getdel k",
+            "append k v",
+            "del k other",
+            "mset k v other v",
+            "msetnx k v",
+            "incr k",
+            "decrby k 7",
+            "persist k",
+            "setrange k 3 v",
+            "setbit k 3 1",
+            "incrbyfloat k 1.5",
+            "get k",
+            "strlen k",
+            "getrange k 1 -1",
+            "exists k other",
+            "mget k other",
+            "getbit k 3",
+            "bitcount k 1 2",
+            "bitpos k 1",
+            "type k",
+            "ttl k",
+            "copy k other",
+            "rename k other",
+        ] {
+            let words: Vec<_> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+            let packed = match parse(&words) {
+                Ok(Call::Write(packed)) => packed,
+                Ok(Call::Read(packed)) => packed,
+                other => panic!("{line}: {other:?}"),
+            };
+            assert_eq!(first_key(&packed), Some(&b"k"[..]), "{line}");
+        }
+        assert_eq!(first_key(&[]), None);
+        assert_eq!(first_key(&[0x16]), None);
+        assert_eq!(first_key(&[DEL, 5, b'k']), None, "cut off");
+    }
+
+    /// What a command can cost at most.
+    fn cost(line: &str) -> u64 {
+        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+        let Ok(Call::Write(packed) | Call::Read(packed)) = parse(&words) else { panic!("{line}") };
+        super::cost(&mut Meter::worst(), &packed)
+    }
+
+    /// Whether an EXEC runs is decided by these numbers, on each node by itself. They are those of release 0.1.0.
+    #[test]
+    fn what_commands_cost_is_frozen_with_cluster_version_1() {
+        let long = |len: usize| -> String { core::iter::repeat_n('x', len).collect() };
+        let costs: Vec<u64> = [
+            "set k v",
+            "setnx k v",
+            "getdel k",
+            "getex k",
+            "append k v",
+            "del a b c",
+            "mset a 1 b 2",
+            "incr k",
+            "expire k 10",
+            "persist k",
+            "flushall",
+            "delex k",
+            "setrange k 100 xyz",
+            "setbit k 8000 1",
+            "incrbyfloat k 1",
+            "rename a b",
+            "copy a b",
+            "get k",
+            "getrange k 0 1",
+            "strlen k",
+            "dbsize",
+            "ttl k",
+            "exists a b",
+            "mget a b",
+            "scan 0 count 50",
+            "bitcount k",
+            "lcs a b",
+            "keys abc*",
+            "randomkey",
+        ]
+        .into_iter()
+        .map(cost)
+        .chain([cost(&alloc::format!("set k {}", long(10_000)))])
+        .collect();
+        let expected = [
+            1000, 1000, 4195304, 4194804, 4195304, 12585912, 2004, 1000, 4195304, 4195304, 1000, 2098152,
+            4195304, 4195304, 22000, 8390608, 8390608, 4194804, 4194804, 500, 500, 500, 1000, 8389608, 7500,
+            4194804, 4195304, 4980000, 187500, 6000,
+        ];
+        assert_eq!(costs, expected);
+        assert_eq!(crate::kv::encoding::meter::MOST, 50_000_000);
+    }
+}

@@ -1,0 +1,156 @@
+//! Long listings: their views, and where they have to be written at once.
+
+use alloc::boxed::Box;
+use alloc::format;
+
+use super::*;
+use crate::codec::resp::{downgrade_piece, is_whole_reply};
+use crate::kv::prefix::Prefix;
+use crate::kv::{MAX_REPLY, pipeline, transaction, unanswered};
+use crate::replica::Answer;
+
+const LEN: usize = 10_000;
+
+/// A large collection of each type, under the first letter of its commands.
+fn filled() -> Client {
+    let mut client = Client::at_level(1);
+    let all = |each: fn(usize) -> String| (0..LEN).map(each).collect::<Vec<_>>().join(" ");
+    client.say(&format!("rpush l {}", all(|n| format!("e{n}"))));
+    client.say(&format!("sadd s {}", all(|n| format!("e{n}"))));
+    client.say(&format!("hset h {}", all(|n| format!("f{n} v{n}"))));
+    client.say(&format!("zadd z {}", all(|n| format!("{n}.5 e{n}"))));
+    client
+}
+
+fn at_once(client: &Client, query: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    client.store.query(client.context(), query, &mut out);
+    out
+}
+
+/// A short reply, or the view of a long one.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn ask(client: &Client, query: &[u8]) -> Result<Vec<u8>, Box<dyn View>> {
+    let mut out = b"before".to_vec();
+    match client.store.query_in_pieces(client.context(), query, &mut out) {
+        Answer::Appended => Ok(out.split_off(6)),
+        Answer::Shared(reply) => Ok(reply.into()),
+        Answer::Pieces(view) => {
+            assert_eq!(out, b"before");
+            Err(view)
+        }
+        _ => unreachable!(),
+    }
+}
+
+/// The pieces of a view. Each has about 1,000 bytes at most, and ends between elements.
+fn pieces(mut view: Box<dyn View>) -> Vec<Vec<u8>> {
+    let (mut all, mut piece) = (Vec::new(), Vec::new());
+    while view.read(1_000, &mut piece) {
+        assert!(piece.len() < 1_050 && downgrade_piece(&piece, &mut Vec::new()).is_ok());
+        all.push(core::mem::take(&mut piece));
+    }
+    assert!(piece.is_empty());
+    all
+}
+
+#[test]
+fn the_pieces_are_the_reply_as_of_the_query_whatever_is_written_meanwhile() {
+    let mut client = filled();
+    let lines = [
+        "lrange l 0 -1",
+        "lrange l 7 -9",
+        "smembers s",
+        "hgetall h",
+        "hkeys h",
+        "hvals h",
+        "zrange z 0 -1",
+        "zrange z 3 -5 rev withscores",
+        "zrangebyscore z 10 +inf withscores limit 5 9000",
+    ];
+    let resp2 = Prefix::NONE.with_resp2(true).wrap(Call::Read(packed(lines[7])), &mut BytesMut::new());
+    let (Call::Read(resp2) | Call::Write(resp2)) = resp2;
+    let queries: Vec<Bytes> = lines.into_iter().map(packed).chain([resp2]).collect();
+    let begun: Vec<_> =
+        queries.iter().map(|it| (at_once(&client, it), ask(&client, it).unwrap_err())).collect();
+    for line in ["lset l 50 x", "lpop l 9", "srem s e1", "hset h f1 x", "zincrby z 9 e9", "flushall"] {
+        assert!(!client.say(line).starts_with('-'), "{line}");
+    }
+    for (n, (expected, view)) in begun.into_iter().enumerate() {
+        assert!(is_whole_reply(&expected) && pieces(view).concat() == expected, "{n}");
+    }
+}
+
+#[test]
+fn short_replies_and_errors_need_no_view() {
+    let client = filled();
+    for line in ["lrange l 100 199", "lrange none 0 -1", "lrange s 0 -1", "zrange z 0 99", "get l", "llen l"]
+    {
+        assert_eq!(ask(&client, &packed(line)).ok(), Some(at_once(&client, &packed(line))), "{line}");
+    }
+    let old = Client::new();
+    assert!(ask(&old, &packed("lrange l 0 -1")).is_ok_and(|reply| reply.starts_with(b"-ERR no command")));
+}
+
+#[test]
+fn a_few_long_elements_come_one_by_one() {
+    let mut client = Client::at_level(1);
+    client.say(&format!("rpush l {}", format!("{} ", "x".repeat(30_000)).repeat(3)));
+    let (mut view, mut piece) = (ask(&client, &packed("lrange l 0 -1")).unwrap_err(), Vec::new());
+    let lengths = core::iter::from_fn(|| view.read(1_000, &mut piece).then_some(piece.len()));
+    assert_eq!(lengths.collect::<Vec<_>>(), [30_014, 60_024, 90_034]);
+}
+
+#[test]
+fn a_piece_passes_a_bounded_number_of_expired_fields() {
+    let mut client = filled();
+    let fields: Vec<String> = (5..LEN).map(|n| format!("f{n}")).collect();
+    client.say(&format!("hpexpire h 10 fields {} {}", fields.len(), fields.join(" ")));
+    client.say("hpexpire h 50 fields 1 f0");
+    client.tick(20, 0);
+    let (expected, view) = (at_once(&client, &packed("hgetall h")), ask(&client, &packed("hgetall h")));
+    client.tick(100, usize::MAX);
+    let pieces = pieces(view.unwrap_err());
+    assert!(expected.starts_with(b"%5\r\n") && pieces.concat() == expected);
+    assert_eq!(pieces.len(), LEN.div_ceil(1024));
+}
+
+#[test]
+fn a_long_listing_ends_a_pipeline_and_is_the_only_reply_when_it_is_first() {
+    let client = filled();
+    let reads = ["llen l", "lrange l 0 0", "lrange l 0 -1", "llen l"].map(packed);
+    let all = pipeline(&reads, &mut BytesMut::new());
+    assert_eq!(ask(&client, &all).unwrap(), b":10000\r\n*1\r\n$2\r\ne0\r\n");
+    let (rest, long) = (unanswered(&all, 2).unwrap(), at_once(&client, &reads[2]));
+    assert!(pieces(ask(&client, &rest).unwrap_err()).concat() == long);
+    assert!(at_once(&client, &rest) == long, "for a driver that takes no pieces");
+}
+
+#[test]
+fn a_listing_above_16_mib_is_refused_unwritten_where_it_cannot_come_in_pieces() {
+    let mut client = Client::at_level(1);
+    let element = Bytes::from(alloc::vec![b'x'; MAX_REPLY / 16]);
+    (0..17).for_each(|_| _ = client.run(&["rpush".into(), "l".into(), element.clone()]));
+    let (query, error) =
+        (packed("lrange l 0 -1"), "-ERR reply exceeds maximum allowed size, which is 16 MiB");
+    let (Call::Read(multi) | Call::Write(multi)) = transaction(&[], &[Call::Read(query.clone())]);
+    for (command, head) in [(&multi, "*1\r\n"), (&query, "")] {
+        let mut out = Vec::new();
+        client.store.apply(client.context(), command, &mut out);
+        assert!(out.starts_with(format!("{head}{error}").as_bytes()) && out.capacity() < 1_000);
+    }
+    assert!(at_once(&client, &packed("lrange l 0 14")).starts_with(b"*15\r\n"));
+    assert!(ask(&client, &query).is_err());
+}
+
+/// A follower could not relay the reply, and the elements would be lost.
+#[test]
+fn no_pop_removes_more_than_a_reply_can_hold() {
+    for (add, pop) in [("rpush k", "lpop k 3"), ("sadd k", "spop k 3"), ("zadd k 0", "zpopmin k 3")] {
+        let mut client = Client::at_level(1);
+        ["a", "b", "c"].iter().for_each(|it| _ = client.say(&alloc::format!("{add} {}", it.repeat(6 << 20))));
+        let digest = client.store.digest();
+        assert!(client.say(pop).ends_with("pop fewer elements|"), "{pop}");
+        assert_eq!(client.store.digest(), digest);
+    }
+}

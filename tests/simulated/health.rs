@@ -1,0 +1,69 @@
+//! What each node can say about the whole cluster.
+
+use quorate::gateway::{Health, Process};
+use quorate::node::{Event, Vitals};
+use quorate::raft::{Change, MemberChange, NodeId};
+use quorate::replica::Request;
+use quorate::sim::{Crash, Settings};
+
+use crate::support::{SECOND, Sim, formed};
+
+/// These nodes report the times of their syncs for two seconds, and the first one judges.
+fn judged(sim: &mut Sim, nodes: &[(NodeId, u64)]) -> Health {
+    for _ in 0..2 {
+        for &(id, sync_us) in nodes {
+            let mut own = Vitals::default();
+            own.sync_us = sync_us;
+            sim.tell(id, Event::Vitals(own.into()));
+        }
+        sim.run_for(SECOND).unwrap();
+    }
+    let (node, mut process) = (sim.machine(nodes[0].0).node().unwrap(), Process::default());
+    process.follow(node);
+    Health::of(&node.status(), &process)
+}
+
+#[test]
+fn a_follower_names_the_slow_disk_of_another_node_a_lost_leader_and_a_lost_majority() {
+    let mut slot = None;
+    let sim = formed(Settings::new(1, 3), &mut slot).unwrap();
+    let leader = sim.leader().unwrap();
+    let ([own, other], well) = ([0, 1].map(|n| NodeId((leader.0 + n) % 3 + 1)), |id| (id, 0));
+    let health = judged(sim, &[own, leader, other].map(well));
+    assert_eq!((health.refusal, health.warnings.len(), health.heard.len()), (None, 0, 3));
+
+    let health = judged(sim, &[well(own), (other, 130_000)]);
+    assert_eq!(health.warnings, [format!("the disk of node {other} is slow: a sync takes 130 ms")]);
+
+    sim.crash(leader, Crash::Process);
+    let health = judged(sim, &[own, other].map(well));
+    assert_eq!(health.warnings, [format!("node {leader} is not connected: it is down, or cut off")]);
+    assert!(
+        sim.machine(own).node().unwrap().reports().incidents[0]
+            .1
+            .ends_with(&format!("the connection to node {leader} was lost"))
+    );
+
+    sim.crash(other, Crash::Process);
+    let (_, why) = judged(sim, &[well(own)]).refusal.unwrap();
+    assert_eq!(why, format!("no majority: node {own} reaches 1 of 3 voters; start the others"));
+}
+
+#[test]
+fn a_node_lacks_the_users_of_its_cluster_until_it_is_added() {
+    let (mut slot, mut process, id) = (None, Process::default(), NodeId(4));
+    let sim = formed(Settings { spares: 1, ..Settings::new(1, 3) }, &mut slot).unwrap();
+    let mut later = |sim: &mut Sim| {
+        sim.run_for(2 * SECOND).unwrap();
+        let node = sim.machine(id).node().unwrap();
+        process.follow(node);
+        assert!(!process.loading);
+        (node.lacks_catalog(), process.access.generation())
+    };
+    sim.start(id).unwrap();
+    let (lacked, logins) = later(sim);
+    let change = Change::one(MemberChange::AddLearner { id, member: sim.member(id) });
+    sim.request(sim.leader().unwrap(), Request::Reconfigure(change));
+    let (lacks, new_logins) = later(sim);
+    assert!(lacked && !lacks && new_logins > logins, "logins are judged again");
+}
