@@ -11,8 +11,8 @@ use quorate::kv::KvStore;
 use quorate::node::{Action, Actions, Config, Event, LinkId, Node, RequestId};
 use quorate::raft::{ConfigError, NodeId};
 use quorate::replica::{Outcome, Request};
-use quorate::storage::DiskJob;
-use quorate::{rng::Rng, sim::Disk, time::Now};
+use quorate::storage::testing::MemoryDisk;
+use quorate::time::Now;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -31,7 +31,7 @@ pub enum Input {
 /// One node with its share of the world.
 struct Driver {
     node: Node<KvStore>,
-    disk: Disk,
+    disk: MemoryDisk,
     started: Instant,
     id: NodeId,
     inboxes: BTreeMap<NodeId, UnboundedSender<Input>>,
@@ -49,7 +49,8 @@ pub fn spawn(
     let (id, started, mut actions) = (config.raft.id, Instant::now(), Actions::new());
     let node = Node::new(config, now(started), &mut actions)?;
     let (links, clients) = (BTreeMap::new(), BTreeMap::new());
-    let driver = Driver { node, disk: Disk::new(), started, id, inboxes, links, clients, wake: None };
+    let driver =
+        Driver { node, disk: MemoryDisk::default(), started, id, inboxes, links, clients, wake: None };
     tokio::spawn(driver.run(inbox, actions));
     Ok(())
 }
@@ -91,16 +92,12 @@ impl Driver {
     fn perform(&mut self, action: Action<KvStore>) {
         match action {
             Action::Log(batch) => {
-                let result =
-                    batch.ops.iter().try_for_each(|op| self.disk.perform(op, &mut Rng::new(0)).map(drop));
+                let result = self.disk.write_batch(&batch);
                 self.post(Event::DiskDone { batch: batch.id, result });
             }
-            Action::Job(mut job) => {
-                let mut last = None;
-                while let Some(op) = job.next(last) {
-                    last = Some(self.disk.perform(&op, &mut Rng::new(0)));
-                }
-                self.post(Event::JobDone(job));
+            Action::Job(job) => {
+                let done = self.disk.finish(job);
+                self.post(Event::JobDone(done));
             }
             Action::Dial { peer, .. } => {
                 let (ours, theirs, there) = (fresh(), fresh(), self.inboxes[&peer].clone());

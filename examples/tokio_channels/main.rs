@@ -1,6 +1,6 @@
 //! Three nodes of the key-value store under another runtime than ours: `driver.rs` is all that it takes.
 //!
-//! `cargo run --example tokio_channels --features sim` (the feature for its disk of memory)
+//! `cargo run --example tokio_channels`
 
 mod driver;
 

@@ -100,6 +100,15 @@ pub struct Actions<S: StateMachine> {
     has_warnings: bool,
 }
 
+impl<S: StateMachine> IntoIterator for Actions<S> {
+    type Item = Action<S>;
+    type IntoIter = smallvec::IntoIter<[Action<S>; 8]>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.list.into_iter()
+    }
+}
+
 impl<S: StateMachine> Default for Actions<S> {
     fn default() -> Self {
         Self { list: SmallVec::new(), has_warnings: false }

@@ -239,54 +239,38 @@ impl Config {
 
 /// A member of the cluster. It starts with an empty or a used directory.
 ///
-/// A cluster of one node. The simulator's disk in memory performs what the node asks for:
-#[cfg_attr(feature = "sim", doc = "```")]
-#[cfg_attr(not(feature = "sim"), doc = "```ignore")]
-/// use quorate_core::kv::{Call, KvStore, parse};
+/// A cluster of one node, on a disk in memory:
+///
+/// ```
 /// use quorate_core::node::{Action, Actions, Addresses, Config, Event, Node, RequestId};
 /// use quorate_core::raft::{DiskId, NodeId};
-/// use quorate_core::replica::{Outcome, Request};
-/// use quorate_core::{rng::Rng, sim::Disk, storage::DiskJob, time::Now};
+/// use quorate_core::replica::{Outcome, Request, testing::Tape};
+/// use quorate_core::{storage::testing::MemoryDisk, time::Now};
 ///
 /// let founders = [(NodeId(1), Addresses { peer: "a:1".into(), client: "a:2".into() })];
-/// let (mut now, mut actions, mut disk) = (Now::new(0, 0), Actions::new(), Disk::new());
+/// let (mut now, mut actions, mut disk) = (Now::new(0, 0), Actions::new(), MemoryDisk::default());
 /// let config = Config::new(NodeId(1), founders.into(), DiskId(7 << 100), 42);
-/// let mut node = Node::<KvStore>::new(config, now, &mut actions)?;
+/// let mut node = Node::<Tape>::new(config, now, &mut actions)?;
 ///
-/// let Call::Write(command) = parse(&["SET".into(), "greeting".into(), "hello".into()])? else { panic!() };
-/// let ask = |connection| {
-///     let (id, request) = (RequestId { connection, number: 1 }, Request::Write(command.clone()));
-///     Event::Request { id, epoch: 0, deadline: None, request }
-/// };
-/// let mut events = vec![ask(1)];
+/// let (id, request) = (RequestId { connection: 1, number: 1 }, Request::Write("hello".into()));
+/// let mut write = Some(Event::Request { id, epoch: 0, deadline: None, request });
+/// let mut events = std::collections::VecDeque::new();
 /// let outcome = 'done: loop {
-///     for action in actions.drain() {
+///     for action in actions {
 ///         match action {
-///             // One write after the other, each synced before it is reported.
 ///             Action::Log(batch) => {
-///                 let mut perform = |op| disk.perform(op, &mut Rng::new(0)).map(drop);
-///                 let result = batch.ops.iter().try_for_each(&mut perform);
-///                 events.push(Event::DiskDone { batch: batch.id, result });
+///                 events.push_back(Event::DiskDone { batch: batch.id, result: disk.write_batch(&batch) });
 ///             }
-///             // A conversation: each result leads to the next operation.
-///             Action::Job(mut job) => {
-///                 let mut last = None;
-///                 while let Some(op) = job.next(last) {
-///                     last = Some(disk.perform(&op, &mut Rng::new(0)));
-///                 }
-///                 events.push(Event::JobDone(job));
-///             }
-///             Action::WakeAt(time) => now.mono = now.mono.max(time),
-///             // There is no leader yet. Later writes of this connection would be refused, too.
-///             Action::Reply { outcome: Outcome::Refused(_), request } => events.push(ask(request.connection + 1)),
+///             Action::Job(job) => events.push_back(Event::JobDone(disk.finish(job))),
 ///             Action::Reply { outcome, .. } => break 'done outcome,
 ///             _ => {}
 ///         }
 ///     }
-///     events.push(Event::Wake);
-///     node.step_into(now, events.drain(..), &mut actions);
+///     events.extend(write.take_if(|_| node.leads()));
+///     now.mono += 1_000;
+///     actions = node.step(now, events.pop_front().unwrap_or(Event::Wake));
 /// };
-/// assert_eq!(outcome, Outcome::Reply("+OK\r\n".into()));
+/// assert_eq!(outcome, Outcome::Reply("1".into()), "its place on the tape");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Node<S: StateMachine> {
@@ -442,6 +426,13 @@ impl<S: StateMachine> Node<S> {
     /// connection that is gone.
     pub fn reply_in_pieces(&mut self) {
         self.startup.replies_in_pieces = true;
+    }
+
+    /// Steps one event, and returns its actions. A driver saves writes and messages by [`step_into`](Self::step_into).
+    pub fn step(&mut self, now: Now, event: Event<S>) -> Actions<S> {
+        let mut out = Actions::new();
+        self.step_into(now, [event], &mut out);
+        out
     }
 
     /// Steps a batch of events and adds the actions to `out`.

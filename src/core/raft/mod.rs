@@ -163,6 +163,8 @@ pub struct Recovered {
 impl Recovered {
     /// The first start of a newly formed cluster: one committed entry at index 1, term 0, with
     /// `configuration`. Every member has it on disk before any of them votes.
+    ///
+    /// The cluster has the [first version](Version::FIRST) until it is raised: see [`formed_at`](Self::formed_at).
     pub fn formed(disk: DiskId, configuration: &Configuration) -> Self {
         let entry = Entry {
             id: LogId::new(0, 1),
@@ -178,6 +180,22 @@ impl Recovered {
             commit: 1,
             life: 1,
         }
+    }
+
+    /// Like [`formed`](Self::formed), with a second entry that raises the cluster to `version`. So all commands of that
+    /// version work from the start. `secret` keys the state machine's hashes: draw it at random, once for all members.
+    pub fn formed_at(disk: DiskId, configuration: &Configuration, version: Version, secret: u128) -> Self {
+        let (formed, mut data) = (Self::formed(disk, configuration), version.to_cbor());
+        if version.has_secret() {
+            data.extend(secret.to_le_bytes());
+        }
+        let raise = Entry {
+            id: LogId::new(0, 2),
+            kind: EntryKind::Version,
+            stamp: Stamp::default(),
+            data: data.into(),
+        };
+        Self { entries: formed.entries.iter().cloned().chain([raise]).collect(), commit: 2, ..formed }
     }
 }
 

@@ -157,6 +157,15 @@ const RUNS: usize = 64;
 #[derive(Debug)]
 pub struct Actions<S: StateMachine>(SmallVec<[Action<S>; 8]>);
 
+impl<S: StateMachine> IntoIterator for Actions<S> {
+    type Item = Action<S>;
+    type IntoIter = smallvec::IntoIter<[Action<S>; 8]>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
 impl<S: StateMachine> Default for Actions<S> {
     fn default() -> Self {
         Self(SmallVec::new())

@@ -43,7 +43,6 @@ mod session;
 mod snapshot;
 mod state_machine;
 mod step;
-#[cfg(any(test, feature = "sim"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
@@ -114,41 +113,34 @@ pub fn request_of(data: &[u8]) -> Option<Request> {
 
 /// A core, a state machine, its sessions, and the requests in progress.
 ///
-/// A cluster of one node runs a command of the key-value store:
+/// A cluster of one node runs a command. Any state machine can take the place of the tape:
 ///
 /// ```
-/// use quorate_core::kv::{Call, KvStore, parse};
-/// use quorate_core::raft::{self, Configuration, DiskId, Member, NodeId, Recovered};
-/// use quorate_core::replica::{Action, Actions, Config, Event, Outcome, Replica, Request};
+/// use quorate_core::raft::{self, DiskId, NodeId, Recovered, Role, testing::configuration};
+/// use quorate_core::replica::{Action, Config, Event, Outcome, Replica, Request, testing::Tape};
 /// use quorate_core::time::Now;
 ///
-/// let member = Member { disk: DiskId(1), peer_address: "a:1".into(), client_address: "a:2".into() };
-/// let recovered = Recovered::formed(DiskId(1), &Configuration::of_voters([(NodeId(1), member)].into()));
-/// let mut now = Now::new(0, 0);
-/// let config = Config::new(raft::Config::new(NodeId(1), 42));
-/// let mut replica = Replica::<KvStore>::new(config, recovered, None, now)?;
+/// let newest = Replica::<Tape>::NEWEST;
+/// let recovered = Recovered::formed_at(DiskId(1), &configuration(&[1], &[]), newest, 7);
+/// let (config, mut now) = (Config::new(raft::Config::new(NodeId(1), 42)), Now::new(0, 0));
+/// let mut replica = Replica::<Tape>::new(config, recovered, None, now)?;
 ///
-/// let Call::Write(command) = parse(&["SET".into(), "greeting".into(), "hello".into()])? else { panic!() };
-/// let (mut events, mut actions) = (vec![Event::Wake], Actions::new());
+/// let mut events = std::collections::VecDeque::new();
 /// let outcome = 'done: loop {
-///     let event = events.pop().unwrap_or(Event::Wake);
-///     replica.step_into(now, [event], &mut actions);
-///     for action in actions.drain() {
+///     now.mono += 1_000;
+///     for action in replica.step(now, events.pop_front().unwrap_or(Event::Wake)) {
 ///         match action {
-///             Action::Persist(write) => events.push(Event::Persisted { id: write.id }),
-///             Action::WakeAt(time) => now.mono = now.mono.max(time),
-///             Action::RoleChanged(_) => {
-///                 let (request, deadline) = (Request::Write(command.clone()), u64::MAX);
-///                 events.push(Event::Request { tag: 1, client: 0, deadline, request });
+///             Action::Persist(write) => events.push_back(Event::Persisted { id: write.id }),
+///             Action::RoleChanged(change) if change.role == Role::Leader => {
+///                 let request = Request::Write("hello".into());
+///                 events.push_back(Event::Request { tag: 1, client: 0, deadline: u64::MAX, request });
 ///             }
-///             // There is no leader before the election.
-///             Action::Reply { outcome: Outcome::Refused(_), .. } => {}
 ///             Action::Reply { outcome, .. } => break 'done outcome,
 ///             _ => {}
 ///         }
 ///     }
 /// };
-/// assert_eq!(outcome, Outcome::Reply("+OK\r\n".into()));
+/// assert_eq!((outcome, replica.version()), (Outcome::Reply("1".into()), newest));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug)]
@@ -253,6 +245,9 @@ enum Phase {
 }
 
 impl<S: StateMachine> Replica<S> {
+    /// The newest version that this build and its state machine support.
+    pub const NEWEST: Version = Version::new(raft::CLUSTER_VERSION, S::LEVEL);
+
     /// A replica with the contents of its disk. `restored` is the state of `recovered.snapshot`, if
     /// there is one.
     ///

@@ -24,6 +24,13 @@ impl<S: StateMachine> Replica<S> {
         self.continue_step(now, events, out);
     }
 
+    /// Steps one event, and returns its actions. A driver saves writes and messages by [`step_into`](Self::step_into).
+    pub fn step(&mut self, now: Now, event: Event<S>) -> Actions<S> {
+        let mut out = Actions::new();
+        self.step_into(now, [event], &mut out);
+        out
+    }
+
     /// Grants the work of a step.
     #[inline]
     pub(crate) fn begin_step(&mut self, now: Now) {

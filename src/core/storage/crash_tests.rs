@@ -6,7 +6,7 @@
 use std::boxed::Box;
 use std::vec::Vec;
 
-use super::test_disk::TestDisk;
+use super::testing::MemoryDisk;
 use super::tests::*;
 use super::*;
 use crate::raft::*;
@@ -66,7 +66,7 @@ struct Life {
 }
 
 impl Life {
-    fn begin(disk: &mut TestDisk) -> Self {
+    fn begin(disk: &mut MemoryDisk) -> Self {
         let member = reopen(disk);
         let states = std::vec![Model::of(&member.recovered)];
         let boots = member.identity.boots;
@@ -77,7 +77,7 @@ impl Life {
         self.states.last().unwrap().clone()
     }
 
-    fn random_persist(&self, disk: &mut TestDisk, rng: &mut Rng) -> Persist {
+    fn random_persist(&self, disk: &mut MemoryDisk, rng: &mut Rng) -> Persist {
         let mut model = self.model();
         let mut persist =
             Persist { id: 1, vote: None, snapshot: None, entries: Entries::empty(), commit: model.base() };
@@ -109,7 +109,7 @@ impl Life {
     }
 
     /// Plans something new.
-    fn plan(&mut self, disk: &mut TestDisk, rng: &mut Rng) {
+    fn plan(&mut self, disk: &mut MemoryDisk, rng: &mut Rng) {
         let batch = if rng.chance(1, 5) {
             let Some(batch) = self.log.idle_mark() else { return };
             self.states.push(self.model());
@@ -127,7 +127,7 @@ impl Life {
 
     /// Performs what the lane holds as a driver may: one batch after the other, or all writes before all syncs; perhaps
     /// not to its end (if `torn`), and perhaps without a report.
-    fn perform(&mut self, disk: &mut TestDisk, rng: &mut Rng, torn: bool) -> bool {
+    fn perform(&mut self, disk: &mut MemoryDisk, rng: &mut Rng, torn: bool) -> bool {
         let batches = core::mem::take(&mut self.lane);
         let last = batches.last().map_or(0, |b| b.id);
         let mut ops: Vec<DiskOp> = batches.into_iter().flat_map(|b| b.ops).collect();
@@ -154,7 +154,7 @@ impl Life {
         true
     }
 
-    fn step_upkeep(&mut self, disk: &mut TestDisk, rng: &mut Rng) {
+    fn step_upkeep(&mut self, disk: &mut MemoryDisk, rng: &mut Rng) {
         match self.upkeep.take() {
             None if rng.chance(1, 3) => self.upkeep = self.log.upkeep().map(|job| (job, None)),
             None => {}
@@ -179,7 +179,7 @@ impl Life {
 }
 
 /// Recovery that is interrupted a few times before it comes to its end.
-fn recover_through_crashes(disk: &mut TestDisk, rng: &mut Rng) -> Model {
+fn recover_through_crashes(disk: &mut MemoryDisk, rng: &mut Rng) -> Model {
     while rng.chance(1, 3) {
         let mut fuel = rng.below(40) as usize;
         recover_within(disk, &mut fuel);

@@ -1,13 +1,13 @@
 //! Syncs that find no space. What was written may be lost, and the next sync succeeds without it (fsync(2)): whatever the job, it
 //! does not take that for done, and who begins it anew writes all of it again.
 
-use super::test_disk::TestDisk;
+use super::testing::MemoryDisk;
 use super::tests::{form, formed, identity, load, recover, reopen, run_of, save_job};
 use super::*;
 use crate::raft::LogId;
 
 /// Does something on copies of `disk`, each time with another of its syncs failing; `done` says whether it was reported as done.
-fn with_each_sync_failing(disk: &TestDisk, mut done: impl FnMut(&mut TestDisk) -> bool) {
+fn with_each_sync_failing(disk: &MemoryDisk, mut done: impl FnMut(&mut MemoryDisk) -> bool) {
     for number in 0.. {
         let mut disk = disk.clone();
         disk.full_in_sync = Some(number);
@@ -20,7 +20,7 @@ fn with_each_sync_failing(disk: &TestDisk, mut done: impl FnMut(&mut TestDisk) -
     }
 }
 
-fn is_whole(disk: &mut TestDisk, file: FileName) -> bool {
+fn is_whole(disk: &mut MemoryDisk, file: FileName) -> bool {
     let before = disk.bytes(file);
     let mut after = disk.clone();
     after.lose_unsynced();
@@ -78,7 +78,7 @@ fn row_07_a_spare_that_a_sync_has_lost_is_made_anew() {
 
 #[test]
 fn a_formation_that_a_sync_has_spoiled_is_gone_over_again() {
-    let mut empty = TestDisk::default();
+    let mut empty = MemoryDisk::default();
     recover(&mut empty).unwrap();
     with_each_sync_failing(&empty, |disk| {
         let Ok(Opened::Unformed(identity)) = recover(disk) else { return false };

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::test_disk::TestDisk;
+use super::testing::MemoryDisk;
 use super::{
     DiskOp, EarlyLoad, FileName, Formation, Identity, LoadSnapshot, OpenError, Opened, Recovery, Settings,
 };
@@ -23,8 +23,8 @@ fn entry(index: u64) -> Entry {
 }
 
 /// A member's directory with a log of a few segments.
-fn directory() -> Option<TestDisk> {
-    let mut disk = TestDisk::default();
+fn directory() -> Option<MemoryDisk> {
+    let mut disk = MemoryDisk::default();
     let Ok(Opened::Unformed(identity)) = disk.finish(Recovery::new(SETTINGS)).take() else { return None };
     let entries: Entries = [Entry { id: LogId::new(0, 1), ..entry(1) }].into_iter().collect();
     let (disk_id, vote) = (identity.disk, HardState::default());
@@ -126,7 +126,7 @@ pub fn load_arbitrary(input: &[u8]) -> bool {
     bytes.extend_from_slice(&tail);
     let id = SnapshotId { last: LogId::new(1, 5), checksum: xxhash_rust::xxh3::xxh3_64(&bytes) };
     let meta = SnapshotMeta { id, len, stamp: Stamp::default(), configuration: Configuration::default() };
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     let file = FileName::snapshot(id.last);
     drop(disk.perform(DiskOp::Create { file }));
     disk.spoil(file, |file| *file = bytes);

@@ -110,8 +110,7 @@ mod snapshot_save;
 mod steps;
 #[cfg(any(test, feature = "sim"))]
 pub mod survey;
-#[cfg(any(test, feature = "sim"))]
-mod test_disk;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod upkeep;

@@ -145,7 +145,7 @@ impl DiskJob for WritePromises {
 
 #[cfg(test)]
 mod tests {
-    use super::super::test_disk::TestDisk;
+    use super::super::testing::MemoryDisk;
     use super::*;
 
     fn identity(disk: u128) -> Identity {
@@ -156,20 +156,20 @@ mod tests {
         Promise { term: 4, vote: Some(NodeId(2)).filter(|_| held.is_multiple_of(2)), held }
     }
 
-    fn run(disk: &mut TestDisk, job: &mut impl DiskJob) {
+    fn run(disk: &mut MemoryDisk, job: &mut impl DiskJob) {
         let mut last = None;
         while let Some(op) = job.next(last.take()) {
             last = Some(disk.perform(op));
         }
     }
 
-    fn found(disk: &mut TestDisk) -> FoundPromises {
+    fn found(disk: &mut MemoryDisk) -> FoundPromises {
         let mut read = ReadPromises::new();
         run(disk, &mut read);
         read.take().expect("the disk is well")
     }
 
-    fn write(disk: &mut TestDisk, held: u64, writing: u64, in_place: bool) {
+    fn write(disk: &mut MemoryDisk, held: u64, writing: u64, in_place: bool) {
         let promises = [(DiskId(1), promise(held)), (DiskId(2), promise(held + 1))];
         let mut job = WritePromises::new(&identity(1), promises.into_iter(), writing, in_place);
         run(disk, &mut job);
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn both_halves_count_and_a_missing_file_promises_nothing() {
-        let mut disk = TestDisk::default();
+        let mut disk = MemoryDisk::default();
         let nothing = found(&mut disk);
         assert!(!nothing.is_whole() && nothing.open(&identity(1)).is_empty());
         write(&mut disk, 10, 0, false);
@@ -193,7 +193,7 @@ mod tests {
 
     #[test]
     fn a_damaged_block_is_as_if_it_had_never_been_heard() {
-        let mut disk = TestDisk::default();
+        let mut disk = MemoryDisk::default();
         write(&mut disk, 10, 0, false);
         let FoundPromises(bytes) = found(&mut disk);
         for at in [0, 5, 40, BLOCK - 1] {

@@ -140,7 +140,7 @@ impl<V: View> DiskJob for Refounding<V> {
 mod tests {
     use alloc::boxed::Box;
 
-    use super::super::test_disk::TestDisk;
+    use super::super::testing::MemoryDisk;
     use super::super::tests::{pack, perform, recover, reopen, settings};
     use super::super::*;
     use super::*;
@@ -173,15 +173,15 @@ mod tests {
         Configuration::of_voters((1..=3).map(|n| (NodeId(n), member(n))).collect())
     }
 
-    fn write(disk: &mut TestDisk, log: &mut LogWriter, persist: &Persist) {
+    fn write(disk: &mut MemoryDisk, log: &mut LogWriter, persist: &Persist) {
         let batch = log.persist(persist, pack(&persist.entries));
         perform(disk, &batch);
         log.done(batch.id);
     }
 
     /// The disk of one of three: a snapshot at 5, entries to 9, of which it knows those to 7 to be committed.
-    fn old() -> TestDisk {
-        let mut disk = TestDisk::default();
+    fn old() -> MemoryDisk {
+        let mut disk = MemoryDisk::default();
         let Ok(Opened::Unformed(identity)) = recover(&mut disk) else { panic!("it is empty") };
         let founding = Recovered::formed(identity.disk, &three_voters());
         let mut log = disk.finish(Formation::new(settings(), identity, OLD, &founding)).take().unwrap().1;
@@ -204,7 +204,7 @@ mod tests {
     }
 
     /// What a directory holds, without writing to it.
-    fn look(disk: &mut TestDisk) -> Result<(Identity, Recovered, Option<Restored<Tape>>), OpenError> {
+    fn look(disk: &mut MemoryDisk) -> Result<(Identity, Recovered, Option<Restored<Tape>>), OpenError> {
         let before: Vec<_> = disk.names().collect();
         let before: Vec<_> = before.into_iter().map(|file| (file, disk.bytes(file))).collect();
         let opened = disk.finish(Recovery::inspecting()).take();
@@ -224,7 +224,7 @@ mod tests {
     }
 
     /// Everything that a disk holds, committed or not.
-    fn everything(disk: &mut TestDisk) -> Replay<Tape> {
+    fn everything(disk: &mut MemoryDisk) -> Replay<Tape> {
         let (_, recovered, restored) = look(disk).unwrap();
         let mut replay = Replay::new(recovered.snapshot.as_ref(), restored).unwrap();
         replay.apply(&recovered.entries).unwrap();
@@ -251,7 +251,7 @@ mod tests {
         let items: Vec<_> = (2..=9).map(|index| std::vec![index]).collect();
         assert_eq!(replay.state().items(), items);
 
-        let mut disk = TestDisk::default();
+        let mut disk = MemoryDisk::default();
         let founded = disk.finish(job(&replay)).take().unwrap();
         disk.lose_unsynced();
         let (identity, recovered, restored) = look(&mut disk).unwrap();
@@ -286,7 +286,7 @@ mod tests {
     fn the_one_voter_leads_at_once_and_nothing_is_committed_again() {
         use crate::raft::{Action, Config, Event, Raft, Role};
         use crate::time::Now;
-        let mut disk = TestDisk::default();
+        let mut disk = MemoryDisk::default();
         disk.finish(job(&everything(&mut old()))).take().unwrap();
         let (_, recovered, _) = look(&mut disk).unwrap();
         let mut now = Now::new(0, 0);
@@ -312,7 +312,7 @@ mod tests {
         for seed in 0..20 {
             let rng = &mut Rng::stream(seed, 9);
             for stop in 0.. {
-                let mut disk = TestDisk::default();
+                let mut disk = MemoryDisk::default();
                 let mut fuel = stop;
                 let finished = disk.run(&mut job(&replay), &mut fuel);
                 disk.crash(rng);
@@ -338,9 +338,9 @@ mod tests {
 
     #[test]
     fn a_look_writes_nothing_whatever_it_finds() {
-        let mut empty = TestDisk::default();
+        let mut empty = MemoryDisk::default();
         assert!(matches!(look(&mut empty), Err(OpenError::Unformed)));
-        let mut unformed = TestDisk::default();
+        let mut unformed = MemoryDisk::default();
         recover(&mut unformed).unwrap();
         assert!(matches!(look(&mut unformed), Err(OpenError::Unformed)));
         let mut torn = old();
@@ -357,7 +357,7 @@ mod tests {
     fn a_disk_that_fails_and_a_directory_that_is_used_are_refused() {
         let replay = everything(&mut old());
         for (full, fail_syncs) in [(true, false), (false, true)] {
-            let mut disk = TestDisk::default();
+            let mut disk = MemoryDisk::default();
             (disk.full, disk.fail_syncs) = (full, fail_syncs);
             let refused = disk.finish(job(&replay)).take();
             assert!(matches!(refused, Err(OpenError::Disk(_))), "{refused:?}");

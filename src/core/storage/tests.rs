@@ -6,7 +6,7 @@ use std::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::test_disk::TestDisk;
+use super::testing::MemoryDisk;
 use super::*;
 use crate::raft::*;
 use crate::replica::{RestoreError, Restorer, View};
@@ -45,12 +45,12 @@ pub(super) fn pack(entries: &Entries) -> Bytes {
     out.freeze()
 }
 
-pub(super) fn recover(disk: &mut TestDisk) -> Result<Opened, OpenError> {
+pub(super) fn recover(disk: &mut MemoryDisk) -> Result<Opened, OpenError> {
     disk.finish(Recovery::new(settings())).take()
 }
 
 /// Reads a directory and mends it, unless the fuel ends before; whether it came to its end.
-pub(super) fn recover_within(disk: &mut TestDisk, fuel: &mut usize) -> bool {
+pub(super) fn recover_within(disk: &mut MemoryDisk, fuel: &mut usize) -> bool {
     let mut recovery = Recovery::new(settings());
     disk.run(&mut recovery, fuel)
         && match recovery.take() {
@@ -67,7 +67,7 @@ pub(super) struct Member {
     pub(super) notes: Vec<String>,
 }
 
-pub(super) fn reopen(disk: &mut TestDisk) -> Member {
+pub(super) fn reopen(disk: &mut MemoryDisk) -> Member {
     match recover(disk) {
         Ok(Opened::Formed { identity, recovered, mend, notes }) => {
             let log = disk.finish(mend).take().expect("a disk in order");
@@ -77,7 +77,7 @@ pub(super) fn reopen(disk: &mut TestDisk) -> Member {
     }
 }
 
-fn refusal(disk: &mut TestDisk) -> OpenError {
+fn refusal(disk: &mut MemoryDisk) -> OpenError {
     let before = disk.clone();
     let error = match recover(disk) {
         Err(error) => error,
@@ -89,13 +89,13 @@ fn refusal(disk: &mut TestDisk) -> OpenError {
     error
 }
 
-pub(super) fn form(disk: &mut TestDisk) -> LogWriter {
+pub(super) fn form(disk: &mut MemoryDisk) -> LogWriter {
     let Ok(Opened::Unformed(identity)) = recover(disk) else { panic!("not unformed") };
     disk.finish(Formation::new(settings(), identity, CLUSTER, &founding())).take().unwrap().1
 }
 
-pub(super) fn formed() -> (TestDisk, LogWriter) {
-    let mut disk = TestDisk::default();
+pub(super) fn formed() -> (MemoryDisk, LogWriter) {
+    let mut disk = MemoryDisk::default();
     let log = form(&mut disk);
     (disk, log)
 }
@@ -112,14 +112,14 @@ impl LogWriter {
         self.persist(&Persist { id: 1, vote, snapshot, entries, commit: 1 }, packed)
     }
 
-    pub(super) fn write(&mut self, disk: &mut TestDisk, entries: Entries) {
+    pub(super) fn write(&mut self, disk: &mut MemoryDisk, entries: Entries) {
         let batch = self.plan(None, None, entries);
         perform(disk, &batch);
         self.done(batch.id);
     }
 
     /// Goes on from a snapshot of the state after `index`, and lets go what that makes superfluous.
-    fn compact(&mut self, disk: &mut TestDisk, index: LogIndex) {
+    fn compact(&mut self, disk: &mut MemoryDisk, index: LogIndex) {
         let snapshot = save(disk, LogId::new(1, index), 10);
         let switch = SnapshotSwitch { snapshot, keeps_suffix: true };
         let batch = self.plan(None, Some(switch), Entries::empty());
@@ -128,7 +128,7 @@ impl LogWriter {
         self.maintain(disk);
     }
 
-    fn maintain(&mut self, disk: &mut TestDisk) {
+    fn maintain(&mut self, disk: &mut MemoryDisk) {
         while let Some(upkeep) = self.upkeep() {
             let upkeep = disk.finish(upkeep);
             assert_eq!(self.upkeep_done(upkeep), None);
@@ -136,7 +136,7 @@ impl LogWriter {
     }
 }
 
-pub(super) fn perform(disk: &mut TestDisk, batch: &DiskBatch) {
+pub(super) fn perform(disk: &mut MemoryDisk, batch: &DiskBatch) {
     for op in &batch.ops {
         disk.perform(op.clone()).unwrap();
     }
@@ -191,11 +191,11 @@ pub(super) fn save_job(last: LogId, len: usize) -> SaveSnapshot<Bits> {
     SaveSnapshot::new(&identity(), point, Bits { left: len })
 }
 
-pub(super) fn save(disk: &mut TestDisk, last: LogId, len: usize) -> SnapshotMeta {
+pub(super) fn save(disk: &mut MemoryDisk, last: LogId, len: usize) -> SnapshotMeta {
     disk.finish(save_job(last, len)).take().unwrap()
 }
 
-pub(super) fn load(disk: &mut TestDisk, meta: &SnapshotMeta, from: FileName) -> Result<Vec<u8>, LoadError> {
+pub(super) fn load(disk: &mut MemoryDisk, meta: &SnapshotMeta, from: FileName) -> Result<Vec<u8>, LoadError> {
     disk.finish(LoadSnapshot::new(&identity(), meta.clone(), from, Collect::default())).take()
 }
 
@@ -208,7 +208,7 @@ fn indexes(recovered: &Recovered) -> Vec<(u64, u64)> {
 }
 
 /// Offsets of the blocks of `file` that begin a record.
-fn records(disk: &mut TestDisk, file: FileName) -> Vec<usize> {
+fn records(disk: &mut MemoryDisk, file: FileName) -> Vec<usize> {
     let bytes = disk.bytes(file);
     (0..bytes.len()).step_by(128).filter(|&at| bytes[at..].starts_with(b"QREC")).collect()
 }
@@ -227,7 +227,7 @@ fn a_formed_directory_opens_with_its_founding_entry_and_counts_boots() {
 
 #[test]
 fn a_node_that_joins_starts_with_an_empty_log() {
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     let Ok(Opened::Unformed(identity)) = recover(&mut disk) else { panic!() };
     let nothing = Recovered { entries: Entries::empty(), commit: 0, ..founding() };
     let (_, mut log) = disk.finish(Formation::new(settings(), identity, CLUSTER, &nothing)).take().unwrap();
@@ -546,7 +546,7 @@ fn row_11_a_record_of_another_place_or_time_does_not_verify() {
     doubled.spoil(file, |bytes| bytes.copy_within(at[1]..at[2], end));
     assert_eq!(indexes(&reopen(&mut doubled).recovered), [(1, 0), (2, 1), (3, 1)]);
     // A misdirected one: the next record, of the segment of that number in another directory.
-    let mut other = TestDisk::default();
+    let mut other = MemoryDisk::default();
     let Ok(Opened::Unformed(identity)) = recover(&mut other) else { panic!() };
     let mut foreign = other.finish(Formation::new(settings(), identity, 0xc2, &founding())).take().unwrap().1;
     for index in 2..=4 {
@@ -563,7 +563,7 @@ fn row_12_and_formation_a_crash_anywhere_in_it_is_harmless() {
     for seed in 0..4 {
         for stop in 0.. {
             let mut rng = Rng::stream(seed, stop as u64);
-            let mut disk = TestDisk::default();
+            let mut disk = MemoryDisk::default();
             let mut fuel = stop;
             let mut recovery = Recovery::new(settings());
             let mut finished = disk.run(&mut recovery, &mut fuel);
@@ -642,7 +642,7 @@ fn row_13_a_snapshot_without_its_switch_changes_nothing_and_the_other_way_round_
 
 #[test]
 fn row_14_any_flipped_bit_or_lost_byte_of_a_snapshot_is_found() {
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     let meta = save(&mut disk, LogId::new(1, 6), 700);
     let file = snapshot_file(&meta);
     let whole = disk.bytes(file);
@@ -664,10 +664,10 @@ fn row_14_any_flipped_bit_or_lost_byte_of_a_snapshot_is_found() {
 
 #[test]
 fn row_14_what_was_loaded_early_counts_only_as_the_snapshot_that_the_log_names() {
-    fn early(disk: &mut TestDisk, identity: &Identity, snapshot: &SnapshotMeta) -> Option<Vec<u8>> {
+    fn early(disk: &mut MemoryDisk, identity: &Identity, snapshot: &SnapshotMeta) -> Option<Vec<u8>> {
         disk.finish(EarlyLoad::new(Collect::default())).take(identity, snapshot)
     }
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     let older = save(&mut disk, LogId::new(1, 6), 700);
     assert_eq!(early(&mut disk, &identity(), &older).map(|state| state.len()), Some(700));
 
@@ -700,7 +700,7 @@ fn row_14_what_was_loaded_early_counts_only_as_the_snapshot_that_the_log_names()
         assert_eq!(disk.bytes(file).len(), at, "it writes nothing");
         disk.spoil(file, |bytes| *bytes = whole.clone());
     }
-    assert_eq!(early(&mut TestDisk::default(), &identity(), &newer), None, "there is none");
+    assert_eq!(early(&mut MemoryDisk::default(), &identity(), &newer), None, "there is none");
 }
 
 /// The snapshot that the log goes on from is loaded between recovery and mending: when it does not verify, the directory is
@@ -708,7 +708,7 @@ fn row_14_what_was_loaded_early_counts_only_as_the_snapshot_that_the_log_names()
 #[test]
 fn row_14_nothing_is_written_before_the_snapshot_could_be_refused() {
     let (mut disk, _) = formed();
-    let mut before = disk.clone();
+    let before = disk.clone();
     let Ok(Opened::Formed { identity, mend, .. }) = recover(&mut disk) else { panic!("not formed") };
     for file in before.clone().names() {
         assert_eq!(before.bytes(file), disk.bytes(file), "{file}");
@@ -717,7 +717,7 @@ fn row_14_nothing_is_written_before_the_snapshot_could_be_refused() {
 }
 
 /// Mends, and yields the boot that the directory has counted.
-fn mend_and_count(disk: &mut TestDisk, mend: Mend) -> u64 {
+fn mend_and_count(disk: &mut MemoryDisk, mend: Mend) -> u64 {
     disk.finish(mend).take().expect("a disk in order");
     let Ok(Opened::Formed { identity, .. }) = recover(disk) else { panic!("not formed") };
     identity.boots - 1
@@ -725,9 +725,9 @@ fn mend_and_count(disk: &mut TestDisk, mend: Mend) -> u64 {
 
 #[test]
 fn row_14_a_received_snapshot_is_durable_under_its_name_before_it_is_loaded() {
-    let mut sender = TestDisk::default();
+    let mut sender = MemoryDisk::default();
     let meta = save(&mut sender, LogId::new(3, 60), 2_500_000);
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     let mut offset = 0;
     while offset < meta.len {
         let piece = sender.finish(ReadChunk::new(&meta, offset, 100_000)).take().unwrap();
@@ -751,12 +751,12 @@ fn row_14_a_received_snapshot_is_durable_under_its_name_before_it_is_loaded() {
 
 #[test]
 fn a_received_snapshot_is_loaded_while_it_is_written_and_like_a_whole_one() {
-    let mut sender = TestDisk::default();
+    let mut sender = MemoryDisk::default();
     let meta = save(&mut sender, LogId::new(3, 60), 700_000);
     let all = sender.bytes(snapshot_file(&meta)).to_vec();
     let from = FileName::Incoming { index: 60, term: 3 };
     let receive = |spoiled: Option<usize>, piece: usize| {
-        let mut disk = TestDisk::default();
+        let mut disk = MemoryDisk::default();
         let mut load = LoadSnapshot::growing(&identity(), meta.clone(), Collect::default());
         assert_eq!(load.next(None), None, "nothing is written");
         let mut bytes = all.clone();
@@ -902,7 +902,7 @@ fn a_durable_switch_that_replaces_the_log_frees_its_segments() {
 
 #[test]
 fn row_14_a_snapshot_is_synced_in_steps_and_its_failure_leaves_nothing() {
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     let mut job = save_job(LogId::new(1, 6), 5 << 20);
     let (mut last, mut unsynced, mut most) = (None, 0, 0);
     while let Some(op) = job.next(last) {
@@ -915,7 +915,7 @@ fn row_14_a_snapshot_is_synced_in_steps_and_its_failure_leaves_nothing() {
         last = Some(disk.perform(op));
     }
     assert!(most <= 512 << 10, "{most}");
-    let mut disk = TestDisk::default();
+    let mut disk = MemoryDisk::default();
     disk.fail_syncs = true;
     let job = disk.finish(save_job(LogId::new(1, 6), 5 << 20));
     assert!(job.take().is_err());
@@ -925,7 +925,7 @@ fn row_14_a_snapshot_is_synced_in_steps_and_its_failure_leaves_nothing() {
 /// Counterexample: the log grew by gigabytes while a snapshot of 100 MiB waited for its 400 syncs.
 #[test]
 fn a_snapshot_keeps_pace_with_the_log_within_bounds() {
-    let (mut disk, mut job) = (TestDisk::default(), save_job(LogId::new(1, 6), 12 << 20));
+    let (mut disk, mut job) = (MemoryDisk::default(), save_job(LogId::new(1, 6), 12 << 20));
     let mut logged = [2 << 20, u64::MAX, 1_000, 0].into_iter();
     let (mut last, mut unsynced, mut steps) = (None, 0, Vec::new());
     while let Some(op) = job.next(last) {
@@ -1009,7 +1009,7 @@ fn row_18_a_foreign_directory_or_file_is_refused_by_name() {
     let error = disk.clone().finish(Recovery::new(other)).take().unwrap_err();
     assert!(error.to_string().contains("belongs to node 1, and this is node 2"), "{error}");
 
-    let mut foreign = TestDisk::default();
+    let mut foreign = MemoryDisk::default();
     let Ok(Opened::Unformed(identity)) = recover(&mut foreign) else { panic!() };
     foreign.finish(Formation::new(settings(), identity, 0xc2, &founding())).take().unwrap();
     for file in [FileName::Vote, FileName::Segment(1)] {
@@ -1021,7 +1021,7 @@ fn row_18_a_foreign_directory_or_file_is_refused_by_name() {
         (Settings { node: NodeId(9), ..settings() }, "node 9"),
         (Settings { fresh_disk: DiskId(9), ..settings() }, "disk 00000000000000000000000000000009"),
     ] {
-        let mut foreign = TestDisk::default();
+        let mut foreign = MemoryDisk::default();
         let Ok(Opened::Unformed(identity)) = foreign.finish(Recovery::new(settings)).take() else { panic!() };
         foreign.finish(Formation::new(settings, identity, CLUSTER, &founding())).take().unwrap();
         let mut mixed = disk.clone();

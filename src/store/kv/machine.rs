@@ -19,6 +19,17 @@ use crate::raft::Version;
 use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
+impl KvStore {
+    /// An empty store that knows all commands, for use without a cluster. [`empty`](StateMachine::empty) returns one
+    /// at level 0, which only the log raises. `seed` keys its hashes.
+    pub fn newest(seed: u128) -> Self {
+        let mut store = Self::new(seed);
+        store.cluster_raised(crate::raft::CLUSTER_VERSION, 0);
+        store.raised(Self::LEVEL);
+        store
+    }
+}
+
 impl StateMachine for KvStore {
     type View = KvView;
     type Restorer = KvRestorer;

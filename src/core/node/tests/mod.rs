@@ -386,8 +386,8 @@ fn row_14_a_snapshot_that_is_spoiled_while_its_pieces_come_is_refused_and_sent_a
         machine.jobs_done.contains(&"load on") && machine.jobs_done.last() == Some(&"write chunk")
     });
     let files = &mut world.machine(away).disk.files;
-    let (_, bytes) = files.iter_mut().find(|(file, _)| is_received(file)).expect("pieces");
-    *bytes.last_mut().expect("a byte") ^= 1;
+    let file = files.names().find(is_received).expect("pieces");
+    files.spoil(file, |bytes| *bytes.last_mut().expect("a byte") ^= 1);
     run_until_alike(&mut world, away, leader);
     assert!(world.machines[&away].notes.iter().any(|note| note.contains("could not use a snapshot")));
     assert_eq!(count_of(&mut world, away, "install snapshot"), 2);
@@ -415,14 +415,15 @@ fn a_newest_snapshot_that_the_log_does_not_name_delays_a_restart_and_no_more() {
     world.crash(again);
     let files = &mut world.machine(again).disk.files;
     let is_snapshot = |file: &FileName| matches!(file, FileName::Snapshot { .. });
-    let (&named, bytes) = files.iter().rfind(|(file, _)| is_snapshot(file)).expect("it was saved");
-    let (unnamed, bytes) = (FileName::Snapshot { index: 1 << 40, term: 1 }, bytes.clone());
-    files.insert(unnamed, bytes);
+    let named = files.names().filter(is_snapshot).last().expect("it was saved");
+    let (unnamed, bytes) = (FileName::Snapshot { index: 1 << 40, term: 1 }, files.bytes(named));
+    files.perform(crate::storage::DiskOp::Create { file: unnamed }).unwrap();
+    files.spoil(unnamed, |copy| *copy = bytes);
     world.start(again);
     run_until_alike(&mut world, again, leader);
     let machine = world.machine(again);
     assert_eq!(machine.jobs_done[..4], ["recovery", "early load", "load snapshot", "mending"]);
-    assert!(machine.disk.files.contains_key(&named) && !machine.disk.files.contains_key(&unnamed));
+    assert!(machine.disk.has(named) && !machine.disk.has(unnamed));
 }
 
 #[test]
@@ -517,7 +518,7 @@ fn row_19_a_wiped_disk_is_refused_with_the_cure_and_cannot_vote_itself_back() {
     let (leader, wiped) = (world.leader(), world.follower());
     world.write_through(leader, b"a");
     world.crash(wiped);
-    world.machine(wiped).disk.files.clear();
+    world.machine(wiped).disk = Default::default();
     world.machine(wiped).config.fresh_disk = DiskId(77);
     world.start(wiped);
     world.run_until(10_000_000, |world| world.machines[&wiped].halted.is_some());
@@ -818,7 +819,7 @@ fn one_member_that_may_be_behind_cannot_fence_a_node() {
     let other = (1..=3).find(|id| *id != leader && *id != wiped).expect("three");
     world.crash(other);
     world.crash(wiped);
-    world.machine(wiped).disk.files.clear();
+    world.machine(wiped).disk = Default::default();
     world.machine(wiped).config.fresh_disk = DiskId(77);
     world.start(wiped);
     world.run_for(5_000_000);

@@ -97,7 +97,7 @@ fn row_19_who_was_found_out_stays_out_whomever_it_meets_next() {
     // The others have forgotten, and are not there.
     for id in [leader, other] {
         world.crash(id);
-        world.machine(id).disk.files.remove(&FileName::Promises);
+        world.machine(id).disk.remove(FileName::Promises);
     }
     world.crash(back);
     world.start(back);
@@ -132,8 +132,9 @@ fn row_19_promises_that_cannot_be_read_stop_nobody() {
     write_on(&mut world, leader);
     (1..=3).for_each(|id| world.crash(id));
     for id in 1..=3 {
-        let file = world.machine(id).disk.files.get_mut(&FileName::Promises).expect("it was written");
-        file.iter_mut().for_each(|byte| *byte ^= 0x55);
+        let disk = &mut world.machine(id).disk;
+        assert!(disk.has(FileName::Promises));
+        disk.files.spoil(FileName::Promises, |file| file.iter_mut().for_each(|byte| *byte ^= 0x55));
         world.start(id);
     }
     world.settle();

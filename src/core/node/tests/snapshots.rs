@@ -33,9 +33,10 @@ fn with_a_spoiled_file(idle: bool, spoil: impl Fn(&mut World, u64, FileName)) ->
 fn row_14_a_rotten_snapshot_of_the_leader_is_replaced() {
     for idle in [false, true] {
         let (mut world, leader, away) = with_a_spoiled_file(idle, |world, leader, file| {
-            let bytes = world.machine(leader).disk.files.get_mut(&file).expect("it is there");
-            let middle = bytes.len() / 2;
-            bytes[middle] ^= 1;
+            world.machine(leader).disk.files.spoil(file, |bytes| {
+                let middle = bytes.len() / 2;
+                bytes[middle] ^= 1;
+            });
         });
         run_until_alike(&mut world, away, leader);
         assert_eq!(notes(&world, leader, "is corrupt"), 1, "people are told");
@@ -55,11 +56,11 @@ fn row_14_a_rotten_snapshot_of_the_leader_is_replaced() {
 fn row_14_a_snapshot_of_the_leader_that_is_gone_is_replaced() {
     for cut in [0, 1000] {
         let (mut world, leader, away) = with_a_spoiled_file(true, |world, leader, file| {
-            let files = &mut world.machine(leader).disk.files;
+            let disk = &mut world.machine(leader).disk;
             if cut == 0 {
-                files.remove(&file);
+                disk.remove(file);
             } else {
-                files.get_mut(&file).expect("it is there").truncate(cut);
+                disk.files.spoil(file, |bytes| bytes.truncate(cut));
             }
         });
         run_until_alike(&mut world, away, leader);
@@ -129,7 +130,7 @@ fn overtaken() -> (World, u64, u64, SnapshotId) {
     let sent = newest(&world, leader);
     grow(&mut world, leader);
     assert!(newest(&world, leader).last > sent.last);
-    assert!(world.machine(leader).disk.files.contains_key(&FileName::snapshot(sent.last)), "it is kept");
+    assert!(world.machine(leader).disk.has(FileName::snapshot(sent.last)), "it is kept");
     (world, leader, away, sent)
 }
 
@@ -140,7 +141,7 @@ fn a_snapshot_on_its_way_stays_until_it_has_arrived() {
     run_until_alike(&mut world, away, leader);
     world.run_for(100_000);
     assert_eq!(count_of(&mut world, away, "install snapshot"), 1, "and the log behind it was still there");
-    assert!(!world.machine(leader).disk.files.contains_key(&FileName::snapshot(sent.last)));
+    assert!(!world.machine(leader).disk.has(FileName::snapshot(sent.last)));
 }
 
 /// There is no room for a third snapshot. Without it the log would grow until nothing can be written.
@@ -153,7 +154,7 @@ fn row_07_a_snapshot_on_its_way_makes_room_for_the_next_one() {
     world.tell(leader, Event::TakeSnapshot);
     world.run_until(20_000_000, |world| notes(world, leader, "could not save a snapshot") > 0);
     world.run_for(1_000_000);
-    assert!(!world.machine(leader).disk.files.contains_key(&FileName::snapshot(sent.last)), "it is given up");
+    assert!(!world.machine(leader).disk.has(FileName::snapshot(sent.last)), "it is given up");
     world.machine(leader).disk.full = false;
     world.machine(away).jobs_stall = false;
     run_until_alike(&mut world, away, leader);

@@ -115,7 +115,7 @@ fn a_log_that_was_raised_above_this_build_is_not_taken() {
         packed.freeze()
     });
     let frame: Bytes = frame.0.iter().flatten().copied().skip(8).collect::<alloc::vec::Vec<u8>>().into();
-    let before = world.machines[&follower].disk.files.clone();
+    let before = world.machines[&follower].disk.contents();
     let link = world.link(follower, leader);
     world.tell(follower, Event::LinkFrame { link, frame });
     world.run_for(10_000);
@@ -125,12 +125,12 @@ fn a_log_that_was_raised_above_this_build_is_not_taken() {
         format!("{halted}").contains("was raised to version 99, which this build does not support"),
         "{halted}"
     );
-    assert!(world.machines[&follower].disk.files == before, "nothing was written");
+    assert!(world.machines[&follower].disk.contents() == before, "nothing was written");
 }
 
 /// The version of the identity's blocks: release 0.1.0 refuses any but 1.
 fn identity_version(world: &World, id: u64) -> [u8; 2] {
-    let file = &world.machines[&id].disk.files[&FileName::Identity];
+    let file = &world.machines[&id].disk.files.bytes(FileName::Identity);
     assert_eq!(file[4..6], file[4096 + 4..4096 + 6]);
     [file[4], file[5]]
 }

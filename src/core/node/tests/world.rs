@@ -5,7 +5,6 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::ops::Range;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -17,104 +16,53 @@ use crate::raft::{self, DiskId, NodeId, Role};
 use crate::replica::testing::Tape;
 use crate::replica::{Garbage, Outcome, Request, View};
 use crate::rng::Rng;
-use crate::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
+use crate::storage::testing::MemoryDisk;
+use crate::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskResult, FileName};
 use crate::time::{Micros, Now};
 
-/// A disk on which everything is durable at once.
+/// A disk that can run out of space.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Disk {
-    pub(super) files: BTreeMap<FileName, Vec<u8>>,
+    pub(super) files: MemoryDisk,
     /// There is no space for anything that is not allocated.
     pub(super) full: bool,
     /// There is no space for a new segment, but still for a snapshot.
     pub(super) nearly_full: bool,
     /// The next sync of a snapshot that is being received finds no space.
     pub(super) full_in_sync: bool,
-    /// Received snapshots: up to where they were synced, and which bytes such a sync has lost, as the next crash shows.
-    received: BTreeMap<FileName, (usize, Range<usize>)>,
 }
 
 impl Disk {
-    fn perform(&mut self, op: DiskOp) -> DiskResult {
+    pub(super) fn perform(&mut self, op: DiskOp) -> DiskResult {
+        self.files.full = self.full || self.nearly_full;
         match op {
-            DiskOp::List => {
-                let files = self.files.iter().map(|(name, bytes)| (*name, bytes.len() as u64));
-                return Ok(DiskReply::Files(files.collect()));
-            }
-            DiskOp::ReadAt { file, offset, len } => {
-                let bytes = self.files.get(&file).ok_or(DiskError::NotFound(file))?;
-                let start = (offset as usize).min(bytes.len());
-                let end = (offset + len).min(bytes.len() as u64) as usize;
-                return Ok(DiskReply::Bytes(Bytes::copy_from_slice(&bytes[start..end])));
-            }
-            DiskOp::Create { file } => {
-                self.received.remove(&file);
-                self.files.insert(file, Vec::new());
-            }
-            DiskOp::Recycle { from, to } => {
-                let bytes = self.files.remove(&from).unwrap_or_default();
-                self.files.insert(to, bytes);
-            }
-            DiskOp::Truncate { file, len } => {
-                self.files.get_mut(&file).ok_or(DiskError::NotFound(file))?.truncate(len as usize);
-            }
             DiskOp::WriteAt { file, offset, ref data }
-                if self.full && self.grows(file, offset, data.iter().map(Bytes::len).sum()) =>
+                if self.full
+                    && self.has(file)
+                    && offset as usize + data.concat().len() > self.files.bytes(file).len() =>
             {
-                return Err(DiskError::NoSpace(file));
+                Err(DiskError::NoSpace(file))
             }
-            DiskOp::Zero { file, .. } if self.full || self.nearly_full => {
-                return Err(DiskError::NoSpace(file));
+            DiskOp::Sync { file: FileName::Incoming { .. } } if core::mem::take(&mut self.full_in_sync) => {
+                self.files.full_in_sync = Some(0);
+                self.files.perform(op)
             }
-            DiskOp::WriteAt { file, offset, data } => {
-                let data: Vec<u8> = data.iter().flatten().copied().collect();
-                self.write(file, offset as usize, &data)?;
-            }
-            DiskOp::Zero { file, offset, len } => {
-                self.write(file, offset as usize, &alloc::vec![0; len as usize])?;
-            }
-            DiskOp::Rename { from, to } => {
-                let bytes = self.files.remove(&from).ok_or(DiskError::NotFound(from))?;
-                self.files.insert(to, bytes);
-                if let Some(received) = self.received.remove(&from) {
-                    self.received.insert(to, received);
-                }
-            }
-            DiskOp::Sync { file: file @ FileName::Incoming { .. } } => {
-                let len = self.files.get(&file).ok_or(DiskError::NotFound(file))?.len();
-                let (synced, lost) = self.received.entry(file).or_default();
-                let unsynced = core::mem::replace(synced, len)..len;
-                if core::mem::take(&mut self.full_in_sync) {
-                    *lost = unsynced;
-                    return Err(DiskError::NoSpace(file));
-                }
-            }
-            DiskOp::Remove { file } => drop(self.files.remove(&file)),
-            DiskOp::Sync { .. } | DiskOp::SyncDirectory => {}
-        }
-        Ok(DiskReply::Done)
-    }
-
-    /// What a sync has lost shows when the memory is gone.
-    fn crash(&mut self) {
-        for (file, (_, lost)) in core::mem::take(&mut self.received) {
-            if let Some(bytes) = self.files.get_mut(&file).and_then(|bytes| bytes.get_mut(lost)) {
-                bytes.fill(0);
-            }
+            _ => self.files.perform(op),
         }
     }
 
-    fn grows(&self, file: FileName, offset: u64, len: usize) -> bool {
-        self.files.get(&file).is_some_and(|bytes| offset as usize + len > bytes.len())
+    pub(super) fn has(&self, file: FileName) -> bool {
+        self.files.names().any(|name| name == file)
     }
 
-    fn write(&mut self, file: FileName, offset: usize, data: &[u8]) -> Result<(), DiskError> {
-        let bytes = self.files.get_mut(&file).ok_or(DiskError::NotFound(file))?;
-        if bytes.len() < offset + data.len() {
-            bytes.resize(offset + data.len(), 0);
+    pub(super) fn remove(&mut self, file: FileName) {
+        for op in [DiskOp::Remove { file }, DiskOp::SyncDirectory] {
+            self.perform(op).unwrap();
         }
-        bytes[offset..offset + data.len()].copy_from_slice(data);
-        Ok(())
+    }
+
+    pub(super) fn contents(&self) -> Vec<(FileName, Vec<u8>)> {
+        self.files.names().map(|file| (file, self.files.bytes(file))).collect()
     }
 }
 
@@ -245,12 +193,12 @@ impl World {
         self.perform(id, out);
     }
 
-    /// The process dies: what the disk has not been told is lost.
+    /// The power fails: what was not synced is lost.
     pub(super) fn crash(&mut self, id: u64) {
         let machine = self.machines.get_mut(&id).expect("it exists");
         let config = machine.config.clone();
         let mut disk = core::mem::take(&mut machine.disk);
-        disk.crash();
+        disk.files.lose_unsynced();
         let replies = core::mem::take(&mut machine.replies);
         *machine = Machine { disk, replies, ..Machine::new(config) };
         let ends: Vec<LinkId> =

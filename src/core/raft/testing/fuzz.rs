@@ -1,8 +1,7 @@
 //! Arbitrary messages in any order for one core whose embedder follows the contract.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::string::String;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -50,13 +49,7 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let member = |id: u64| Member {
-            disk: DiskId(id.into()),
-            peer_address: String::new(),
-            client_address: String::new(),
-        };
-        let members: BTreeMap<_, _> = (1..=3).map(|id| (NodeId(id), member(id))).collect();
-        let members = Configuration::of_voters(members);
+        let members = super::configuration(&[1, 2, 3], &[]);
         let recovered = Recovered::formed(DiskId(1), &members);
         // Limits that a few events reach.
         let config = Config {

@@ -12,7 +12,7 @@ fn leader() -> One {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     for from in [N2, N3] {
-        one.hear(from, Message::AppendAccepted { term: 1, matched: 2 });
+        one.receive(from.0, Message::AppendAccepted { term: 1, matched: 2 });
     }
     one.step(Event::Propose { proposal: 1, data: Bytes::from_static(b"x") });
     one
@@ -28,7 +28,7 @@ fn rest(one: &mut One, timeouts: Micros) -> Vec<(NodeId, DiskTrouble)> {
             _ => None,
         }));
         for from in [N2, N3] {
-            one.hear(from, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
+            one.receive(from.0, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
         }
     }
     found
@@ -37,9 +37,9 @@ fn rest(one: &mut One, timeouts: Micros) -> Vec<(NodeId, DiskTrouble)> {
 #[test]
 pub(super) fn a_leader_whose_disk_hangs_hands_over_to_one_that_has_more_on_disk() {
     let mut one = leader();
-    one.hear(N3, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(rest(&mut one, 12), [], "one other disk is no majority");
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     let out = one.pass(50_000);
     assert!(out.contains(&Action::HandingOver { to: N2, trouble: DiskTrouble::Hangs }), "{out:?}");
     assert!(sent(&out).contains(&(N2, Message::TimeoutNow { term: 1 })), "{out:?}");
@@ -52,7 +52,7 @@ pub(super) fn a_leader_whose_disk_hangs_hands_over_to_one_that_has_more_on_disk(
 fn a_slow_write_is_no_hung_disk_and_a_leader_with_the_best_disk_stays() {
     let mut one = leader();
     for from in [N2, N3] {
-        one.hear(from, Message::AppendAccepted { term: 1, matched: 3 });
+        one.receive(from.0, Message::AppendAccepted { term: 1, matched: 3 });
     }
     assert_eq!(rest(&mut one, 9), []);
     one.sync();
@@ -63,11 +63,11 @@ fn a_slow_write_is_no_hung_disk_and_a_leader_with_the_best_disk_stays() {
 pub(super) fn a_leader_whose_disk_is_full_hands_over_when_the_others_have_all() {
     let mut one = leader();
     one.sync();
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     one.step(Event::DiskRoom(false));
     one.step(Event::DiskRoom(false));
     assert_eq!(rest(&mut one, 12), [], "the third one takes nothing: it may be full too");
-    one.hear(N3, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(rest(&mut one, 1), [(N2, DiskTrouble::Full)]);
     one.step(Event::DiskRoom(true));
     assert_eq!(rest(&mut one, 30), []);
@@ -78,7 +78,7 @@ pub(super) fn a_node_whose_disk_is_full_does_not_take_over() {
     for room in [true, false] {
         let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
         one.step(Event::DiskRoom(room));
-        one.hear(N2, Message::TimeoutNow { term: 1 });
+        one.receive(2, Message::TimeoutNow { term: 1 });
         assert_eq!(one.raft.status().role == Role::Candidate, room);
     }
 }

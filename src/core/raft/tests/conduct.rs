@@ -15,7 +15,7 @@ fn a_vote_is_given_only_to_a_log_that_is_not_behind() {
     for (last, expected) in [(at(1, 9), None), (at(2, 2), None), (at(2, 3), Some(N2)), (at(3, 1), Some(N2))] {
         let mut one = One::of(&[1, 2, 3], &[], 3, &[1, 2]);
         one.now = ET;
-        one.hear(N2, Message::Vote { term: 4, last, transfer: false });
+        one.receive(2, Message::Vote { term: 4, last, transfer: false });
         assert_eq!(one.raft.hard, HardState { term: 4, vote: expected }, "{last:?}");
     }
 }
@@ -24,12 +24,12 @@ fn a_vote_is_given_only_to_a_log_that_is_not_behind() {
 fn a_hint_skips_a_term_on_both_sides() {
     // Follower: after the founding entry terms 1 1 2 2 2; the leader, of term 3, probes at 6@1.
     let mut follower = One::of(&[1, 2, 3], &[], 2, &[1, 1, 2, 2, 2]);
-    let out = sent(&follower.hear(N2, append(3, at(1, 6), &[], 0)));
+    let out = sent(&follower.receive(2, append(3, at(1, 6), &[], 0)));
     assert_eq!(out, [(N2, Message::AppendRejected { term: 3, probed: 6, hint: at(1, 3) })]);
     // Leader: terms 1 1 4 4 4; the follower's log may agree up to 5@2, so ours up to 3@1.
     let mut leader = One::of(&[1, 2, 3], &[], 4, &[1, 1, 4, 4, 4]);
     leader.lead();
-    let out = sent(&leader.hear(N2, Message::AppendRejected { term: 5, probed: 6, hint: at(2, 5) }));
+    let out = sent(&leader.receive(2, Message::AppendRejected { term: 5, probed: 6, hint: at(2, 5) }));
     assert!(matches!(&out[..], [(N2, Message::Append { previous, .. })] if *previous == at(1, 3)), "{out:?}");
 }
 
@@ -37,7 +37,7 @@ fn a_hint_skips_a_term_on_both_sides() {
 fn a_peer_past_the_leaders_log_is_a_disk_that_forgot() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
-    let out = one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    let out = one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     assert!(out.contains(&Action::Halt(Fault::MatchBeyondLog { peer: N2, matched: 3, last: 2 })));
 }
 
@@ -56,7 +56,7 @@ fn a_commit_index_is_told_by_the_next_append_or_after_its_delay() {
     let due = Action::WakeAt(one.now + 2_000);
     let mut asked = false;
     for peer in [N2, N3] {
-        let out = one.hear(peer, Message::AppendAccepted { term: 1, matched: 2 });
+        let out = one.receive(peer.0, Message::AppendAccepted { term: 1, matched: 2 });
         assert_eq!((one.raft.status().commit, told(&out)), (2, vec![]));
         asked |= out.contains(&due);
     }
@@ -66,27 +66,27 @@ fn a_commit_index_is_told_by_the_next_append_or_after_its_delay() {
     let out = one.step(Event::Propose { proposal: 1, data: data.clone() });
     assert_eq!(told(&out), [(N2, 1, 2), (N3, 1, 2)], "by the append");
     one.sync();
-    let out = one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    let out = one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!((one.raft.status().commit, told(&out)), (3, vec![]));
     assert_eq!(told(&one.pass(1_999)), []);
     assert_eq!(told(&one.pass(1)), [(N2, 0, 3)], "n3 has an append on its way");
-    one.hear(N3, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(3, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(told(&one.pass(2_000)), [(N3, 0, 3)]);
     assert_eq!(told(&one.pass(2_000)), [], "once");
     // Without a delay at once.
     let config = Config { commit_delay: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 0, &[]);
     one.lead();
-    assert_eq!(told(&one.hear(N2, Message::AppendAccepted { term: 1, matched: 2 })), [(N2, 0, 2)]);
+    assert_eq!(told(&one.receive(2, Message::AppendAccepted { term: 1, matched: 2 })), [(N2, 0, 2)]);
 }
 
 #[test]
 fn who_is_told_a_commit_index_takes_it_and_does_not_answer() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
-    one.hear(N2, append(1, at(0, 1), &[1], 1));
+    one.receive(2, append(1, at(0, 1), &[1], 1));
     one.sync();
     let told = Message::Heartbeat { term: 1, round: 0, commit: 2 };
-    assert_eq!((sent(&one.hear(N2, told.clone())), one.raft.status().commit), (vec![], 2));
+    assert_eq!((sent(&one.receive(2, told.clone())), one.raft.status().commit), (vec![], 2));
     let asked = Message::Heartbeat { term: 1, round: 1, commit: 2 };
     one.batch([asked, told].map(|message| Event::Receive { from: N2, message }).into());
     assert_eq!(sent(&one.out), [(N2, Message::HeartbeatReply { term: 1, round: 1, wall: WALL })]);
@@ -97,7 +97,7 @@ fn a_batch_is_one_write_and_one_append_per_peer() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     for peer in [N2, N3] {
-        one.hear(peer, Message::AppendAccepted { term: 1, matched: 2 });
+        one.receive(peer.0, Message::AppendAccepted { term: 1, matched: 2 });
     }
     one.out.clear();
     one.batch((0..64).map(|proposal| Event::Propose { proposal, data: Bytes::from_static(b"x") }).collect());
@@ -116,12 +116,12 @@ fn a_batch_is_one_write_and_one_append_per_peer() {
 fn what_waits_for_a_followers_disk_is_bounded() {
     let config = Config { max_uncommitted_bytes: 100, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[1, 1, 1], 1));
+    one.receive(2, append(1, at(0, 1), &[1, 1, 1], 1));
     assert_eq!(one.raft.status().last, at(1, 4), "a single append is taken, whatever its length");
-    one.hear(N2, append(1, at(1, 4), &[1], 1));
+    one.receive(2, append(1, at(1, 4), &[1], 1));
     assert_eq!(one.raft.status().last, at(1, 4));
     one.sync();
-    one.hear(N2, append(1, at(1, 4), &[1], 1));
+    one.receive(2, append(1, at(1, 4), &[1], 1));
     assert_eq!(one.raft.status().last, at(1, 5));
 }
 
@@ -136,7 +136,7 @@ fn what_waits_for_a_leaders_own_disk_is_bounded() {
         let out = one.step(Event::Propose { proposal, data: Bytes::from_static(b"12345678") });
         let matched = one.raft.status().last.index;
         for peer in [N2, N3] {
-            one.hear(peer, Message::AppendAccepted { term: 1, matched });
+            one.receive(peer.0, Message::AppendAccepted { term: 1, matched });
         }
         assert_eq!(one.raft.status().commit, matched);
         !out.contains(&Action::ProposalRefused { proposal, reason: Refusal::UncommittedFull })
@@ -160,40 +160,40 @@ fn nonsense_from_a_peer_is_not_read() {
     for entries in runs {
         let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
         let entries: Entries = entries.into();
-        one.hear(N2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 9 });
+        one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 9 });
         assert_eq!((one.raft.status().last, one.raft.status().commit), (at(0, 1), 1));
     }
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let bad = Entry { kind: EntryKind::Configuration, ..entry(2, 1) };
     let entries = [bad].into_iter().collect();
-    one.hear(N2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
+    one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
     assert_eq!(one.raft.status().last, at(0, 1));
     // The ends of the number range.
     let (previous, entries) = (at(u64::MAX, u64::MAX), Entries::empty());
-    one.hear(N2, Message::Append { term: u64::MAX, previous, entries, commit: u64::MAX });
-    one.hear(N2, Message::Heartbeat { term: u64::MAX, round: u64::MAX, commit: 0 });
-    one.hear(N2, Message::PreVoteReply { term: 0, granted: true });
+    one.receive(2, Message::Append { term: u64::MAX, previous, entries, commit: u64::MAX });
+    one.receive(2, Message::Heartbeat { term: u64::MAX, round: u64::MAX, commit: 0 });
+    one.receive(2, Message::PreVoteReply { term: 0, granted: true });
     one.pass(9 * ET);
     assert_eq!(one.raft.status().term, u64::MAX, "no term is left to campaign in");
     let mut alone = One::of(&[1, 2, 3], &[], 1, &[]);
-    assert_eq!(alone.hear(ME, Message::HeartbeatReply { term: 9, round: 1, wall: 0 }), []);
+    assert_eq!(alone.receive(ME.0, Message::HeartbeatReply { term: 9, round: 1, wall: 0 }), []);
     assert_eq!(alone.raft.status().term, 1, "nobody hears itself");
     let meta = SnapshotMeta { len: u64::MAX, ..meta(at(u64::MAX, u64::MAX), &[1, 2, 3]) };
-    one.hear(N2, chunk(u64::MAX, &meta, u64::MAX, b"x"));
+    one.receive(2, chunk(u64::MAX, &meta, u64::MAX, b"x"));
 }
 
 #[test]
 fn log_time_is_known_from_the_first_entry_and_that_of_the_majority() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(2 * ET);
-    one.hear(N2, Message::PreVoteReply { term: 1, granted: true });
+    one.receive(2, Message::PreVoteReply { term: 1, granted: true });
     one.sync();
     // Our clock shows WALL and a little; the voter's is far behind: of two clocks the lower one counts.
-    one.hear(N2, Message::VoteReply { term: 1, granted: true, wall: 1000 });
+    one.receive(2, Message::VoteReply { term: 1, granted: true, wall: 1000 });
     let first = one.raft.log.last_stamp();
     assert_eq!(first.unix_ms, 1000);
     // The third clock agrees with ours.
-    one.hear(N3, Message::HeartbeatReply { term: 1, round: 0, wall: WALL + 600 });
+    one.receive(3, Message::HeartbeatReply { term: 1, round: 0, wall: WALL + 600 });
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     assert_eq!(one.raft.log.last_stamp().unix_ms, WALL + 600);
     assert_eq!(one.raft.log.last_stamp().cluster_ms, 0);
@@ -226,21 +226,21 @@ fn a_deposed_leader_first_hands_out_what_it_committed() {
 fn a_lost_campaign_is_given_up_at_once() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(2 * ET);
-    one.hear(N2, Message::PreVoteReply { term: 0, granted: false });
+    one.receive(2, Message::PreVoteReply { term: 0, granted: false });
     // Strangers have no say, nor have answers to another question.
-    one.hear(N3, Message::PreVoteReply { term: 5, granted: true });
-    one.hear(NodeId(9), Message::PreVoteReply { term: 1, granted: true });
+    one.receive(3, Message::PreVoteReply { term: 5, granted: true });
+    one.receive(9, Message::PreVoteReply { term: 1, granted: true });
     assert_eq!(one.raft.status().role, Role::PreCandidate);
-    one.hear(N3, Message::PreVoteReply { term: 0, granted: false });
+    one.receive(3, Message::PreVoteReply { term: 0, granted: false });
     assert_eq!(one.raft.status().role, Role::Follower);
     one.pass(2 * ET);
-    one.hear(N2, Message::PreVoteReply { term: 1, granted: true });
+    one.receive(2, Message::PreVoteReply { term: 1, granted: true });
     one.sync();
     for from in [NodeId(9), N2] {
-        one.hear(from, Message::VoteReply { term: 1, granted: from != N2, wall: WALL });
+        one.receive(from.0, Message::VoteReply { term: 1, granted: from != N2, wall: WALL });
         assert_eq!(one.raft.status().role, Role::Candidate);
     }
-    one.hear(N3, Message::VoteReply { term: 1, granted: false, wall: WALL });
+    one.receive(3, Message::VoteReply { term: 1, granted: false, wall: WALL });
     assert_eq!(one.raft.status().role, Role::Follower);
 }
 
@@ -251,31 +251,31 @@ fn a_transfer_is_given_up_when_the_log_suffices() {
     let config = Config { trailing_bytes: two, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.lead();
-    one.hear(N2, Message::AppendAccepted { term: 2, matched: 5 });
+    one.receive(2, Message::AppendAccepted { term: 2, matched: 5 });
     one.step(Event::Snapshotted { snapshot: Box::new(meta(at(1, 4), &[1, 2, 3])) });
     assert_eq!(one.raft.status().first_index, 3);
     let reject = |probed, hint| Message::AppendRejected { term: 2, probed, hint };
-    let out = one.hear(N3, reject(4, at(0, 1)));
+    let out = one.receive(3, reject(4, at(0, 1)));
     assert!(matches!(out[..], [Action::SendSnapshotChunk { to: N3, .. }]));
-    assert_eq!(one.hear(N3, reject(4, at(0, 1))), [], "what it needs is still compacted");
-    let out = sent(&one.hear(N3, reject(4, at(1, 3))));
+    assert_eq!(one.receive(3, reject(4, at(0, 1))), [], "what it needs is still compacted");
+    let out = sent(&one.receive(3, reject(4, at(1, 3))));
     assert!(matches!(&out[..], [(N3, Message::Append { previous, .. })] if *previous == at(1, 3)));
 }
 
 #[test]
 fn a_term_has_one_leader() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
-    assert_eq!(one.hear(N3, Message::Heartbeat { term: 1, round: 1, commit: 0 }), []);
-    assert_eq!(one.hear(N3, append(1, at(0, 1), &[1], 1)), []);
+    one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
+    assert_eq!(one.receive(3, Message::Heartbeat { term: 1, round: 1, commit: 0 }), []);
+    assert_eq!(one.receive(3, append(1, at(0, 1), &[1], 1)), []);
     assert_eq!(one.raft.status().leader, Some(N2));
 }
 
 #[test]
 fn what_is_committed_is_acknowledged_whatever_was_asked() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
-    one.hear(N2, append(1, at(1, 4), &[], 4));
-    one.hear(N3, append(2, at(0, 1), &[1], 4));
+    one.receive(2, append(1, at(1, 4), &[], 4));
+    one.receive(3, append(2, at(0, 1), &[1], 4));
     assert_eq!(sent(&one.sync()), [(N3, Message::AppendAccepted { term: 2, matched: 4 })]);
 }
 
@@ -306,11 +306,11 @@ fn a_vote_that_is_in_no_write_yet_is_not_durable() {
 #[test]
 fn who_knows_the_terms_leader_votes_for_nobody_in_it_and_who_votes_waits() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
+    one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
     one.now = ET;
-    let out = sent(&one.hear(N3, Message::Vote { term: 1, last: at(9, 9), transfer: false }));
+    let out = sent(&one.receive(3, Message::Vote { term: 1, last: at(9, 9), transfer: false }));
     assert!(matches!(out[..], [(N3, Message::VoteReply { granted: false, .. })]));
-    one.hear(N3, Message::Vote { term: 2, last: at(9, 9), transfer: false });
+    one.receive(3, Message::Vote { term: 2, last: at(9, 9), transfer: false });
     assert_eq!(one.raft.election_at, ET + one.raft.election_after);
 }
 
@@ -336,12 +336,12 @@ fn chunks_are_asked_for_again_only_for_a_peer_that_is_there() {
     let config = Config { trailing_bytes: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.lead();
-    one.hear(N2, Message::AppendAccepted { term: 2, matched: 5 });
+    one.receive(2, Message::AppendAccepted { term: 2, matched: 5 });
     one.step(Event::Snapshotted { snapshot: Box::new(meta(at(1, 4), &[1, 2, 3])) });
     let reject = Message::AppendRejected { term: 2, probed: 4, hint: at(0, 1) };
     let chunks =
         |out: &[Action]| out.iter().filter(|a| matches!(a, Action::SendSnapshotChunk { .. })).count();
-    assert_eq!(chunks(&one.hear(N3, reject)), 1);
+    assert_eq!(chunks(&one.receive(3, reject)), 1);
     let beat =
         |from| Event::Receive { from, message: Message::HeartbeatReply { term: 2, round: 0, wall: WALL } };
     one.now += ET + 1;
@@ -356,11 +356,11 @@ fn chunks_that_wait_for_the_disk_are_bounded() {
     let config = Config { snapshot_chunk_bytes: 2, max_inflight_chunks: 1, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
-    one.hear(N2, chunk(1, &snapshot, 0, b"ab"));
-    let out = one.hear(N2, chunk(1, &snapshot, 2, b"cd"));
+    one.receive(2, chunk(1, &snapshot, 0, b"ab"));
+    let out = one.receive(2, chunk(1, &snapshot, 2, b"cd"));
     assert!(!out.iter().any(|a| matches!(a, Action::WriteSnapshotChunk { .. })));
     one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 2 });
-    let out = one.hear(N2, chunk(1, &snapshot, 2, b"cd"));
+    let out = one.receive(2, chunk(1, &snapshot, 2, b"cd"));
     assert!(out.iter().any(|a| matches!(a, Action::WriteSnapshotChunk { offset: 2, .. })));
 }
 
@@ -368,7 +368,7 @@ fn chunks_that_wait_for_the_disk_are_bounded() {
 fn what_breaks_the_contract_halts() {
     let halts = |event: fn() -> Event| {
         let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
-        one.hear(N2, append(1, at(1, 4), &[], 3));
+        one.receive(2, append(1, at(1, 4), &[], 3));
         let out = one.step(event());
         assert!(matches!(out[..], [Action::Halt(Fault::Contract(_))]), "{out:?}");
     };
@@ -384,7 +384,7 @@ fn a_halt_aborts_the_reads_that_wait() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.step(Event::Read { read: 1 });
-    let out = one.hear(N2, Message::AppendAccepted { term: 1, matched: 9 });
+    let out = one.receive(2, Message::AppendAccepted { term: 1, matched: 9 });
     assert!(out.contains(&Action::ReadAborted { read: 1, reason: Refusal::Halted }));
 }
 
@@ -401,8 +401,8 @@ fn a_clock_that_steps_back_is_taken_to_stand_still() {
 fn a_snapshot_that_the_log_caught_up_with_is_dropped() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
-    one.hear(N2, chunk(1, &snapshot, 0, b"ab"));
-    let out = one.hear(N2, append(1, at(0, 1), &[1, 1], 3));
+    one.receive(2, chunk(1, &snapshot, 0, b"ab"));
+    let out = one.receive(2, append(1, at(0, 1), &[1, 1], 3));
     assert!(out.contains(&Action::DropSnapshot { snapshot: snapshot.id }));
     assert_eq!(one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 2 }), []);
 }
@@ -412,7 +412,7 @@ fn a_long_log_is_not_dropped_in_the_step_that_replaces_it() {
     // Counterexample: a snapshot replaced a log of a million entries, and dropping them held up every heartbeat.
     let config = Config { trailing_bytes: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1; 3000]);
-    one.hear(N2, append(1, at(1, 3001), &[], 3001));
+    one.receive(2, append(1, at(1, 3001), &[], 3001));
     let out = one.step(Event::Snapshotted { snapshot: Box::new(meta(at(1, 2900), &[1, 2, 3])) });
     let gone = out.iter().find_map(|a| if let Action::Discard(gone) = a { Some(gone.clone()) } else { None });
     let mut gone = gone.expect("for somebody who has the time");
@@ -445,14 +445,14 @@ fn sent_after_an_absence(written: u64) -> Vec<(SnapshotId, u64)> {
         };
         out.iter().filter_map(chunk).collect()
     };
-    one.hear(N2, Message::AppendAccepted { term: 2, matched: 5 });
+    one.receive(2, Message::AppendAccepted { term: 2, matched: 5 });
     let older = meta(at(1, 4), &[1, 2, 3]);
     one.step(Event::Snapshotted { snapshot: Box::new(older.clone()) });
     let reject = Message::AppendRejected { term: 2, probed: 4, hint: at(0, 1) };
-    assert_eq!(chunks(&one.hear(N3, reject)), [(older.id, 0)]);
+    assert_eq!(chunks(&one.receive(3, reject)), [(older.id, 0)]);
     if written > 0 {
         let progress = SnapshotProgress::Written(written);
-        one.hear(N3, Message::SnapshotReply { term: 2, snapshot: older.id, progress });
+        one.receive(3, Message::SnapshotReply { term: 2, snapshot: older.id, progress });
     }
     one.step(Event::Unreachable { peer: N3 });
     one.now += ET + 1;
@@ -484,14 +484,14 @@ fn a_piece_that_could_not_be_written_is_taken_again() {
     let asks = |out: &[Action], wanted: u64| {
         out.iter().any(|a| matches!(a, Action::WriteSnapshotChunk { offset, .. } if *offset == wanted))
     };
-    assert!(asks(&one.hear(N2, chunk(1, &snapshot, 0, b"ab")), 0));
-    assert!(asks(&one.hear(N2, chunk(1, &snapshot, 2, b"cd")), 2));
+    assert!(asks(&one.receive(2, chunk(1, &snapshot, 0, b"ab")), 0));
+    assert!(asks(&one.receive(2, chunk(1, &snapshot, 2, b"cd")), 2));
     one.step(Event::SnapshotFailed { snapshot: snapshot.id });
     // The piece behind the lost one says nothing about it.
     assert_eq!(one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 4 }), []);
-    assert!(asks(&one.hear(N2, chunk(1, &snapshot, 0, b"ab")), 0));
+    assert!(asks(&one.receive(2, chunk(1, &snapshot, 0, b"ab")), 0));
     one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 2 });
-    assert!(asks(&one.hear(N2, chunk(1, &snapshot, 2, b"cd")), 2));
+    assert!(asks(&one.receive(2, chunk(1, &snapshot, 2, b"cd")), 2));
     let out = one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 4 });
     assert!(out.contains(&Action::InstallSnapshot { snapshot: Box::new(snapshot) }));
 }

@@ -41,7 +41,6 @@ use super::text;
 
 struct Script {
     cluster: Cluster,
-    held: Vec<NodeId>,
     watched: Vec<String>,
 }
 
@@ -49,11 +48,7 @@ struct Script {
 fn check(name: &str) {
     let path = format!("{}/raft/testdata/{name}.txt", env!("CARGO_MANIFEST_DIR"));
     let expected = std::fs::read_to_string(&path).unwrap();
-    let mut script = Script {
-        cluster: Cluster::new(&configuration(&[1], &[]), config),
-        held: Vec::new(),
-        watched: Vec::new(),
-    };
+    let mut script = Script { cluster: Cluster::new(&configuration(&[1], &[]), config), watched: Vec::new() };
     let mut found = String::new();
     for line in expected.lines() {
         if let Some(command) = line.strip_prefix("> ") {
@@ -111,8 +106,8 @@ impl Script {
         let cluster = &mut self.cluster;
         match words[0] {
             "nodes" => self.form(&words[1..]),
-            "run" => cluster.run_for(number(words[1]) * 1000, &self.held),
-            "settle" => cluster.settle(&self.held),
+            "run" => cluster.run_for(number(words[1]) * 1000),
+            "settle" => cluster.settle(),
             "pass" => cluster.now += number(words[1]) * 1000,
             "wake" => {
                 let id = node(words[1]);
@@ -125,12 +120,12 @@ impl Script {
             }
             "propose" => {
                 let id = node(words[1]);
-                let events = words[2..].iter().map(|w| cluster.propose(id, w.to_string().into())).collect();
+                let events = words[2..].iter().map(|w| cluster.proposal(w.to_string().into())).collect();
                 cluster.step(id, events);
             }
             "read" => {
                 let id = node(words[1]);
-                let events = (0..count(2, 1)).map(|_| cluster.read(id)).collect();
+                let events = (0..count(2, 1)).map(|_| cluster.read()).collect();
                 cluster.step(id, events);
             }
             "join" => {
@@ -165,14 +160,10 @@ impl Script {
                 cluster.cut.extend([(a, b), (b, a)]);
             }
             "cut-one-way" => cluster.cut.push((node(words[1]), node(words[2]))),
-            "isolate" => {
-                let a = node(words[1]);
-                let others: Vec<NodeId> = cluster.members.keys().copied().filter(|&b| b != a).collect();
-                cluster.cut.extend(others.into_iter().flat_map(|b| [(a, b), (b, a)]));
-            }
+            "isolate" => cluster.isolate(node(words[1])),
             "heal" => cluster.cut.clear(),
-            "hold" => self.held.push(node(words[1])),
-            "release" => self.held.retain(|&id| id != node(words[1])),
+            "hold" => cluster.held.push(node(words[1])),
+            "release" => cluster.held.retain(|&id| id != node(words[1])),
             "sync" => {
                 let id = node(words[1]);
                 let done = cluster.sync(id, count(2, usize::MAX));
@@ -209,7 +200,7 @@ impl Script {
             "show" => return self.show(),
             other => panic!("{other} is no command"),
         }
-        let mut trace = std::mem::take(&mut self.cluster.trace);
+        let mut trace = std::mem::take(&mut self.cluster.observer.trace);
         if !self.watched.is_empty() {
             let always = [" is ", " halts"];
             trace.retain(|l| {
@@ -250,7 +241,7 @@ impl Script {
             }
             config
         });
-        self.cluster.tracing = true;
+        self.cluster.observer.tracing = true;
         for id in voters.into_iter().chain(learners) {
             self.cluster.start(NodeId(id));
         }

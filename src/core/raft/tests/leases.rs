@@ -15,7 +15,7 @@ fn leased() -> One {
     one.pass(50_000);
     let State::Leader(lead) = &one.raft.state else { panic!() };
     let round = lead.round;
-    one.hear(N2, Message::LeaseGranted { term: 1, round });
+    one.receive(2, Message::LeaseGranted { term: 1, round });
     one
 }
 
@@ -32,7 +32,7 @@ pub(super) fn a_lease_answers_reads_until_it_ends() {
     assert!(!is_served_at_once(&mut one));
     let mut off = leader(&[1, 2, 3], &[]);
     off.pass(50_000);
-    off.hear(N2, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
+    off.receive(2, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
     assert!(!is_served_at_once(&mut off), "it is off by default");
 }
 
@@ -45,8 +45,8 @@ pub(super) fn a_lease_is_lost_when_a_transfer_begins_and_does_not_come_back() {
         one.pass(50_000);
         let State::Leader(lead) = &one.raft.state else { panic!() };
         let round = lead.round;
-        one.hear(N3, Message::HeartbeatReply { term: 1, round, wall: WALL });
-        one.hear(N3, Message::LeaseGranted { term: 1, round });
+        one.receive(3, Message::HeartbeatReply { term: 1, round, wall: WALL });
+        one.receive(3, Message::LeaseGranted { term: 1, round });
     }
     // The transfer is given up, but the word that n2 may campaign can still come.
     assert!(!is_served_at_once(&mut one));
@@ -73,10 +73,10 @@ fn a_lease_is_lost_when_a_voter_that_granted_it_is_out_of_reach() {
 fn a_voter_promises_what_its_own_election_timeout_covers() {
     for (length, check_quorum, grants) in [(ET - 1, true, true), (ET, true, false), (1, false, false)] {
         let mut one = One::with(Config { check_quorum, ..Config::new(ME, 1) }, &[1, 2, 3], &[], 1, &[]);
-        let out = sent(&one.hear(N2, Message::Lease { term: 1, round: 4, length }));
+        let out = sent(&one.receive(2, Message::Lease { term: 1, round: 4, length }));
         let granted = (N2, Message::LeaseGranted { term: 1, round: 4 });
         assert_eq!(out.contains(&granted), grants, "{length} {out:?}");
-        let later = sent(&one.hear(N2, Message::Lease { term: 2, round: 4, length: 1 }));
+        let later = sent(&one.receive(2, Message::Lease { term: 2, round: 4, length: 1 }));
         assert_eq!(later, [], "its term is not on disk");
     }
 }
@@ -90,23 +90,23 @@ pub(super) fn a_lease_is_safe_whatever_timeouts_the_others_have() {
             _ => Config { election_timeout: 100_000, heartbeat_interval: 30_000, ..Config::new(id, seed) },
         });
         [1, 2, 3].into_iter().for_each(|id| cluster.start(NodeId(id)));
-        cluster.run_for(2_000_000, &[]);
+        cluster.run_for(2_000_000);
         let first = cluster.leader().unwrap();
         if first != ME {
             let event = cluster.transfer(Some(ME));
             cluster.step(first, vec![event]);
-            cluster.run_for(2_000_000, &[]);
+            cluster.run_for(2_000_000);
         }
         assert_eq!(cluster.leader(), Some(ME));
         cluster.cut.extend([N2, N3].into_iter().flat_map(|other| [(ME, other), (other, ME)]));
         for _ in 0..60 {
-            cluster.run_for(5_000, &[]);
+            cluster.run_for(5_000);
             if let Some(next) = cluster.leader().filter(|&id| id != ME) {
-                let event = cluster.propose(next, "new".into());
+                let event = cluster.proposal("new".into());
                 cluster.step(next, vec![event]);
-                cluster.settle(&[]);
+                cluster.settle();
                 // The harness holds each answer against what is committed anywhere.
-                let event = cluster.read(ME);
+                let event = cluster.read();
                 cluster.step(ME, vec![event]);
             }
         }

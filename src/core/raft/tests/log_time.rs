@@ -35,19 +35,19 @@ fn beat(out: &[Action]) -> (Round, Millis) {
 }
 
 fn answer(one: &mut One, round: Round) -> Vec<Action> {
-    one.hear(N2, Message::HeartbeatReply { term: one.raft.hard.term, round, wall: one.clock().wall })
+    one.receive(2, Message::HeartbeatReply { term: one.raft.hard.term, round, wall: one.clock().wall })
 }
 
 #[test]
 pub(super) fn a_vote_says_what_time_was_heard_and_when() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
-    one.hear(N2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
+    one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
     one.now += 10_000;
     // A late one says nothing new, and takes nothing back.
-    one.hear(N2, Message::TimedHeartbeat { term: 1, round: 2, commit: 0, time: 9_010, read: 0 });
-    one.hear(N2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
+    one.receive(2, Message::TimedHeartbeat { term: 1, round: 2, commit: 0, time: 9_010, read: 0 });
+    one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
     one.now += 2 * ET;
-    one.hear(N3, Message::Vote { term: 2, last: at(1, 9), transfer: false });
+    one.receive(3, Message::Vote { term: 2, last: at(1, 9), transfer: false });
     let wall = one.clock().wall;
     let granted = Message::VoteGranted { term: 2, wall, time: 9_010, age: 2 * ET };
     assert_eq!(sent(&one.sync()), [(N3, granted)]);
@@ -64,13 +64,13 @@ pub(super) fn the_first_entries_of_a_leader_tell_its_time() {
         Message::Append { term, previous, entries, commit: 0 }
     };
     let heard = |one: &One| one.raft.heard.unwrap().now(one.now);
-    one.hear(N2, told(1, at(0, 1), 2, 9_000));
+    one.receive(2, told(1, at(0, 1), 2, 9_000));
     one.now += 5_000;
     assert_eq!(heard(&one), 9_005);
     // What the next leader sends first was appended before.
-    one.hear(N3, told(2, at(1, 2), 3, 9_001));
+    one.receive(3, told(2, at(1, 2), 3, 9_001));
     assert_eq!(heard(&one), 9_005);
-    one.hear(N3, told(2, at(2, 3), 4, 9_300));
+    one.receive(3, told(2, at(2, 3), 4, 9_300));
     assert_eq!(heard(&one), 9_300);
 }
 
@@ -81,11 +81,11 @@ pub(super) fn a_new_leader_goes_on_from_the_latest_time_that_was_heard() {
         one.raft.settle_offset(1, 0);
         one.pass(2 * ET);
         for from in [N2, N3] {
-            one.hear(from, Message::PreVoteReply { term: 1, granted: true });
+            one.receive(from.0, Message::PreVoteReply { term: 1, granted: true });
         }
         one.sync();
         for (&(time, age), from) in votes.iter().zip([N2, N3]) {
-            one.hear(from, Message::VoteGranted { term: 1, wall: WALL, time, age });
+            one.receive(from.0, Message::VoteGranted { term: 1, wall: WALL, time, age });
         }
         one.raft.log.last_stamp().unix_ms
     };
@@ -130,7 +130,7 @@ pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
     // While it was on its way, an entry was committed.
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     one.sync();
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     one.now += 5_000;
     let out = answer(&mut one, round);
     assert!(out.contains(&Action::ReadReady { read: 1, index: 2 }));
@@ -154,7 +154,7 @@ pub(super) fn a_read_is_judged_by_the_time_of_an_entry_that_may_prolong_a_life()
     };
     assert_eq!(read(&mut one, 1), prolonged, "it is not committed");
     one.sync();
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 4 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 4 });
     assert_eq!(read(&mut one, 2), time(&one));
     assert_eq!(one.raft.read_time().index, 4);
 }
@@ -237,9 +237,9 @@ fn a_clock_entry_that_is_cut_counts_for_nothing() {
         let entries: Entries = vec![entry].into();
         Message::Append { term, previous: at(0, 1), entries, commit: 0 }
     };
-    one.hear(N2, append(1, clock(1, 700)));
+    one.receive(2, append(1, clock(1, 700)));
     assert_eq!(one.raft.offsets.latest(), 700);
-    one.hear(N3, append(2, entry(2, 2)));
+    one.receive(3, append(2, entry(2, 2)));
     assert_eq!(one.raft.offsets.latest(), 5);
 }
 

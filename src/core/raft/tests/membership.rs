@@ -47,7 +47,7 @@ pub(super) fn acknowledge(one: &mut One) -> Vec<Action> {
     one.sync();
     let (term, matched) = (one.raft.status().term, one.raft.status().last.index);
     let peers = one.raft.matched().map(|(id, _)| id).collect::<Vec<_>>();
-    peers.into_iter().flat_map(|id| one.hear(id, Message::AppendAccepted { term, matched })).collect()
+    peers.into_iter().flat_map(|id| one.receive(id.0, Message::AppendAccepted { term, matched })).collect()
 }
 
 fn voters(one: &One) -> Vec<u64> {
@@ -59,7 +59,7 @@ fn with_uncommitted(founders: &[u64], changed: &Configuration) -> One {
     let mut one = One::of(founders, &[], 1, &[]);
     let entry = Entry { kind: EntryKind::Configuration, data: changed.to_cbor(), ..entry(2, 1) };
     let entries = [entry].into_iter().collect();
-    one.hear(N2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
+    one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
     one.sync();
     one
 }
@@ -95,7 +95,7 @@ pub(super) fn trap_15_one_change_at_a_time() {
 #[test]
 fn who_does_not_lead_changes_nothing_and_hands_nothing_over() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
+    one.receive(2, append(1, at(0, 1), &[], 1));
     assert_eq!(answer(&one.step(change(vec![add(N4)]))), Err(Refusal::NotLeader(Some(N2))));
     let outcome = Err(TransferFailed::NotLeader(Some(N2)));
     let out = one.step(Event::Transfer { transfer: 7, to: None });
@@ -135,9 +135,9 @@ pub(super) fn trap_17_a_new_leader_leaves_the_joint_configuration_that_it_finds(
     assert_eq!(one.raft.configuration(), &joint);
     one.lead();
     // A majority of the new half alone decides nothing.
-    one.hear(N4, Message::AppendAccepted { term: 2, matched: 3 });
+    one.receive(4, Message::AppendAccepted { term: 2, matched: 3 });
     assert_eq!(one.raft.status().commit, 1);
-    one.hear(N2, Message::AppendAccepted { term: 2, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 2, matched: 3 });
     assert_eq!((one.raft.status().commit, one.raft.status().last.index), (3, 4));
     assert_eq!(one.raft.configuration(), &configuration(&[1, 2, 4], &[3]));
 }
@@ -163,7 +163,7 @@ pub(super) fn trap_18_a_switch_counts_what_is_acknowledged_anew() {
     let mut one = leader(&[1, 2, 3, 4], &[]);
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     one.sync();
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(one.raft.status().commit, 2, "two of four");
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(N4)]))), Ok(4));
     assert_eq!(one.raft.status().commit, 3, "two of three");
@@ -177,7 +177,7 @@ pub(super) fn trap_18_a_switch_confirms_reads_anew() {
         State::Leader(lead) => lead.round,
         _ => 0,
     };
-    one.hear(N2, Message::HeartbeatReply { term: 1, round, wall: WALL });
+    one.receive(2, Message::HeartbeatReply { term: 1, round, wall: WALL });
     let out = one.step(change(vec![MemberChange::Remove(N4)]));
     assert!(out.contains(&Action::ReadReady { read: 9, index: 2 }), "two of three have answered");
 }
@@ -200,9 +200,9 @@ pub(super) fn trap_19_a_removed_node_campaigns_while_its_removal_may_be_undone()
     let out = sent(&one.pass(2 * ET));
     assert_eq!(out.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [N2, N3]);
     // It does not count itself: one of the two is no majority of them.
-    one.hear(N2, Message::PreVoteReply { term: 2, granted: true });
+    one.receive(2, Message::PreVoteReply { term: 2, granted: true });
     assert_eq!(one.raft.status().role, Role::PreCandidate);
-    one.hear(N3, Message::PreVoteReply { term: 2, granted: true });
+    one.receive(3, Message::PreVoteReply { term: 2, granted: true });
     assert_eq!(one.raft.status().role, Role::Candidate);
 }
 
@@ -210,7 +210,7 @@ pub(super) fn trap_19_a_removed_node_campaigns_while_its_removal_may_be_undone()
 pub(super) fn trap_19_a_node_whose_removal_is_committed_campaigns_for_nothing() {
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
     assert!(!one.raft.is_removed());
-    one.hear(N2, Message::Append { term: 1, previous: at(1, 2), entries: Entries::empty(), commit: 2 });
+    one.receive(2, Message::Append { term: 1, previous: at(1, 2), entries: Entries::empty(), commit: 2 });
     one.sync();
     assert!(!one.raft.is_removed(), "whoever still speaks to it may have added it again");
     assert_eq!(sent(&one.pass(9 * ET)), []);
@@ -222,12 +222,12 @@ pub(super) fn trap_19_a_node_whose_removal_is_committed_campaigns_for_nothing() 
 #[test]
 fn a_node_that_is_added_again_with_its_old_disk_is_not_removed_by_what_was_before() {
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
-    one.hear(N2, Message::Append { term: 1, previous: at(1, 2), entries: run(3, &[1]), commit: 3 });
+    one.receive(2, Message::Append { term: 1, previous: at(1, 2), entries: entries(3, &[1]), commit: 3 });
     assert!(!one.raft.is_removed(), "the entry that adds it again is on its way");
     let again =
         Entry { kind: EntryKind::Configuration, data: configuration(&[2, 3], &[1]).to_cbor(), ..entry(4, 1) };
     let entries = [again].into_iter().collect();
-    one.hear(N2, Message::Append { term: 1, previous: at(1, 3), entries, commit: 4 });
+    one.receive(2, Message::Append { term: 1, previous: at(1, 3), entries, commit: 4 });
     one.pass(9 * ET);
     assert!(!one.raft.is_removed());
 }
@@ -239,15 +239,15 @@ pub(super) fn trap_19_a_node_that_was_added_again_is_not_removed_because_its_lea
     let removal =
         Entry { kind: EntryKind::Configuration, data: configuration(&[2, 3], &[]).to_cbor(), ..entry(2, 1) };
     let entries = [removal, entry(3, 1)].into_iter().collect();
-    one.hear(N2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 3 });
+    one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 3 });
     one.sync();
     one.pass(3 * ET);
     assert!(!one.raft.is_removed());
     // A probe that says that more is committed than is here is no last word either.
-    one.hear(N2, Message::Append { term: 1, previous: at(1, 3), entries: Entries::empty(), commit: 4 });
+    one.receive(2, Message::Append { term: 1, previous: at(1, 3), entries: Entries::empty(), commit: 4 });
     one.pass(3 * ET);
     assert!(!one.raft.is_removed());
-    one.hear(N2, Message::Append { term: 1, previous: at(1, 3), entries: Entries::empty(), commit: 3 });
+    one.receive(2, Message::Append { term: 1, previous: at(1, 3), entries: Entries::empty(), commit: 3 });
     one.pass(3 * ET);
     assert!(one.raft.is_removed());
 }
@@ -305,14 +305,14 @@ pub(super) fn trap_19_a_leader_that_removes_itself_leads_on_without_its_own_vote
     let mut one = leader(&[1, 2, 3], &[]);
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(ME)]))), Ok(3));
     one.sync();
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(one.raft.status().commit, 2, "its own disk counts for nothing any more");
-    let out = sent(&one.hear(N3, Message::AppendAccepted { term: 1, matched: 3 }));
+    let out = sent(&one.receive(3, Message::AppendAccepted { term: 1, matched: 3 }));
     assert_eq!(one.raft.status().commit, 3);
     assert!(out.contains(&(N2, Message::TimeoutNow { term: 1 })), "{out:?}");
     let refused = one.step(Event::Propose { proposal: 5, data: Bytes::new() });
     assert_eq!(answer(&refused), Err(Refusal::Transferring(N2)));
-    one.hear(N2, Message::Vote { term: 2, last: at(1, 3), transfer: true });
+    one.receive(2, Message::Vote { term: 2, last: at(1, 3), transfer: true });
     assert!(one.raft.is_removed());
 }
 
@@ -324,7 +324,7 @@ fn a_removed_leader_whose_successor_does_not_take_over_follows() {
     for _ in 0..7 {
         one.pass(50_000);
         for peer in [N2, N3] {
-            one.hear(peer, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
+            one.receive(peer.0, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
         }
     }
     assert_eq!(one.raft.status().role, Role::Follower);
@@ -336,7 +336,7 @@ pub(super) fn who_is_removed_hears_that_it_is_committed() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(change(vec![MemberChange::Remove(N3)]));
     one.sync();
-    let out = sent(&one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 }));
+    let out = sent(&one.receive(2, Message::AppendAccepted { term: 1, matched: 3 }));
     let last = Message::Append { term: 1, previous: at(1, 3), entries: Entries::empty(), commit: 3 };
     assert!(out.contains(&(N3, last)), "{out:?}");
     assert!(one.raft.matched().all(|(id, _)| id == N2));
@@ -346,7 +346,7 @@ pub(super) fn who_is_removed_hears_that_it_is_committed() {
 pub(super) fn trap_20_a_change_that_could_never_commit_is_refused_unless_forced() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.now += ET;
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 2 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
     // Nothing was heard of node 3 for long: without node 2, nothing would commit.
     let refused = Err(Refusal::Change(ChangeRefused::CouldNotCommit { reachable: 1, needed: 2 }));
     assert_eq!(answer(&one.step(change(vec![MemberChange::Remove(N2)]))), refused);
@@ -361,11 +361,11 @@ fn a_new_member_gets_a_vote_when_it_has_answered() {
     one.step(change(vec![add(N4)]));
     acknowledge(&mut one);
     one.now += ET;
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     let promote = || change(vec![MemberChange::Promote(N4)]);
     let refused = Err(Refusal::Change(ChangeRefused::Unreachable(N4)));
     assert_eq!(answer(&one.step(promote())), refused);
-    one.hear(N4, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(4, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(answer(&one.step(promote())), Ok(4));
 }
 
@@ -380,7 +380,7 @@ fn who_was_not_heard_since_the_election_is_not_there() {
     assert_eq!(one.raft.status().commit, 2);
     let refused = Err(Refusal::Change(ChangeRefused::Unreachable(N2)));
     assert_eq!(answer(&one.step(change(vec![MemberChange::Promote(N2)]))), refused);
-    one.hear(N2, Message::AppendAccepted { term: 1, matched: 1 });
+    one.receive(2, Message::AppendAccepted { term: 1, matched: 1 });
     assert_eq!(answer(&one.step(change(vec![MemberChange::Promote(N2)]))), Ok(3));
 }
 
@@ -394,13 +394,13 @@ pub(super) fn a_learner_gets_a_vote_when_it_has_caught_up_and_the_refusal_says_h
     }
     one.sync();
     for (peer, matched) in [(N2, 5), (N3, 5), (N4, 2)] {
-        one.hear(peer, Message::AppendAccepted { term: 1, matched });
+        one.receive(peer.0, Message::AppendAccepted { term: 1, matched });
     }
     let bytes = 3 * (PACKED_HEADER + 8);
     let behind = ChangeRefused::NotCaughtUp { node: N4, matched: 2, last: 5, bytes };
     let promote = vec![MemberChange::Promote(N4)];
     assert_eq!(answer(&one.step(change(promote.clone()))), Err(Refusal::Change(behind)));
-    one.hear(N4, Message::AppendAccepted { term: 1, matched: 3 });
+    one.receive(4, Message::AppendAccepted { term: 1, matched: 3 });
     assert_eq!(answer(&one.step(change(promote))), Ok(6));
     assert_eq!(voters(&one), [1, 2, 3, 4]);
 }
@@ -413,9 +413,9 @@ pub(super) fn leadership_is_handed_over_when_the_successor_has_the_whole_log() {
     assert_eq!(sent(&out), []);
     let refused = one.step(Event::Propose { proposal: 2, data: Bytes::new() });
     assert_eq!(answer(&refused), Err(Refusal::Transferring(N3)));
-    let out = sent(&one.hear(N3, Message::AppendAccepted { term: 1, matched: 3 }));
+    let out = sent(&one.receive(3, Message::AppendAccepted { term: 1, matched: 3 }));
     assert_eq!(out, [(N3, Message::TimeoutNow { term: 1 })]);
-    let out = one.hear(N3, Message::Vote { term: 2, last: at(1, 3), transfer: true });
+    let out = one.receive(3, Message::Vote { term: 2, last: at(1, 3), transfer: true });
     assert!(out.contains(&Action::TransferEnded { transfer: 7, outcome: Ok(()) }));
     let granted = Message::VoteReply { term: 2, granted: true, wall: WALL + one.now / 1000 };
     assert_eq!(sent(&one.sync()), [(N3, granted)]);
@@ -429,7 +429,7 @@ pub(super) fn a_transfer_that_takes_an_election_timeout_is_given_up() {
     for beat in 0..7 {
         ended.extend(one.pass(50_000).into_iter().filter(|a| matches!(a, Action::TransferEnded { .. })));
         assert_eq!(ended.is_empty(), beat < 5);
-        one.hear(N3, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
+        one.receive(3, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
     }
     assert_eq!(ended, [Action::TransferEnded { transfer: 7, outcome: Err(TransferFailed::TimedOut(N2)) }]);
     assert!(answer(&one.step(Event::Propose { proposal: 2, data: Bytes::new() })).is_ok());
@@ -457,7 +457,7 @@ fn a_transfer_that_cannot_succeed_is_refused_at_once() {
     assert_eq!(ask(Some(N4), 0), Some(TransferFailed::NotVoter(N4)));
     assert_eq!(ask(Some(N2), ET), Some(TransferFailed::Unreachable(N2)));
     assert_eq!(ask(None, 0), Some(TransferFailed::NoSuccessor));
-    one.hear(N3, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
+    one.receive(3, Message::HeartbeatReply { term: 1, round: 1, wall: WALL });
     assert!(!sent(&one.step(Event::Transfer { transfer: 8, to: None })).is_empty());
     let under_way = Action::TransferEnded { transfer: 9, outcome: Err(TransferFailed::UnderWay(N3)) };
     assert_eq!(one.step(Event::Transfer { transfer: 9, to: None }), [under_way]);
@@ -466,52 +466,52 @@ fn a_transfer_that_cannot_succeed_is_refused_at_once() {
 #[test]
 pub(super) fn whom_the_leader_makes_way_for_campaigns_at_once_and_is_voted_for_by_the_loyal() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
-    assert_eq!(sent(&one.hear(N3, Message::TimeoutNow { term: 1 })), [], "n3 does not lead");
-    one.hear(N2, Message::TimeoutNow { term: 1 });
+    one.receive(2, append(1, at(0, 1), &[], 1));
+    assert_eq!(sent(&one.receive(3, Message::TimeoutNow { term: 1 })), [], "n3 does not lead");
+    one.receive(2, Message::TimeoutNow { term: 1 });
     let request = Message::Vote { term: 2, last: at(0, 1), transfer: true };
     assert_eq!(sent(&one.sync()), [(N2, request.clone()), (N3, request.clone())]);
     let mut other = One::of(&[1, 2, 3], &[], 1, &[]);
-    other.hear(N2, append(1, at(0, 1), &[], 1));
-    other.hear(N3, request);
+    other.receive(2, append(1, at(0, 1), &[], 1));
+    other.receive(3, request);
     assert_eq!(other.raft.hard, HardState { term: 2, vote: Some(N3) });
 }
 
 #[test]
 pub(super) fn a_learner_is_made_way_for_in_vain() {
     let mut one = One::of(&[2, 3], &[1], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
-    one.hear(N2, Message::TimeoutNow { term: 1 });
+    one.receive(2, append(1, at(0, 1), &[], 1));
+    one.receive(2, Message::TimeoutNow { term: 1 });
     assert_eq!((one.raft.status().role, one.raft.status().term), (Role::Follower, 1));
 }
 
 #[test]
 pub(super) fn a_follower_asks_the_leader_from_where_it_may_read() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
+    one.receive(2, append(1, at(0, 1), &[], 1));
     one.batch(vec![Event::Read { read: 5 }, Event::Read { read: 6 }]);
     let query = QueryId { life: 1, number: 1 };
     let asked = (N2, Message::ReadIndex { term: 1, query });
     assert_eq!(sent(&one.out).into_iter().filter(|sent| *sent == asked).count(), 1);
-    let out = one.hear(N2, Message::ReadIndexReply { term: 1, query, index: 4 });
+    let out = one.receive(2, Message::ReadIndexReply { term: 1, query, index: 4 });
     assert_eq!(out, [5, 6].map(|read| Action::ReadReady { read, index: 4 }));
 }
 
 #[test]
 pub(super) fn trap_21_an_answer_to_an_earlier_lifes_query_answers_nothing() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
+    one.receive(2, append(1, at(0, 1), &[], 1));
     one.step(Event::Read { read: 5 });
     let query = QueryId { life: 0, number: 1 };
-    assert_eq!(one.hear(N2, Message::ReadIndexReply { term: 1, query, index: 1 }), []);
+    assert_eq!(one.receive(2, Message::ReadIndexReply { term: 1, query, index: 1 }), []);
 }
 
 #[test]
 pub(super) fn trap_21_a_query_whose_leader_is_gone_is_aborted() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
+    one.receive(2, append(1, at(0, 1), &[], 1));
     one.step(Event::Read { read: 5 });
-    let out = one.hear(N3, Message::Heartbeat { term: 2, round: 1, commit: 0 });
+    let out = one.receive(3, Message::Heartbeat { term: 2, round: 1, commit: 0 });
     assert!(out.contains(&Action::ReadAborted { read: 5, reason: Refusal::NotLeader(Some(N3)) }));
     one.step(Event::Read { read: 6 });
     let out = one.pass(2 * ET);
@@ -523,16 +523,16 @@ pub(super) fn trap_21_a_query_whose_leader_is_gone_is_aborted() {
 #[test]
 fn a_query_that_is_lost_is_asked_again_with_a_heartbeat() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
+    one.receive(2, append(1, at(0, 1), &[], 1));
     let asks = |out: &[Action]| sent(out).iter().any(|(_, m)| matches!(m, Message::ReadIndex { .. }));
     assert!(asks(&one.step(Event::Read { read: 5 })));
     let beat = |round| Message::Heartbeat { term: 1, round, commit: 0 };
-    assert!(!asks(&one.hear(N2, beat(1))), "it is on its way");
+    assert!(!asks(&one.receive(2, beat(1))), "it is on its way");
     one.now += 50_000;
-    assert!(asks(&one.hear(N2, beat(2))));
+    assert!(asks(&one.receive(2, beat(2))));
     let config = Config { max_pending_reads: 1, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
-    one.hear(N2, append(1, at(0, 1), &[], 1));
+    one.receive(2, append(1, at(0, 1), &[], 1));
     one.batch(vec![Event::Read { read: 5 }, Event::Read { read: 6 }]);
     assert!(one.out.contains(&Action::ReadAborted { read: 6, reason: Refusal::ReadsFull }));
 }
@@ -542,13 +542,17 @@ fn a_leader_answers_a_followers_query_like_a_read_of_its_own() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     let query = QueryId { life: 3, number: 8 };
-    assert_eq!(sent(&one.hear(N3, Message::ReadIndex { term: 1, query })), [], "not before its first commit");
+    assert_eq!(
+        sent(&one.receive(3, Message::ReadIndex { term: 1, query })),
+        [],
+        "not before its first commit"
+    );
     let out = acknowledge(&mut one);
     let round = sent(&out).iter().find_map(|(_, message)| match message {
         Message::Heartbeat { round, .. } => Some(*round),
         _ => None,
     });
-    let out = one.hear(N2, Message::HeartbeatReply { term: 1, round: round.unwrap(), wall: WALL });
+    let out = one.receive(2, Message::HeartbeatReply { term: 1, round: round.unwrap(), wall: WALL });
     // It can answer its clients when it knows that so much is committed, and is told at once.
     let told = Message::Heartbeat { term: 1, round: 0, commit: 2 };
     assert_eq!(sent(&out), [(N3, Message::ReadIndexReply { term: 1, query, index: 2 }), (N3, told)]);
@@ -563,7 +567,7 @@ fn a_read_has_the_room_that_its_batch_has_made() {
     one.step(Event::Read { read: 5 });
     let State::Leader(lead) = &one.raft.state else { panic!() };
     let round = lead.round;
-    one.hear(N2, Message::HeartbeatReply { term: 1, round, wall: WALL });
+    one.receive(2, Message::HeartbeatReply { term: 1, round, wall: WALL });
     one.out.clear();
     one.batch(vec![change(vec![MemberChange::Remove(N4)]), Event::Read { read: 6 }]);
     assert!(one.out.contains(&Action::ReadReady { read: 5, index: 2 }), "two of three have answered");

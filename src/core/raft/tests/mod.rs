@@ -1,7 +1,7 @@
 //! Tests of the whole core.
 
 mod ailing;
-mod cluster;
+pub(crate) mod cluster;
 mod conduct;
 mod golden;
 mod guards;

@@ -52,7 +52,7 @@ impl Run {
             ..Config::new(id, seed)
         };
         let mut cluster = Cluster::new(&configuration, configure);
-        cluster.shadows = true;
+        cluster.observer.shadows = true.then(Default::default);
         let mut ids: Vec<NodeId> = configuration.members.keys().copied().collect();
         if rng.chance(1, 2) {
             for id in [NodeId(6), NodeId(7)] {
@@ -88,12 +88,12 @@ impl Run {
         }
         if self.rng.chance(1, 8) {
             for _ in 0..=self.rng.below(3) {
-                let data = format!("{}", self.cluster.next_proposal).into();
-                batch.push(self.cluster.propose(id, data));
+                let data = format!("{}", self.cluster.last_proposal + 1).into();
+                batch.push(self.cluster.proposal(data));
             }
         }
         if self.rng.chance(1, 10) {
-            batch.push(self.cluster.read(id));
+            batch.push(self.cluster.read());
         }
         if self.rng.chance(1, 12) && self.ids.len() > 1 {
             let change = self.change();
@@ -223,7 +223,7 @@ impl Run {
                 self.cluster.start(id);
             }
         }
-        self.cluster.run_for(10_000_000, &[]);
+        self.cluster.run_for(10_000_000);
         if !self.cluster.members.values().all(|member| member.config.check_quorum) {
             // Nobody is loyal to a leader: then who was removed and does not know it may disturb the rest for ever.
             let committed =
@@ -232,12 +232,12 @@ impl Run {
             let strangers: Vec<NodeId> =
                 self.ids.iter().copied().filter(|id| !members.contains_key(id)).collect();
             strangers.into_iter().for_each(|id| self.cluster.crash(id, 0));
-            self.cluster.run_for(2_000_000, &[]);
+            self.cluster.run_for(2_000_000);
         }
         let leader = self.cluster.leader().unwrap_or_else(|| panic!("{context}: no leader\n{}", self.show()));
-        let proposal = self.cluster.propose(leader, "last".into());
+        let proposal = self.cluster.proposal("last".into());
         self.cluster.step(leader, [proposal].into());
-        self.cluster.run_for(2_000_000, &[]);
+        self.cluster.run_for(2_000_000);
         let last = self.cluster.history.last().unwrap().0.clone();
         assert_eq!(last.data, "last", "{context}: the cluster does not go on\n{}", self.show());
         let members: Vec<NodeId> =
@@ -276,7 +276,7 @@ fn the_properties_of_figure_3_hold_under_faults_and_the_cluster_goes_on_after_th
     };
     let mut reached = BTreeMap::new();
     for seed in seeds.clone() {
-        match std::panic::catch_unwind(|| run(seed, 3000).cluster.counts) {
+        match std::panic::catch_unwind(|| run(seed, 3000).cluster.observer.counts) {
             Ok(counts) => counts.into_iter().for_each(|(kind, n)| *reached.entry(kind).or_insert(0) += n),
             Err(panic) => {
                 std::eprintln!("seed {seed}: try again with SEED={seed}");
@@ -294,12 +294,12 @@ fn the_properties_of_figure_3_hold_under_faults_and_the_cluster_goes_on_after_th
 fn the_same_seed_gives_the_same_run() {
     let trace = |seed| {
         let mut run = Run::new(seed);
-        run.cluster.tracing = true;
+        run.cluster.observer.tracing = true;
         (0..1000).for_each(|_| {
             run.cluster.now += run.rng.below(4_000);
             run.turn();
         });
-        run.cluster.trace
+        run.cluster.observer.trace
     };
     assert_eq!(trace(3), trace(3));
     assert_ne!(trace(3), trace(4));

@@ -18,19 +18,19 @@ fn probes(actions: &[Action], to: NodeId) -> Vec<LogIndex> {
 pub(super) fn what_was_acknowledged_before_a_restart_is_asked_anew() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
-    one.hear(N3, Message::AppendAccepted { term: 1, matched: 2 });
+    one.receive(3, Message::AppendAccepted { term: 1, matched: 2 });
     for proposal in 0..3 {
         one.step(Event::Propose { proposal, data: "x".into() });
     }
-    one.hear(N3, Message::AppendAccepted { term: 1, matched: 5 });
+    one.receive(3, Message::AppendAccepted { term: 1, matched: 5 });
     assert_eq!(one.raft.status().commit, 2, "the leader's own disk has the entries not yet");
     let out = one.step(Event::Restarted { peer: N3 });
     assert_eq!(probes(&out, N3), [5]);
     one.sync();
     assert_eq!(one.raft.status().commit, 2, "the word of its former life commits nothing");
-    let out = one.hear(N3, Message::AppendRejected { term: 1, probed: 5, hint: at(1, 3) });
+    let out = one.receive(3, Message::AppendRejected { term: 1, probed: 5, hint: at(1, 3) });
     assert_eq!(probes(&out, N3), [3], "it has lost two of the entries");
-    one.hear(N3, Message::AppendAccepted { term: 1, matched: 5 });
+    one.receive(3, Message::AppendAccepted { term: 1, matched: 5 });
     assert_eq!(one.raft.status().commit, 5);
 }
 

@@ -18,7 +18,7 @@ fn left_behind(config: impl Fn(Config) -> Config) -> (Cluster, NodeId) {
         config(small)
     });
     [ME, N2].into_iter().for_each(|id| cluster.start(id));
-    cluster.run_for(3 * ET, &[]);
+    cluster.run_for(3 * ET);
     let leader = cluster.leader().unwrap();
     take_snapshot(&mut cluster, leader);
     cluster.start(N3);
@@ -29,7 +29,7 @@ fn left_behind(config: impl Fn(Config) -> Config) -> (Cluster, NodeId) {
 fn take_snapshot(cluster: &mut Cluster, leader: NodeId) {
     let mut waiting = Vec::new();
     for _ in 0..5 {
-        let event = cluster.propose(leader, "x".into());
+        let event = cluster.proposal("x".into());
         cluster.step(leader, [event].into());
         let mut moves = true;
         while moves {
@@ -121,7 +121,7 @@ fn what_follows_a_snapshot_on_its_way_is_kept_until_it_has_arrived() {
     assert_eq!(chunks_until(&mut cluster, leader, 3, is_up_to_date), Some(4));
     let status = cluster.raft(leader).status();
     assert!(status.first_index <= status.snapshot.unwrap().last.index, "it was kept");
-    cluster.run_for(ET, &[]);
+    cluster.run_for(ET);
     let status = cluster.raft(leader).status();
     assert_eq!(status.first_index, status.snapshot.unwrap().last.index + 1, "and goes when nobody needs it");
 }
@@ -143,16 +143,16 @@ fn a_follower_that_writes_outrun_is_brought_forward_by_one_snapshot_after_the_ot
 fn a_snapshot_that_a_receiver_cannot_read_is_sent_less_and_less_often() {
     let mut leader = One::of(&[1, 2, 3], &[], 0, &[]);
     leader.lead();
-    leader.hear(N2, Message::AppendAccepted { term: 1, matched: 2 });
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
     let saved = saved(&leader, 2, 1);
     leader.raft.config.trailing_bytes = 0;
     leader.step(Event::Snapshotted { snapshot: saved.clone().into() });
-    leader.hear(N3, Message::AppendRejected { term: 1, probed: 1, hint: at(0, 0) });
+    leader.receive(3, Message::AppendRejected { term: 1, probed: 1, hint: at(0, 0) });
     let mut bytes = 0;
     for round in 0..1200 {
         let mut out = leader.pass(50_000);
         for peer in [N2, N3] {
-            out.extend(leader.hear(peer, Message::HeartbeatReply { term: 1, round, wall: 0 }));
+            out.extend(leader.receive(peer.0, Message::HeartbeatReply { term: 1, round, wall: 0 }));
         }
         let mut written = 0;
         while let Some(end) = out.iter().filter_map(chunk_end).max() {
@@ -163,7 +163,7 @@ fn a_snapshot_that_a_receiver_cannot_read_is_sent_less_and_less_often() {
             } else {
                 SnapshotProgress::Written(written)
             };
-            out = leader.hear(N3, Message::SnapshotReply { term: 1, snapshot: saved.id, progress });
+            out = leader.receive(3, Message::SnapshotReply { term: 1, snapshot: saved.id, progress });
         }
     }
     let times = bytes / saved.len;
@@ -193,7 +193,7 @@ fn what_an_installation_commits_is_reported() {
     let removal =
         Entry { kind: EntryKind::Configuration, data: configuration(&[1, 2], &[]).to_cbor(), ..entry(2, 1) };
     let entries = [removal, entry(3, 1)].into_iter().collect();
-    one.hear(N2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
+    one.receive(2, Message::Append { term: 1, previous: at(0, 1), entries, commit: 1 });
     one.sync();
     let (changes, known) = (one.raft.configuration_changes(), one.raft.acquaintances().len());
     one.step(Event::SnapshotInstalled { snapshot: snapshot.id });
@@ -207,12 +207,12 @@ fn sending() -> (One, SnapshotMeta) {
     let config = Config { trailing_bytes: 0, max_inflight_chunks: 1, ..Config::new(ME, 1) };
     let mut leader = One::with(config, &[1, 2, 3], &[], 0, &[]);
     leader.lead();
-    leader.hear(N2, Message::AppendAccepted { term: 1, matched: 2 });
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
     let saved = saved(&leader, 2, 1);
     let out = leader.step(Event::Snapshotted { snapshot: saved.clone().into() });
     assert_eq!(chunks(&out), [(saved.id, 0)]);
     let half = SnapshotProgress::Written(saved.len / 2);
-    let out = leader.hear(N3, Message::SnapshotReply { term: 1, snapshot: saved.id, progress: half });
+    let out = leader.receive(3, Message::SnapshotReply { term: 1, snapshot: saved.id, progress: half });
     assert_eq!(chunks(&out), [(saved.id, saved.len / 2)]);
     (leader, saved)
 }
@@ -234,7 +234,7 @@ fn an_unreadable_snapshot_is_replaced_at_the_same_index() {
         assert!(leader.raft.needs_snapshot());
         let mut asked = 0;
         for _ in 0..20 {
-            leader.hear(N3, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
+            leader.receive(3, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
             let out = leader.pass(50_000);
             assert_eq!(chunks(&out), [], "it is not sent");
             let check = Action::CheckSnapshot { refused_by: N3, snapshot: bad.clone().into() };
@@ -256,7 +256,7 @@ fn an_older_snapshot_that_is_gone_gives_way_to_the_newest() {
     let (mut leader, older) = sending();
     leader.step(Event::Propose { proposal: 1, data: "x".into() });
     leader.sync();
-    leader.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     let newest = saved(&leader, 3, 2);
     let out = leader.step(Event::Snapshotted { snapshot: newest.clone().into() });
     assert_eq!(chunks(&out), [], "the older one goes on");
@@ -271,12 +271,12 @@ fn a_transfer_that_does_not_get_further_gives_way_to_a_newer_snapshot() {
     let (mut leader, older) = sending();
     leader.step(Event::Propose { proposal: 1, data: "x".into() });
     leader.sync();
-    leader.hear(N2, Message::AppendAccepted { term: 1, matched: 3 });
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 3 });
     let newest = saved(&leader, 3, 2);
     leader.step(Event::Snapshotted { snapshot: newest.clone().into() });
     let mut sent = Vec::new();
     for _ in 0..200 {
-        leader.hear(N3, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
+        leader.receive(3, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
         sent.extend(chunks(&leader.pass(50_000)));
     }
     let first = sent.iter().position(|(id, _)| *id == newest.id).expect("some day");
@@ -290,14 +290,14 @@ fn what_a_full_disk_has_lost_of_a_snapshot_is_taken_again_from_its_start() {
     let config = Config { snapshot_chunk_bytes: 2, max_inflight_chunks: 2, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
-    one.hear(N2, chunk(1, &snapshot, 0, b"ab"));
+    one.receive(2, chunk(1, &snapshot, 0, b"ab"));
     one.step(Event::SnapshotChunkWritten { snapshot: snapshot.id, written: 2 });
-    one.hear(N2, chunk(1, &snapshot, 2, b"cd"));
+    one.receive(2, chunk(1, &snapshot, 2, b"cd"));
     assert_eq!(one.step(Event::SnapshotLost { snapshot: snapshot.id }), [], "the leader asks after a while");
     let progress = SnapshotProgress::Written(0);
     let reply = Message::SnapshotReply { term: 1, snapshot: snapshot.id, progress };
-    assert_eq!(sent(&one.hear(N2, chunk(1, &snapshot, 2, b"cd"))), [(N2, reply)]);
-    let out = one.hear(N2, chunk(1, &snapshot, 0, b"ab"));
+    assert_eq!(sent(&one.receive(2, chunk(1, &snapshot, 2, b"cd"))), [(N2, reply)]);
+    let out = one.receive(2, chunk(1, &snapshot, 0, b"ab"));
     assert!(out.iter().any(|a| matches!(a, Action::WriteSnapshotChunk { offset: 0, .. })));
 }
 
@@ -311,7 +311,7 @@ fn a_follower_that_needs_what_memory_has_let_go_of_gets_a_snapshot_that_is_taken
         leader.step(Event::Propose { proposal, data: "0123456789".into() });
     }
     leader.sync();
-    leader.hear(N2, Message::AppendAccepted { term: 1, matched: 22 });
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 22 });
     let two = 2 * (PACKED_HEADER + 10);
     assert!(leader.raft.shorten_log(22, 100 * two).is_none());
     assert_eq!(leader.raft.status().first_index, 1, "it is short enough");
@@ -320,10 +320,10 @@ fn a_follower_that_needs_what_memory_has_let_go_of_gets_a_snapshot_that_is_taken
     assert_eq!(leader.raft.broken_invariant(), None);
     for _ in 0..10 {
         leader.pass(50_000);
-        leader.hear(N2, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
+        leader.receive(2, Message::HeartbeatReply { term: 1, round: 0, wall: 0 });
     }
     assert!(!leader.raft.is_snapshot_awaited(), "for a node that is away none is taken");
-    let out = leader.hear(N3, Message::AppendRejected { term: 1, probed: 1, hint: at(0, 0) });
+    let out = leader.receive(3, Message::AppendRejected { term: 1, probed: 1, hint: at(0, 0) });
     assert_eq!(chunks(&out), [], "there is none");
     assert!(leader.raft.is_snapshot_awaited());
     let saved = saved(&leader, 22, 1);
@@ -342,8 +342,8 @@ fn memory_keeps_what_a_slow_follower_needs_next_if_that_is_not_too_much() {
         leader.step(Event::Propose { proposal, data: "0123456789".into() });
     }
     leader.sync();
-    leader.hear(N2, Message::AppendAccepted { term: 1, matched: 22 });
-    leader.hear(N3, Message::AppendAccepted { term: 1, matched: 10 });
+    leader.receive(2, Message::AppendAccepted { term: 1, matched: 22 });
+    leader.receive(3, Message::AppendAccepted { term: 1, matched: 10 });
     let entry = PACKED_HEADER + 10;
     leader.raft.shorten_log(22, 3 * entry);
     assert_eq!(leader.raft.status().first_index, 11, "12 entries, four times what is kept otherwise");

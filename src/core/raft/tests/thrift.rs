@@ -28,7 +28,7 @@ fn usual() -> Config {
 }
 
 fn accept(one: &mut One, from: NodeId) {
-    one.hear(from, Message::AppendAccepted { term: 1, matched: one.raft.status().last.index });
+    one.receive(from.0, Message::AppendAccepted { term: 1, matched: one.raft.status().last.index });
 }
 
 /// Commits the last entry with the own disk and one peer.
@@ -164,7 +164,7 @@ fn between_full_batches_the_majority_is_chosen_again() {
 fn a_peer_that_serves_reads_gets_entries_at_once() {
     let mut one = holding(usual());
     let query = QueryId { life: 1, number: 1 };
-    assert_eq!(appends(&one.hear(N2, Message::ReadIndex { term: 1, query })), [(N2, 1)]);
+    assert_eq!(appends(&one.receive(2, Message::ReadIndex { term: 1, query })), [(N2, 1)]);
     commit(&mut one, N3);
     assert_eq!(propose(&mut one, 1), [(N2, 1), (N3, 1)]);
 }

@@ -8,13 +8,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::raft::testing::Disk;
 use crate::raft::{
-    self, Configuration, DiskId, Entries, Entry, HardState, LogIndex, Member, Message, NodeId, Persist,
-    Recovered, Role, SnapshotId, SnapshotMeta,
+    self, Configuration, DiskId, Member, Message, NodeId, Recovered, Role, SnapshotId, SnapshotMeta,
 };
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Actions, Config, Event, Outcome, Replica, ReplicaRestorer, Request, Restored, Restorer, Tag, View,
+    Action, Actions, Config, Event, Outcome, Replica, ReplicaRestorer, Request, Restorer, Tag, View,
 };
 use crate::rng::Rng;
 use crate::time::{Micros, Now};
@@ -22,58 +22,12 @@ use crate::time::{Micros, Now};
 /// How long a request may take.
 pub(super) const TIMEOUT: Micros = 5_000_000;
 
-/// What is durable on one node.
-#[derive(Debug)]
-struct Disk {
-    name: DiskId,
-    vote: HardState,
-    snapshot: Option<SnapshotMeta>,
-    entries: Vec<Entry>,
-    commit: LogIndex,
-    files: BTreeMap<SnapshotId, Bytes>,
-    life: u64,
-}
-
-impl Disk {
-    fn persist(&mut self, persist: &Persist) {
-        self.vote = persist.vote.unwrap_or(self.vote);
-        if let Some(switch) = &persist.snapshot {
-            let last = switch.snapshot.id.last.index;
-            self.entries.retain(|entry| switch.keeps_suffix && entry.id.index > last);
-            self.snapshot = Some(switch.snapshot.clone());
-        }
-        if let Some(first) = persist.entries.first() {
-            self.entries.retain(|entry| entry.id.index < first.id.index);
-            self.entries.extend(persist.entries.iter().cloned());
-        }
-        self.commit = self.commit.max(persist.commit);
-    }
-
-    fn recovered(&mut self) -> (Recovered, Option<Restored<Tape>>) {
-        // Counterexample: all starts were one life, and the late answer to a query of before a restart answered one of after.
-        self.life += 1;
-        let restored = self.snapshot.as_ref().map(|meta| {
-            let mut restorer = ReplicaRestorer::new();
-            restorer.push(&self.files[&meta.id]).expect("own snapshot");
-            restorer.finish().expect("own snapshot")
-        });
-        let recovered = Recovered {
-            disk: self.name,
-            life: self.life,
-            vote: self.vote,
-            snapshot: self.snapshot.clone(),
-            entries: Entries::from(self.entries.clone()),
-            commit: self.commit,
-        };
-        (recovered, restored)
-    }
-}
-
 /// One node: its disk outlives its replica.
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) replica: Option<Replica<Tape>>,
     disk: Disk,
+    files: BTreeMap<SnapshotId, Bytes>,
     inbox: Vec<Event<Tape>>,
     incoming: BTreeMap<SnapshotId, Vec<u8>>,
     wake: Option<Micros>,
@@ -129,18 +83,10 @@ impl Cluster {
         };
         for id in 1..=size {
             let formed = Recovered::formed(member(id).disk, &founding);
-            let disk = Disk {
-                name: formed.disk,
-                vote: formed.vote,
-                snapshot: None,
-                entries: formed.entries.to_vec(),
-                commit: formed.commit,
-                files: BTreeMap::new(),
-                life: 0,
-            };
             let machine = Machine {
                 replica: None,
-                disk,
+                disk: Disk::new(&formed),
+                files: BTreeMap::new(),
                 inbox: Vec::new(),
                 incoming: BTreeMap::new(),
                 wake: None,
@@ -157,7 +103,12 @@ impl Cluster {
     pub(super) fn start(&mut self, id: u64) {
         let now = Now::new(self.now, self.ahead + self.now / 1_000);
         let node = self.nodes.get_mut(&id).expect("a node");
-        let (recovered, restored) = node.disk.recovered();
+        let recovered = node.disk.recover();
+        let restored = recovered.snapshot.as_ref().map(|meta| {
+            let mut restorer = ReplicaRestorer::new();
+            restorer.push(&node.files[&meta.id]).expect("own snapshot");
+            restorer.finish().expect("own snapshot")
+        });
         let replica = Replica::new((self.config)(id), recovered, restored, now).expect("good settings");
         node.replica = Some(replica);
         node.inbox.clear();
@@ -206,7 +157,7 @@ impl Cluster {
             Action::Persist(persist) => {
                 node.seen.push("persist");
                 if node.disk_answers {
-                    node.disk.persist(&persist);
+                    node.disk.write(&persist);
                     node.inbox.push(Event::Persisted { id: persist.id });
                 }
             }
@@ -222,11 +173,11 @@ impl Cluster {
                     stamp: point.stamp,
                     configuration: point.configuration,
                 };
-                node.disk.files.insert(meta.id, bytes.into());
+                node.files.insert(meta.id, bytes.into());
                 node.inbox.push(Event::SnapshotSaved { snapshot: Box::new(meta) });
             }
             Action::SendSnapshotChunk { to, term, snapshot, offset, len } => {
-                if let Some(file) = node.disk.files.get(&snapshot.id) {
+                if let Some(file) = node.files.get(&snapshot.id) {
                     let end = (offset + len).min(file.len() as u64);
                     let data = file.slice(offset as usize..end as usize);
                     let message = Message::SnapshotChunk { term, snapshot, offset, data };
@@ -245,7 +196,7 @@ impl Cluster {
                 assert_eq!((xxh3_64(&file), file.len() as u64), (snapshot.id.checksum, snapshot.len));
                 file.chunks(33).for_each(|piece| restorer.push(piece).expect("a leader's snapshot"));
                 let restored = restorer.finish().expect("a leader's snapshot");
-                node.disk.files.insert(snapshot.id, file.into());
+                node.files.insert(snapshot.id, file.into());
                 node.inbox
                     .push(Event::SnapshotInstalled { snapshot: snapshot.id, restored: restored.into() });
                 node.seen.push("install");

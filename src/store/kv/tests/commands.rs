@@ -159,3 +159,21 @@ fn packed_commands_stay_as_the_log_has_them() {
     assert_eq!(exec, Call::Write(Bytes::from_static(expected)));
     assert_eq!(transaction(&[], &[get]), Call::Read(Bytes::from_static(b"\xc0\x00\x03\x81\x01k")));
 }
+
+/// Counterexample: without a node, HSET was answered as an unknown opcode.
+#[test]
+fn a_store_and_a_log_at_the_newest_version_know_collections() {
+    use crate::kv::{Call, KvStore, parse};
+    use crate::raft::{DiskId, Recovered, testing::configuration};
+    use crate::replica::{Context, Replay, Replica, StateMachine};
+
+    let formed = Recovered::formed_at(DiskId(1), &configuration(&[1], &[]), Replica::<KvStore>::NEWEST, 7);
+    let mut replay = Replay::<KvStore>::new(None, None).unwrap();
+    replay.apply(&formed.entries).unwrap();
+    let Ok(Call::Write(command)) = parse(&["HSET", "k", "f", "v"].map(Into::into)) else { panic!() };
+    for mut store in [KvStore::newest(7), replay.state().fork_state().unwrap()] {
+        let mut reply = alloc::vec::Vec::new();
+        store.apply(Context::at(3, 0), &command, &mut reply);
+        assert_eq!(reply, b":1\r\n");
+    }
+}

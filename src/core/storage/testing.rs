@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
-#[cfg(test)]
+use super::{DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
 use crate::rng::Rng;
 
 #[derive(Debug, Clone, Default)]
@@ -41,9 +40,9 @@ enum Name {
     Remove(FileName),
 }
 
-/// A directory on a disk that tells the truth about nothing but what was synced.
+/// The data directory of a node, in memory. A power failure keeps only what was synced for certain.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct TestDisk {
+pub struct MemoryDisk {
     inodes: Vec<Inode>,
     names: BTreeMap<FileName, usize>,
     durable_names: BTreeMap<FileName, usize>,
@@ -56,8 +55,6 @@ pub(crate) struct TestDisk {
     pub(crate) full: bool,
     /// Reads of this file fail.
     pub(crate) unreadable: Option<FileName>,
-    /// Operations performed.
-    pub(crate) performed: usize,
 }
 
 fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
@@ -85,7 +82,7 @@ fn apply(names: &mut BTreeMap<FileName, usize>, change: Name) {
     }
 }
 
-impl TestDisk {
+impl MemoryDisk {
     fn inode(&mut self, file: FileName) -> Result<&mut Inode, DiskError> {
         let inode = *self.names.get(&file).ok_or(DiskError::NotFound(file))?;
         Ok(&mut self.inodes[inode])
@@ -104,8 +101,7 @@ impl TestDisk {
     }
 
     /// Performs one operation.
-    pub(crate) fn perform(&mut self, op: DiskOp) -> DiskResult {
-        self.performed += 1;
+    pub fn perform(&mut self, op: DiskOp) -> DiskResult {
         match op {
             DiskOp::List => {
                 let len = |inode: &usize| self.inodes[*inode].cached.len() as u64;
@@ -162,14 +158,19 @@ impl TestDisk {
             DiskOp::SyncDirectory => {
                 self.durable_names = self.names.clone();
                 self.changes.clear();
+                // No crash can bring the removed files back.
+                for (number, inode) in self.inodes.iter_mut().enumerate() {
+                    if !inode.cached.is_empty() && !self.names.values().any(|named| *named == number) {
+                        *inode = Inode::default();
+                    }
+                }
             }
         }
         Ok(DiskReply::Done)
     }
 
     /// The power fails: of what was not synced any subset of the changes survives, each torn anywhere.
-    #[cfg(test)]
-    pub(crate) fn crash(&mut self, rng: &mut Rng) {
+    pub fn crash(&mut self, rng: &mut Rng) {
         let mut names = self.durable_names.clone();
         for change in self.changes.drain(..) {
             if rng.chance(1, 2) {
@@ -205,8 +206,7 @@ impl TestDisk {
     }
 
     /// The power fails and nothing survives but what was synced.
-    #[cfg(test)]
-    pub(crate) fn lose_unsynced(&mut self) {
+    pub fn lose_unsynced(&mut self) {
         self.changes.clear();
         self.names = self.durable_names.clone();
         for inode in &mut self.inodes {
@@ -228,28 +228,32 @@ impl TestDisk {
         true
     }
 
+    /// Performs the operations of a batch, up to the first that fails.
+    pub fn write_batch(&mut self, batch: &DiskBatch) -> Result<(), DiskError> {
+        batch.ops.iter().try_for_each(|op| self.perform(op.clone()).map(drop))
+    }
+
     /// Runs a job to its end.
-    pub(crate) fn finish<J: DiskJob>(&mut self, mut job: J) -> J {
+    pub fn finish<J: DiskJob>(&mut self, mut job: J) -> J {
         self.run(&mut job, &mut usize::MAX.clone());
         job
     }
 
-    /// The names that are there.
-    pub(crate) fn names(&self) -> impl Iterator<Item = FileName> {
+    /// The names of all files.
+    pub fn names(&self) -> impl Iterator<Item = FileName> {
         self.names.keys().copied()
     }
 
-    /// A file's bytes, to be spoilt: durable and cached at once.
-    pub(crate) fn spoil(&mut self, file: FileName, spoil: impl FnOnce(&mut Vec<u8>)) {
+    /// Changes the bytes of a file, if it exists, as a faulty disk does.
+    pub fn spoil(&mut self, file: FileName, spoil: impl FnOnce(&mut Vec<u8>)) {
         if let Ok(inode) = self.inode(file) {
             spoil(&mut inode.cached);
             inode.durable = inode.cached.clone();
         }
     }
 
-    /// A file's bytes.
-    #[cfg(test)]
-    pub(crate) fn bytes(&mut self, file: FileName) -> Vec<u8> {
-        self.inode(file).map(|inode| inode.cached.clone()).unwrap_or_default()
+    /// The bytes of a file. A missing one has none.
+    pub fn bytes(&self, file: FileName) -> Vec<u8> {
+        self.names.get(&file).map(|inode| self.inodes[*inode].cached.clone()).unwrap_or_default()
     }
 }
