@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate::sim::fuzz::core_messages(data));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| quorate_core::raft::testing::fuzz_messages(data));
