@@ -5,12 +5,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use lexopt::{Arg, Parser};
+use quorate::client::ClerkError;
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, printable, say};
 use crate::flags::{LOCAL_NODES, Usage};
 use crate::tools::blocking_client::{BlockingConnection, Client, Connector};
 use crate::tools::node_info::NodeInfo;
+use crate::tools::server_error::ServerError;
 
 const COMMAND: &str = "health";
 
@@ -48,10 +50,11 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         }
     }
     while verdicts.recv_timeout(crate::tools::crawl::GRACE).is_ok() {}
+    let is_denied = best.as_ref().is_some_and(|it| it.is_denied);
     match best.map_or(Some("no node answers".into()), |it| it.refusal) {
         Some(why) => Err(Failure::not_done(format!(
             "writes are not accepted{}: {} (asked {})",
-            if super::nodes::is_denial(&why) { " from this client" } else { "" },
+            if is_denied { " from this client" } else { "" },
             printable(&why),
             target.connect.join(", ")
         ))),
@@ -65,6 +68,8 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
 struct Verdict {
     weight: Weight,
     refusal: Option<String>,
+    /// Whether the node refuses this client.
+    is_denied: bool,
 }
 
 #[derive(PartialEq, PartialOrd)]
@@ -75,12 +80,15 @@ enum Weight {
 }
 
 fn ask(address: &str, connector: &Connector, timeout: Duration) -> Verdict {
-    let commit = || {
+    let mut is_denied = false;
+    let mut commit = || {
         let mut client = Client::new(vec![address.into()], timeout)
             .map_err(|it| it.to_string())?
             .with_connector(connector.clone());
         // To close nothing twice is as good as once, so it needs no session.
-        client.read(&["SESSION", "CLOSE", "0"]).map_err(|error| match client.tls_error() {
+        let result = client.read(&["SESSION", "CLOSE", "0"]);
+        is_denied = matches!(&result, Err(ClerkError::Command(reply)) if ServerError::new(reply).is_denial());
+        result.map_err(|error| match client.tls_error() {
             Some(why) => format!("{error}; no TLS connection to a node: {why}"),
             None => error.to_string(),
         })
@@ -88,18 +96,15 @@ fn ask(address: &str, connector: &Connector, timeout: Duration) -> Verdict {
     let (committed, until) = (commit(), Instant::now() + timeout / 4);
     let info = BlockingConnection::connect_with(connector, address, until)
         .and_then(|mut it| NodeInfo::ask(&mut it, until));
+    let has_leader = info.as_ref().is_ok_and(|it| it.leader().is_some());
     let cause = info.ok().and_then(|it| it.text("writes_refused").map(String::from));
-    match (committed, cause) {
-        // The entry is too short for these two to stop it. It disproves every other cause.
-        (Ok(_), cause) => Verdict {
-            weight: Weight::Committed,
-            refusal: cause.filter(|it| it.contains("maxmemory") || it.contains("full")),
-        },
-        (Err(error), Some(cause)) => {
-            Verdict { weight: Weight::Explained, refusal: Some(format!("{cause}; {error}")) }
-        }
-        (Err(error), None) => Verdict { weight: Weight::Failed, refusal: Some(error) },
-    }
+    let (weight, refusal) = match (committed, cause) {
+        // The entry disproves the lack of a leader. It is too short for a full disk or `maxmemory` to stop it.
+        (Ok(_), cause) => (Weight::Committed, cause.filter(|_| has_leader)),
+        (Err(error), Some(cause)) => (Weight::Explained, Some(format!("{cause}; {error}"))),
+        (Err(error), None) => (Weight::Failed, Some(error)),
+    };
+    Verdict { weight, refusal, is_denied }
 }
 
 fn parse(mut parser: Parser) -> Result<Option<ConnectFlags>, Usage> {

@@ -17,6 +17,7 @@ use crate::address;
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::crawl::{Crawl, Visit};
+use crate::tools::server_error::ServerError;
 
 const MEMBER_HELP: &str = "\
 usage: quorate member list [--json]              [FLAGS]
@@ -275,7 +276,7 @@ fn ask_leader(options: &Options) -> Result<Value, Failure> {
                 Err(error) => return Err(Failure::Failed { code: NOT_KNOWN, text: lost(&error) }),
             },
             Found::NoLeader => last = "no leader is known; are more than half of the members up?".into(),
-            Found::Refusal(text) if super::nodes::is_final(&text) => {
+            Found::Final(text) => {
                 return Err(Failure::Failed { code: NOT_DONE, text });
             }
             Found::Refusal(text) => last = text,
@@ -392,6 +393,8 @@ enum Found {
     NoLeader,
     /// A node refused the connection or the question, for this reason.
     Refusal(String),
+    /// A node has given an error that no retry cures.
+    Final(String),
     /// Nobody answered.
     Nobody,
 }
@@ -403,6 +406,9 @@ fn search(options: &Options, end: Instant) -> Found {
         match answer {
             Ok((info, connection)) if info.leads() => return Found::Leader(id.unwrap_or(0), connection),
             Ok((info, _)) => (found, leader) = (Found::NoLeader, info.leader().or(leader)),
+            Err(error) if ServerError::within(&error).is_some_and(ServerError::is_final) => {
+                found = Found::Final(format!("{address}: {error}"));
+            }
             Err(error) if crate::tls::is_refusal(&error) || error.kind() == io::ErrorKind::Other => {
                 found = Found::Refusal(format!("{address}: {error}"));
             }

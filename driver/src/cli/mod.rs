@@ -89,7 +89,7 @@ impl Failure {
     fn into_parts(self) -> (u8, String) {
         match self {
             Self::Usage(Usage(text)) => (2, text),
-            Self::Failed { code, text } if text.contains(nodes::TLS_ONLY) => {
+            Self::Failed { code, text } if text.contains(crate::tools::server_error::TLS_ONLY) => {
                 (code, format!("{text}; give --tls-ca-cert-file, or a --config FILE that has it"))
             }
             Self::Failed { code, text } => (code, text),

@@ -12,6 +12,7 @@ use super::connect_flags::ConnectFlags;
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::crawl::Crawl;
 use crate::tools::node_info::NodeInfo;
+use crate::tools::server_error::ServerError;
 
 /// How long a node has to say who it is.
 const GREETING: Duration = Duration::from_secs(1);
@@ -22,23 +23,10 @@ const REPLY: Duration = Duration::from_secs(10);
 /// The time between two rounds.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// A port for TLS answers this to plain text.
-pub(super) const TLS_ONLY: &str = "ERR this port speaks TLS only";
-
-/// Whether a text contains a server's refusal of the connection or its user.
-pub(super) fn is_denial(text: &str) -> bool {
-    ["NOAUTH ", "NOPERM ", "WRONGPASS ", "DENIED ", TLS_ONLY].iter().any(|code| text.contains(code))
-}
-
-/// Whether a text contains an error of a server that no retry cures.
-pub(super) fn is_final(text: &str) -> bool {
-    is_denial(text) || ["OOM ", "MISCONF "].iter().any(|code| text.contains(code))
-}
-
 /// Makes an error of an error reply.
 pub(super) fn accepted(reply: Value) -> io::Result<Value> {
     match reply {
-        Value::Error(text) => Err(io::Error::other(String::from_utf8_lossy(&text))),
+        Value::Error(text) => Err(ServerError::new(text).into()),
         other => Ok(other),
     }
 }
@@ -95,7 +83,7 @@ impl<'a> Nodes<'a> {
             for (address, info) in &nodes {
                 match task(address, info.as_ref().ok()) {
                     Ok(done) => return done,
-                    Err(error) if is_final(&error.to_string()) => {
+                    Err(error) if ServerError::within(&error).is_some_and(ServerError::is_final) => {
                         return Err(Failure::not_done(format!("{address}: {error}")));
                     }
                     Err(error) => errors.push(format!("{address}: {error}")),

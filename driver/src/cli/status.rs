@@ -14,6 +14,7 @@ use crate::os::stderr::timestamp;
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::crawl::Crawl;
 use crate::tools::node_info::NodeInfo;
+use crate::tools::server_error::ServerError;
 
 const COMMAND: &str = "status";
 
@@ -97,8 +98,9 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     if !options.json && infos.iter().any(is_unlimited) {
         super::complain(super::named(&format!("warning: {}", crate::settings::NO_MAXMEMORY)));
     }
-    let refuses =
-        |(_, answer): &Answer| answer.as_ref().is_err_and(|why| super::nodes::is_denial(&why.to_string()));
+    let refuses = |(_, answer): &Answer| {
+        answer.as_ref().is_err_and(|why| ServerError::within(why).is_some_and(ServerError::is_denial))
+    };
     if infos.is_empty() && answers.iter().any(refuses) {
         return Err(Failure::not_done(
             "the nodes refuse this client: check the flags for TLS, --user, and QUORATE_PASSWORD or --password-file",
@@ -118,8 +120,8 @@ fn findings(infos: &[&NodeInfo]) -> Vec<String> {
         (info.leads() && info.text("disk") == Some("full")).then_some("the disk of the leader is full");
     let refusal = info.text("writes_refused").or(of_old).map(|why| format!("writes are refused: {why}"));
     let all = |name: &'static str| (0..).map_while(move |n| info.text(&format!("{name}{n}")));
-    let incidents = all("incident").filter(|it| !it.contains("first leader")).filter_map(|line| {
-        let (at, text) = line.split_once(' ')?;
+    let incidents = all("incident").filter_map(|line| {
+        let (at, text) = line.split_once(' ').filter(|(at, _)| Some(*at) != info.text("first_leader_at"))?;
         let at = at.parse().ok().filter(|at| crate::os::clock::unix_ms().abs_diff(*at) < RECENT)?;
         Some(format!("{} {text}", timestamp(at)))
     });

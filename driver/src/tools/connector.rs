@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::address;
 use crate::flags::Usage;
 use crate::tls::{self, Files, Side, Stream, Tls, TlsFiles};
+use crate::tools::server_error::ServerError;
 
 /// Opens connections to client ports. The default speaks plain text.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +37,9 @@ impl Login {
         BufReader::new(stream.take(1024)).read_line(&mut line)?;
         match line.trim_end() {
             "+OK" => Ok(()),
-            other => Err(other.strip_prefix('-').map_or(ErrorKind::UnexpectedEof.into(), io::Error::other)),
+            other => Err(other
+                .strip_prefix('-')
+                .map_or(ErrorKind::UnexpectedEof.into(), |text| ServerError::new(text).into())),
         }
     }
 }

@@ -8,3 +8,4 @@ pub mod fleet;
 pub mod node_info;
 pub(crate) mod past;
 pub(crate) mod recovery;
+pub(crate) mod server_error;

@@ -7,6 +7,7 @@ use std::time::Instant;
 use quorate::codec::resp::Value;
 
 use super::blocking_client::BlockingConnection;
+use crate::tools::server_error::ServerError;
 
 /// Names and values, as the node reported them.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -63,7 +64,7 @@ impl NodeInfo {
 
 pub(super) fn text(value: &Value) -> io::Result<String> {
     let bytes = match value {
-        Value::Error(error) => return Err(io::Error::other(String::from_utf8_lossy(error).into_owned())),
+        Value::Error(error) => return Err(ServerError::new(error).into()),
         other => other.text().ok_or(io::ErrorKind::InvalidData)?,
     };
     Ok(String::from_utf8_lossy(bytes).into_owned())

@@ -80,6 +80,12 @@ impl<S: StateMachine> Job<S> {
         }
     }
 
+    /// Whether the node cannot start without this job. It only overwrites, which needs free space only on
+    /// copy-on-write file systems. A driver may then wait for space.
+    pub fn is_needed_to_start(&self) -> bool {
+        matches!(*self.work, Work::Recover(_) | Work::Mend(_))
+    }
+
     /// How to run the job, if the driver has several threads.
     pub fn pace(&self) -> Pace {
         match &*self.work {

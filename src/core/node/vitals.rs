@@ -38,6 +38,8 @@ pub struct Reports {
     pub made_at: Micros,
     /// The last elections and stalls with their causes and Unix times, the newest first.
     pub incidents: Arc<VecDeque<(Millis, String)>>,
+    /// The Unix time of the incident at which this node met its first leader. That one is no sign of trouble.
+    pub first_leader_at: Option<Millis>,
     /// This node's election timeout, against which delays are judged.
     pub election_timeout: Micros,
 }
@@ -149,7 +151,10 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn note_election(&mut self, leader: NodeId, term: Term) {
         let cause = match self.watch.last_leader.replace((leader, term)) {
             Some((_, known)) if known == term => return,
-            None => "it is the first leader since this node's start".into(),
+            None => {
+                Arc::make_mut(&mut self.watch.reports).first_leader_at = Some(self.now.wall);
+                "it is the first leader since this node's start".into()
+            }
             Some((old, _)) if self.watch.handed_over_in == term => format!("node {old} handed over"),
             Some((old, _)) if old == self.config.raft.id || old == leader => {
                 format!("node {old} had lost its majority")

@@ -55,6 +55,7 @@ pub struct CommandInfo {
     pub(crate) needs: Needs,
     /// Whether the shape of its reply depends on the client's protocol, so that the store must be told that.
     pub(crate) is_by_protocol: bool,
+    pub(crate) pause: Pause,
     pub(crate) level: u64,
 }
 
@@ -76,6 +77,16 @@ pub(crate) enum Needs {
     Selection,
     /// It may block.
     Waiting(TimeoutAt),
+}
+
+/// How CLIENT PAUSE treats a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Pause {
+    ByFlags,
+    AsWrite,
+    /// As a write if a queued command is one.
+    AsTransaction,
+    Never,
 }
 
 /// Where a blocking command has its timeout.
@@ -126,6 +137,7 @@ pub(crate) const fn describe(
         syntax,
         needs: Needs::Nothing,
         is_by_protocol: false,
+        pause: Pause::ByFlags,
         level: 0,
     }
 }
@@ -224,6 +236,10 @@ impl CommandInfo {
 
     pub(crate) const fn by_protocol(self) -> Self {
         Self { is_by_protocol: true, ..self }
+    }
+
+    pub(crate) const fn paused(self, pause: Pause) -> Self {
+        Self { pause, ..self }
     }
 
     /// For a command that may block.

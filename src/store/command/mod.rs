@@ -22,7 +22,7 @@ pub use error::CommandError;
 pub use flags::Group;
 pub(crate) use flags::{Categories, Flag, GROW, GROW_COUNTED, GROW_FAST, READ, READ_FAST, WRITE, WRITE_FAST};
 pub use info::{Call, CommandInfo, Pack};
-pub(crate) use info::{Needs, TimeoutAt, command, describe, help};
+pub(crate) use info::{Needs, Pause, TimeoutAt, command, describe, help};
 pub use keys::{KeyAccess, KeyPositions, KeySpec};
 pub(crate) use keys::{Rights, Search};
 pub(crate) use name::{is_same, position_by_name};

@@ -212,9 +212,7 @@ impl<S: StateMachine> Lane<S> {
                 Work::Job(mut job) => {
                     match job.pace() {
                         Pace::Ahead | Pace::Leisure => self.run_at_leisure(&mut job),
-                        // A node cannot start without these jobs. They only overwrite, which needs free space
-                        // only on copy-on-write file systems.
-                        _ if matches!(job.name(), "recovery" | "mending") => {
+                        _ if job.is_needed_to_start() => {
                             let perform = |op: &DiskOp| self.disk.perform(op);
                             run_waiting_for_space(perform, &mut *job, &self.shared.waits_for_room);
                         }

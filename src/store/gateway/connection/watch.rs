@@ -11,7 +11,7 @@ use super::queue::Stamp;
 use super::step::Held;
 use super::{Connection, Step};
 use crate::codec::resp::write;
-use crate::command::Flag;
+use crate::command::{Flag, Pause};
 use crate::gateway::acl::REDACTED;
 use crate::gateway::process::{Clocks, SlowCommand};
 use crate::gateway::table::Row;
@@ -136,11 +136,11 @@ impl Connection {
     /// Holds the current command back if clients are paused. Returns whether it does.
     pub(super) fn pause(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> bool {
         let (row, _) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
-        let writes = match row.name {
-            "client|unpause" | "auth" | "hello" => return false,
-            "exec" => self.transaction.as_ref().is_some_and(|it| it.writes()),
-            "eval" | "evalsha" | "fcall" | "publish" | "spublish" => true,
-            _ => row.has(Flag::Write),
+        let writes = match row.pause {
+            Pause::Never => return false,
+            Pause::AsTransaction => self.transaction.as_ref().is_some_and(|it| it.writes()),
+            Pause::AsWrite => true,
+            Pause::ByFlags => row.has(Flag::Write),
         };
         let until = step.context.process.watchers.hold(self.id, writes, step.now.mono);
         self.held = until.map(|until| Held::Paused(until, self.current, arguments.into()));

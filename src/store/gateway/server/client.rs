@@ -9,7 +9,7 @@ use super::{
     too_many_arguments, tracking,
 };
 use crate::codec::resp::{parse_integer, write};
-use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
+use crate::command::{self, Categories, CommandError, CommandInfo, Group, Pause, describe};
 use crate::gateway::connection::{
     ClientType, Connection, Content, Filter, Order, Replies, Response, Step, Victims,
 };
@@ -42,7 +42,7 @@ pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, 
     row("client|trackinginfo", 2, NO_SCRIPT, "", "Return the options of tracking.").runs(tracking::info),
     row("client|unblock", -3, ADMIN, "client-id:int [(TIMEOUT|ERROR)]", "End the wait of a blocked connection.")
         .runs(unblock).not_in_multi(),
-    row("client|unpause", 2, ADMIN, "", "End a pause.").runs(unpause),
+    row("client|unpause", 2, ADMIN, "", "End a pause.").paused(Pause::Never).runs(unpause),
     command::help("client|help").also_in(Categories::CONNECTION).runs(help),
 ]);
 

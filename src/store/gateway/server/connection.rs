@@ -9,7 +9,7 @@ use super::client::checked_name;
 use super::info::REDIS_VERSION;
 use super::{ANY_TIME_FAST, Answer, InMulti, ServerCommand, answer, argument, ok, rest};
 use crate::codec::resp::{parse_integer, write};
-use crate::command::{CommandError, Group, Needs, describe};
+use crate::command::{CommandError, Group, Needs, Pause, describe};
 use crate::gateway::acl::DEFAULT;
 use crate::gateway::connection::{Connection, Context, Replies, Step};
 use crate::gateway::reply::{LOADING, Protocol, Reply, fields, number};
@@ -21,6 +21,7 @@ const NO_AUTH: &[&str] = &["noscript", "loading", "stale", "fast", "no_auth", "a
 
 pub(super) const AUTH: ServerCommand =
     describe("auth", -2, NO_AUTH, "[username] password", "Authenticates the connection.")
+        .paused(Pause::Never)
         .of_connection("1.0.0")
         .runs(auth)
         .not_in_multi();
@@ -32,6 +33,7 @@ pub(super) const ECHO: ServerCommand =
         .in_script(|arguments, _| pong(arguments));
 
 pub(super) const HELLO: ServerCommand = describe("hello", -1, NO_AUTH, "", "Handshakes with the server.")
+    .paused(Pause::Never)
     .with_arguments("[protover:int [AUTH (username password)] [SETNAME name]]")
     .of_connection("6.0.0")
     .runs(hello)

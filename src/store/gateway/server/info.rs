@@ -311,6 +311,7 @@ fn health(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
         None => write!(to, "writes:accepted\r\n")?,
     }
     health.warnings.iter().enumerate().try_for_each(|(n, text)| write!(to, "warning{n}:{text}\r\n"))?;
+    reports.first_leader_at.iter().try_for_each(|at| write!(to, "first_leader_at:{at}\r\n"))?;
     for (n, (at, text)) in reports.incidents.iter().take(3).enumerate() {
         write!(to, "incident{n}:{at} {text}\r\n")?;
     }

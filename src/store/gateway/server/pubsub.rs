@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::scripts::{reads, writes};
 use super::{Answer, Handler, Requires, ServerCommand, rest};
-use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, MAX_KEYS, describe, help};
+use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, MAX_KEYS, Pause, describe, help};
 use crate::gateway::connection::{Connection, Response, Step};
 use crate::gateway::reply::{NO_DRIVER, Reply};
 use crate::pubsub::Scope::{self, Channel, Pattern, Shard};
@@ -52,12 +52,14 @@ pub(super) const SUNSUBSCRIBE: ServerCommand = changes(
 
 pub(super) const PUBLISH: CommandInfo =
     describe("publish", 3, PUBLISHES, "channel message", "Sends a message to the subscribers of a channel.")
+        .paused(Pause::AsWrite)
         .since(Group::Pubsub, "2.0.0")
         .with_channels(Channel, 1)
         .packed_by(writes);
 
 pub(super) const SPUBLISH: CommandInfo =
     describe("spublish", 3, PUBLISHES, "channel message", "Sends a message to a shard channel.")
+        .paused(Pause::AsWrite)
         .since(Group::Pubsub, "7.0.0")
         .with_channels(Shard, 1)
         .with_keys(KeyPositions::ONE)

@@ -4,7 +4,8 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, describe, help,
+    Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pause, describe,
+    help,
 };
 use crate::kv::scripted;
 
@@ -78,6 +79,7 @@ const fn eval(name: &'static str, syntax: &'static str, summary: &'static str) -
     row(name, -3, flags, syntax, summary)
         .since(Group::Scripting, "2.6.0")
         .with_key_specs(const { &[KeySpec::new(COUNTED, KeyAccess::RW_ACCESS_UPDATE)] })
+        .paused(Pause::AsWrite)
         .packed_by(writes)
 }
 

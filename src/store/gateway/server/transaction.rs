@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Answer, Handler, InMulti, Requires, ServerCommand, ok, rest};
-use crate::command::{Categories, CommandInfo, Group, KeyAccess, KeyPositions, describe};
+use crate::command::{Categories, CommandInfo, Group, KeyAccess, KeyPositions, Pause, describe};
 use crate::gateway::connection::{Connection, Response, Step};
 use crate::gateway::reply::Reply;
 
@@ -13,9 +13,12 @@ const SLOW: &[&str] = &["noscript", "loading", "stale", "skip_slowlog"];
 pub(super) const MULTI: ServerCommand =
     row(describe("multi", 1, FAST, "", "Starts a transaction."), "1.2.0", multi).in_multi(InMulti::Runs);
 
-pub(super) const EXEC: ServerCommand =
-    row(describe("exec", 1, SLOW, "", "Executes all commands in a transaction."), "1.2.0", exec)
-        .in_multi(InMulti::Executes);
+pub(super) const EXEC: ServerCommand = row(
+    describe("exec", 1, SLOW, "", "Executes all commands in a transaction.").paused(Pause::AsTransaction),
+    "1.2.0",
+    exec,
+)
+.in_multi(InMulti::Executes);
 
 pub(super) const DISCARD: ServerCommand =
     row(describe("discard", 1, FAST, "", "Discards a transaction."), "2.0.0", discard)
