@@ -60,9 +60,13 @@ fn a_node_lacks_the_users_of_its_cluster_until_it_is_added() {
         assert!(!process.loading);
         (node.lacks_catalog(), process.access.generation())
     };
-    sim.start(id).unwrap();
+    let members = sim.committed_configuration().unwrap().clone();
+    let member = sim.enrol(id, &members, false).unwrap();
     let (lacked, logins) = later(sim);
-    let change = Change::one(MemberChange::AddLearner { id, member: sim.member(id) });
+    let config = &sim.machine(id).config;
+    let own = config.founders[&id].clone();
+    let member = Member { disk: config.fresh_disk, peer_address: own.peer, client_address: own.client };
+    let change = Change::one(MemberChange::AddLearner { id, member });
     sim.request(sim.leader().unwrap(), Request::Reconfigure(change));
     let (lacks, new_logins) = later(sim);
     assert!(lacked && !lacks && new_logins > logins, "logins are judged again");

@@ -139,15 +139,26 @@ const MEMORY_AGE: Micros = 1_000_000;
 /// A node with its sockets, disk threads and clock.
 #[derive(Debug)]
 pub struct EventLoop<S: StateMachine> {
+    // Sleep and time.
     poll: Poll,
     sleep_timer: SleepTimer,
     wakeup: Arc<Wakeup>,
     clock: Clock,
+    alarm: Alarm,
+    now: Now,
+    /// The Unix time of the start.
+    started: Millis,
+    /// When the last poll ended.
+    busy_since: Micros,
+
+    // The node.
     node: Node<S>,
     id: NodeId,
     /// The events for the node's next step.
     events: Vec<Event<S>>,
     actions: Actions<S>,
+
+    // What performs its actions.
     log: LogLane,
     /// This turn's writes to the log.
     batches: Vec<DiskBatch>,
@@ -157,27 +168,23 @@ pub struct EventLoop<S: StateMachine> {
     clients: Clients,
     /// Reloads the settings of TLS.
     tls_reloader: Option<Arc<TlsReloader>>,
+
+    // Orders and calls.
     mailbox: Mailbox,
     messages: Receiver<Message>,
     /// The settings in force.
     settings: Settings,
     backups: Backups,
-    pulse: pulse::Pulse,
     history: Arc<crate::disk::history::History>,
     commands: &'static Commands,
     /// Calls from other threads of this process.
     calls: Calls,
     /// The request timeout of those calls.
     request_timeout: Micros,
-    /// Bound, but not polled until the node has recovered.
-    peer_listener: Option<TcpListener>,
+
+    // Reports.
     stderr: Stderr,
-    signal: StopSignal,
-    alarm: Alarm,
-    /// Whether the node was notified that the log waits for disk space.
-    log_is_full: bool,
-    log_has_stalled: bool,
-    now: Now,
+    pulse: pulse::Pulse,
     /// What clients see of the process.
     process: Process,
     /// When its memory and processor time were read.
@@ -185,19 +192,28 @@ pub struct EventLoop<S: StateMachine> {
     /// Dropped after `calls`, so that no probe waits for a loop that has ended.
     http: Option<Http>,
     notifier: Notifier,
-    /// The Unix time of the start.
-    started: Millis,
-    /// The generation of the users that all connections have seen.
-    users_seen: u64,
-    /// The last leader that this node has known.
-    last_leader: Option<NodeId>,
-    /// When the last poll ended.
-    busy_since: Micros,
-    warned_of_default: bool,
-    checked_memory_limit: bool,
+    seen: Seen,
+
+    // Start and stop.
+    /// Bound, but not polled until the node has recovered.
+    peer_listener: Option<TcpListener>,
+    signal: StopSignal,
     stop: Option<stop::Stop>,
     stopped: bool,
     fault: Option<Fault>,
+}
+
+/// What the loop has already reacted to.
+#[derive(Debug, Default)]
+struct Seen {
+    /// The generation of the users.
+    users: u64,
+    leader: Option<NodeId>,
+    full_log: bool,
+    stalled_log: bool,
+    /// The user `default` needs no password.
+    open_default: bool,
+    memory_limit: bool,
 }
 
 impl<S> EventLoop<Timed<S>>
@@ -373,7 +389,7 @@ where
         if self.clients.has_orders() {
             self.perform_orders();
         }
-        if self.process.access.generation() != self.users_seen {
+        if self.process.access.generation() != self.seen.users {
             self.review_users();
         }
     }
@@ -400,14 +416,14 @@ where
             self.note_slow();
             self.log_flushes();
             if let Some(new) = self.node.leader()
-                && let Some(old) = self.last_leader.replace(new).filter(|old| *old != new)
+                && let Some(old) = self.seen.leader.replace(new).filter(|old| *old != new)
             {
                 let messages = self.process.switch_master(&self.node.status(), old, new);
                 self.events.extend(messages.into_iter().map(|message| Event::Announce(message.into())));
             }
             // Before a user who has just lost a right gets messages, or waits again.
             let has_listeners = || !self.node.audience().is_empty() || self.node.blocked_clients() > 0;
-            if self.process.access.generation() != self.users_seen && has_listeners() {
+            if self.process.access.generation() != self.seen.users && has_listeners() {
                 self.review_users();
             }
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());
@@ -512,12 +528,12 @@ where
             self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
         }
         self.check_disk_space();
-        let stalled = self.log.times().stalled().filter(|_| !self.log_is_full);
-        if let Some(time) = stalled.filter(|_| !self.log_has_stalled) {
+        let stalled = self.log.times().stalled().filter(|_| !self.seen.full_log);
+        if let Some(time) = stalled.filter(|_| !self.seen.stalled_log) {
             self.stderr
                 .warn(format_args!("the disk hangs: a write of the log has waited for {} s", time.as_secs()));
         }
-        self.log_has_stalled = stalled.is_some();
+        self.seen.stalled_log = stalled.is_some();
         let longest = self.log.times().take_recent_max_us();
         if longest >= SLOW_SYNC {
             self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
@@ -527,8 +543,8 @@ where
     /// Notifies the node when the disk becomes full or has space again. A full disk has not failed.
     fn check_disk_space(&mut self) {
         let is_full = self.log.is_full() || self.jobs.wait_for_room();
-        if is_full != self.log_is_full {
-            self.log_is_full = is_full;
+        if is_full != self.seen.full_log {
+            self.seen.full_log = is_full;
             self.events.push(Event::DiskRoom(!is_full));
         }
     }

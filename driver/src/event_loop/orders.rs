@@ -201,12 +201,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[cold]
     pub(super) fn review_users(&mut self) {
         let access = &self.process.access;
-        self.users_seen = access.generation();
+        self.seen.users = access.generation();
         let default_is_open = access.has_users() && access.is_open() && !self.process.loading;
-        if default_is_open && !self.warned_of_default {
+        if default_is_open && !self.seen.open_default {
             self.stderr.warn("there are users, but 'default' needs no password: give it one, or turn it off");
         }
-        self.warned_of_default = default_is_open;
+        self.seen.open_default = default_is_open;
         self.notify_clients(|| quorate::gateway::Event::Wake);
     }
 
@@ -214,8 +214,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     pub(super) fn check_memory_limit(&mut self) {
         let is_known =
             || !self.process.loading && self.node.replica().is_some_and(|it| it.status().leader.is_some());
-        if !self.checked_memory_limit && is_known() {
-            self.checked_memory_limit = true;
+        if !self.seen.memory_limit && is_known() {
+            self.seen.memory_limit = true;
             if self.process.usage.bytes.is_some() && self.process.access.catalog().memory_limit().bytes == 0 {
                 self.stderr.warn(crate::settings::NO_MAXMEMORY);
             }

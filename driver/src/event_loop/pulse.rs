@@ -29,7 +29,7 @@ const SYNC_AGE: Micros = 10 * PERIOD;
 pub(super) struct Pulse {
     at: Micros,
     /// The counters at that time.
-    counters: [u64; 6],
+    counters: Counters,
     /// The average of the last period that had syncs, and when it ended.
     sync: Option<(Micros, Micros)>,
     refusal: Option<&'static str>,
@@ -37,6 +37,17 @@ pub(super) struct Pulse {
     /// Flushes up to this index were logged, or were in the log at the start.
     flushed: Option<LogIndex>,
     pub(super) past: VecDeque<Arc<Reports>>,
+}
+
+#[derive(Debug, Default)]
+struct Counters {
+    commands: u64,
+    /// The commands that do not block, and the time that they took.
+    prompt: u64,
+    waited_us: u64,
+    syncs: u64,
+    sync_us: u64,
+    cpu_us: u64,
 }
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
@@ -51,17 +62,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.measured = None;
         super::count(now, &mut self.process, &mut self.measured, &self.clients, syncs);
         let [all, prompt, waited] = self.process.command_stats.sums();
-        let new = [
-            all,
-            prompt,
-            waited,
-            syncs.count(),
-            syncs.total_us(),
-            self.process.cpu_user_us + self.process.cpu_system_us,
-        ];
-        let old = mem::replace(&mut pulse.counters, new);
-        let [all, prompt, waited, synced, sync_us, cpu_us] =
-            std::array::from_fn(|n| new[n].saturating_sub(old[n]));
+        let (old, growth) =
+            (&mut pulse.counters, |old: &mut u64, new: u64| new.saturating_sub(mem::replace(old, new)));
+        let (all, prompt) = (growth(&mut old.commands, all), growth(&mut old.prompt, prompt));
+        let (waited, synced) = (growth(&mut old.waited_us, waited), growth(&mut old.syncs, syncs.count()));
+        let sync_us = growth(&mut old.sync_us, syncs.total_us());
+        let cpu_us = growth(&mut old.cpu_us, self.process.cpu_user_us + self.process.cpu_system_us);
         pulse.sync = sync_us
             .checked_div(synced)
             .map(|it| (it, now))
@@ -92,7 +98,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 
     fn log_disk_space(&mut self) {
-        let is_full = self.log_is_full || self.process.disk_full;
+        let is_full = self.seen.full_log || self.process.disk_full;
         match (mem::replace(&mut self.pulse.was_disk_full, is_full), is_full) {
             (false, true) => self.stderr.warn("the disk is full: free some space"),
             (true, false) => self.stderr.note("the disk has free space again"),

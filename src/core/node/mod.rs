@@ -88,6 +88,7 @@ pub use event::{Event, LinkId, RequestId};
 pub use fault::Fault;
 pub use job::{Job, Pace};
 pub use status::{Counters, Phase, Roster, Status};
+pub use tracking::Tracked;
 pub use vitals::Reports;
 
 use alloc::boxed::Box;

@@ -111,11 +111,23 @@ impl Tracking {
     }
 }
 
+/// The numbers of the connections that track keys, of their registrations, and of their prefixes.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Tracked {
+    pub clients: usize,
+    pub items: usize,
+    pub prefixes: usize,
+}
+
 impl<S: StateMachine> Node<S> {
-    /// The numbers of the connections that track keys, of their registrations, and of their prefixes.
     #[doc(hidden)]
-    pub fn tracked(&self) -> [usize; 3] {
-        self.tracking.as_ref().map_or([0; 3], |it| [it.clients.len(), it.readers.len(), it.prefixes.len()])
+    pub fn tracked(&self) -> Tracked {
+        self.tracking.as_ref().map_or(Tracked::default(), |it| Tracked {
+            clients: it.clients.len(),
+            items: it.readers.len(),
+            prefixes: it.prefixes.len(),
+        })
     }
 
     #[cold]

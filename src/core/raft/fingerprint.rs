@@ -16,7 +16,7 @@
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
 
-use super::ailing::{PATIENCE, Relief};
+use super::disk_health::{PATIENCE, Relief};
 use super::election::LONGEST_TIMEOUTS;
 use super::lease::Lease;
 use super::progress::{LONGEST_TRIP, Progress, Sending, Transfer};

@@ -47,7 +47,7 @@
 //!
 //! Parts of `impl Raft`: `election`, `replication` (the leader's half), `following` (the follower's
 //! half), `commit`, `persist`, `reads` (at the leader), `queries` (reads at other nodes),
-//! `reconfigure`, `transfer`, `ailing` (a leader with a failing disk), `snapshot`, `log_time`. `step`
+//! `reconfigure`, `transfer`, `disk_health` (a leader with a failing disk), `snapshot`, `log_time`. `step`
 //! dispatches events by role.
 //!
 //! Comments and tests use the trap numbers of the page on Raft.
@@ -59,10 +59,10 @@
 //! it), one acknowledgement, and one round of heartbeats for all reads.
 
 mod action;
-mod ailing;
 mod change;
 mod commit;
 mod config;
+mod disk_health;
 mod election;
 mod entry;
 mod event;
@@ -104,9 +104,9 @@ pub use action::{
     Action, Actions, Discarded, HardState, Persist, PersistId, ProposalId, ReadId, Refusal, Role, RoleChange,
     SnapshotSwitch,
 };
-pub use ailing::DiskTrouble;
 pub use change::{Change, ChangeRefused, MemberChange};
 pub use config::{Config, ConfigError};
+pub use disk_health::DiskTrouble;
 pub use entry::{
     Entries, Entry, EntryKind, LogId, LogIndex, NodeId, PACKED_HEADER, Stamp, Term, UnpackError,
 };

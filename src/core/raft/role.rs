@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
-use super::ailing::Relief;
+use super::disk_health::Relief;
 use super::lease::Lease;
 use super::log_time::{Heard, Prolonging, ReadTime};
 use super::peers::Peers;

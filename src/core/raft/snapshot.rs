@@ -109,7 +109,8 @@ impl Raft {
     /// Lets memory go of entries up to `applied`, but of none of the last `keep` bytes. They stay on
     /// disk until a snapshot covers them. A follower that needs them gets a snapshot that is
     /// [taken for it](Self::is_snapshot_awaited). Returns what takes long to drop.
-    pub(crate) fn shorten_log(&mut self, applied: LogIndex, keep: usize) -> Option<Discarded> {
+    #[doc(hidden)]
+    pub fn shorten_log(&mut self, applied: LogIndex, keep: usize) -> Option<Discarded> {
         let held = self.log.bytes();
         // Not for every entry: each time has a price.
         if held <= keep + keep / 8 {

@@ -122,7 +122,7 @@ mod tests {
     const SYNC: DiskOp = DiskOp::Sync { file: FileName::Vote };
 
     fn batch(id: BatchId) -> DiskBatch {
-        DiskBatch { id, ops: alloc::vec![DiskOp::Create { file: FileName::Segment(id) }, SYNC] }
+        DiskBatch { id, ops: std::vec![DiskOp::Create { file: FileName::Segment(id) }, SYNC] }
     }
 
     /// Performs everything; the operations in order and the reports, with the number of operations before each.

@@ -351,7 +351,7 @@ mod tests {
     #[test]
     fn a_step_is_written_with_its_state_and_the_end_of_its_log() {
         let state = State {
-            role: Role::Follower,
+            role: crate::raft::Role::Follower,
             term: 2,
             vote: None,
             leader: Some(N1),

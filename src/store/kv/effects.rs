@@ -18,7 +18,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Packer, Refused, Unpacker, fields};
 use super::store::{KvStore, Libraries, Library, Shelf, Sources};
-use super::{Prefix, reply, table};
+use super::{Prefix, level, reply, table};
 use crate::command::{Call, CommandError};
 use crate::glob;
 use crate::pubsub::Scope;
@@ -60,14 +60,14 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
             }
         }
         [REMEMBER, 0, text @ ..] => store.sources.remember(text, Shelf::Sent),
-        [REMEMBER, 2, text @ ..] if store.level >= 1 => store.sources.remember(text, Shelf::Used),
+        [REMEMBER, 2, text @ ..] if store.has(level::USED_SHELF) => store.sources.remember(text, Shelf::Used),
         [REMEMBER, _, text @ ..] => store.sources.remember(text, Shelf::Pinned),
         [FORGET] => store.sources.forget_scripts(),
-        [LOAD, library @ ..] if store.level >= 1 => {
+        [LOAD, library @ ..] if store.has(level::FUNCTIONS) => {
             _ = Library::decode(library).map(|it| store.sources.libraries.insert(it))
         }
-        [UNLOAD] if store.level >= 1 => store.sources.libraries = Libraries::default(),
-        [UNLOAD, name @ ..] if store.level >= 1 => _ = store.sources.libraries.remove(name),
+        [UNLOAD] if store.has(level::FUNCTIONS) => store.sources.libraries = Libraries::default(),
+        [UNLOAD, name @ ..] if store.has(level::FUNCTIONS) => _ = store.sources.libraries.remove(name),
         [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);

@@ -13,7 +13,7 @@ use super::pipeline::Asker;
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
 use super::strings::get::Get;
-use super::{blocking, effects, pipeline, scripted, table, transaction};
+use super::{blocking, effects, level, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
@@ -109,7 +109,7 @@ impl StateMachine for KvStore {
                 Ok(Some(long)) => table::read(self, context, long, false, out),
                 answered => answered.map(drop),
             },
-            Some((&blocking::PROBE, command)) if self.level >= 1 => {
+            Some((&blocking::PROBE, command)) if self.has(level::BLOCKING) => {
                 return blocking::answer_probe(self, command, out);
             }
             Some((&transaction::WATCH, query)) if self.has_tombstones() => {
@@ -205,7 +205,7 @@ impl StateMachine for KvStore {
     }
 
     fn evictor(&mut self) -> Option<&mut dyn Evictor> {
-        if self.level >= 1 { Some(self) } else { None }
+        if self.has(level::NOMINATIONS) { Some(self) } else { None }
     }
 
     /// Only an empty store changes its order: cursors of SCAN would skip keys.
@@ -283,7 +283,7 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
         Some((&transaction::WRITES, all)) => transaction::run(store, at, all, out),
         Some((&pipeline::WRITES, all)) => return pipeline::run(store, at, all, asker, out),
         Some((&effects::OPCODE, all)) if store.has_scripts => effects::run(store, at, all, out),
-        Some((&NOMINATION, all)) if store.level >= 1 => {
+        Some((&NOMINATION, all)) if store.has(level::NOMINATIONS) => {
             store.accept_victims(all).map(|()| out.extend(b"+OK\r\n")).ok_or(Refused::Arguments(NOMINATION))
         }
         _ => table::write(store, at, command, false, out),
@@ -297,7 +297,7 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
 fn answer_entry(store: &KvStore, at: Context, query: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
     match asker {
         Asker::Nobody => {}
-        Asker::InPieces if store.level >= 1 && pipeline::may_join(query) => {
+        Asker::InPieces if store.has(level::LOGGED_READS) && pipeline::may_join(query) => {
             return store.query_in_pieces(at, query, out);
         }
         Asker::InPieces | Asker::Whole => store.query(at, query, out),

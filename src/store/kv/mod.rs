@@ -67,6 +67,7 @@ mod geo;
 mod hashes;
 mod hyperloglog;
 mod keys;
+pub(crate) mod level;
 mod limits;
 mod lists;
 mod machine;

@@ -21,7 +21,7 @@ use super::limits::{MAX_PIPELINE, MAX_REPLY, MAX_VALUE};
 use super::prefix::Prefix;
 use super::scripted::is_read;
 use super::store::{KvStore, Placed};
-use super::{lists, reply, streams, table};
+use super::{level, lists, reply, streams, table};
 use crate::replica::{Answer, Context, EXPIRED_BY_ENTRY};
 
 /// The opcode of a pipeline of writes, and of one of reads.
@@ -122,7 +122,7 @@ pub(super) fn run(
                 |packed| table::first_key(packed).filter(|_| asker != Asker::Nobody || !is_read(packed));
             Prefix::strip(packed).0.db(store).prefetch_into(&mut places, ahead.by_ref().map(key));
         }
-        if is_read(packed) && store.level >= 1 {
+        if is_read(packed) && store.has(level::LOGGED_READS) {
             reads.answer(store, at, packed, n, out);
             continue;
         }

@@ -10,7 +10,7 @@ use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, flags, functions, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
-use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, sha_of};
+use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, level, sha_of};
 use crate::pubsub::MAX_NAME;
 
 /// The replica answers SCRIPT KILL itself while a long script runs.
@@ -53,7 +53,7 @@ pub(super) fn command(
         [_, name, count, rest @ ..] if is("fcall") || is("fcall_ro") => {
             functions::call(interpreter, calls, is("fcall_ro"), ([name, count], rest), out)
         }
-        [_, subcommand, rest @ ..] if is("function") && calls.draft.level() >= 1 => {
+        [_, subcommand, rest @ ..] if is("function") && calls.draft.level() >= level::FUNCTIONS => {
             functions::command(interpreter, &mut calls.draft, subcommand, rest, out)
         }
         [_, subcommand, rest @ ..] if is("pubsub") => {
@@ -136,7 +136,7 @@ pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
 
 /// Whether a use of a text has to save it from eviction. Most uses need not, and write nothing about it.
 fn is_fading(draft: &Draft<'_>, sha: &Sha) -> bool {
-    draft.level() >= 1 && matches!(draft.sources().place(sha), Some((_, true)))
+    draft.level() >= level::USED_SHELF && matches!(draft.sources().place(sha), Some((_, true)))
 }
 
 fn compiles(

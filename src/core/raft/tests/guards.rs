@@ -1,7 +1,7 @@
 //! Tests of the tests: each trap of `docs/raft.md` with its guard taken out of the code. Its test has to fail.
 
 use super::{
-    ailing as a, leases as l, log_time as c, membership as m, restarts as r, slow_disks as s, traps as t,
+    disk_health as a, leases as l, log_time as c, membership as m, restarts as r, slow_disks as s, traps as t,
 };
 
 /// Asserts that the tests behind the name of a bug fail with it.

@@ -1,8 +1,8 @@
 //! Tests of the whole core.
 
-mod ailing;
 pub(crate) mod cluster;
 mod conduct;
+mod disk_health;
 mod golden;
 mod guards;
 mod leases;

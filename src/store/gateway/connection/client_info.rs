@@ -138,14 +138,14 @@ impl Connection {
         let tracking = self.tracking.as_ref();
         let flags = [
             ('P', self.subscriber.is_some()),
-            ('O', self.is_monitor),
+            ('O', self.modes.is_monitor),
             ('x', self.transaction.is_some()),
             ('b', self.is_waiting() || matches!(self.held, Some(super::step::Held::Paused(..)))),
             ('t', tracking.is_some()),
             ('R', tracking.is_some_and(|it| it.is_broken)),
             ('B', tracking.is_some_and(|it| !it.prefixes.is_empty())),
-            ('r', self.reads_local),
-            ('e', self.is_exempt),
+            ('r', self.modes.reads_local),
+            ('e', self.modes.is_exempt),
         ];
         let mut flags: String =
             flags.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect();
@@ -159,8 +159,8 @@ impl Connection {
                 seconds(client.last_activity),
                 client.database.number(),
                 self.transaction.as_ref().map_or(-1, |transaction| transaction.len() as i64),
-                self.input.filled().len(),
-                self.input.capacity().saturating_sub(self.input.filled().len()),
+                self.inbound.input.filled().len(),
+                self.inbound.input.capacity().saturating_sub(self.inbound.input.filled().len()),
                 self.output.len(),
                 self.queue.len(),
                 self.queue.reply_bytes(),

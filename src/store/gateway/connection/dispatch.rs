@@ -172,7 +172,7 @@ impl Connection {
             if self.commands.database_in(arguments).is_ok_and(|database| database.level() > level)
                 && can_learn()
             {
-                self.has_missing_database |= self.transaction.is_none();
+                self.refusals.has_missing_database |= self.transaction.is_none();
                 return Err(CommandError::NEW_DATABASE);
             }
         } else if self.database().level() > level && (row.server().is_none() || row.keys.first != 0) {
@@ -225,13 +225,13 @@ impl Connection {
         step: &mut Step<'_>,
     ) -> Result<NodeRequest, CommandError> {
         let (call, slot) = self.encode(info, arguments, step)?;
-        let is_local = self.reads_local && self.watched.is_empty();
+        let is_local = self.modes.reads_local && self.watched.is_empty();
         Ok(match info.needs {
             Needs::Nothing | Needs::Help | Needs::Selection => NodeRequest::of(call, slot, is_local),
             Needs::RandomNumber => NodeRequest::of(call.drawing(|| self.draw(step.now)), slot, is_local),
             Needs::Waiting(at) => match kv::timeout(at, arguments) {
                 // Nothing blocks in a transaction, or for a client that has sent its last byte.
-                Some(timeout) if self.transaction.is_none() && !self.input_ended => {
+                Some(timeout) if self.transaction.is_none() && !self.inbound.has_ended => {
                     Blocking::begin(&call, arguments, slot, timeout)
                 }
                 _ => NodeRequest::of(call, slot, is_local),
@@ -270,7 +270,7 @@ impl Connection {
 
     /// A random number that differs for each command of each connection.
     pub(in crate::gateway) fn draw(&self, now: Now) -> u64 {
-        Rng::stream(now.mono ^ self.id.rotate_left(32), self.consumed).next_u64()
+        Rng::stream(now.mono ^ self.id.rotate_left(32), self.inbound.consumed).next_u64()
     }
 
     /// Adds the rules of this connection's user to a script.

@@ -50,7 +50,7 @@ impl Connection {
         self.on_event(event, step);
         self.hold_output(is_reply, now);
         // An operator's connection asks only about the node, and one after READONLY can still read.
-        let is_stuck = has_failed || self.is_waiting() || (self.queue.is_empty() && !self.reads_local);
+        let is_stuck = has_failed || self.is_waiting() || (self.queue.is_empty() && !self.modes.reads_local);
         let ends =
             (process.cut_off && self.uses_data && is_stuck) || self.drained_at().is_some_and(|at| at <= now);
         if ends && self.phase == Phase::Open {
@@ -78,7 +78,7 @@ impl Connection {
     /// When a draining connection closes, unless more input comes.
     fn drained_at(&self) -> Option<Micros> {
         let drain = self.drain.as_ref()?;
-        let has_input = !self.input.filled().is_empty() || self.parser.is_in_array();
+        let has_input = !self.inbound.input.filled().is_empty() || self.inbound.parser.is_in_array();
         let is_settled = self.queue.is_empty() && self.held.is_none() && !has_input && !self.is_midway();
         let silence = if drain.held_since.is_some() { QUIET } else { IDLE };
         (is_settled && self.phase == Phase::Open).then(|| drain.heard_at.saturating_add(silence))

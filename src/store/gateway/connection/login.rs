@@ -119,7 +119,7 @@ impl Connection {
         let (login, access) = (&mut self.login, &step.context.process.access);
         let timeout = if login.is_in_reserve { TIMEOUT_IN_RESERVE } else { TIMEOUT };
         let full = RequestLimits { bytes: self.settings.max_command, ..RequestLimits::default() };
-        self.parser.limit(if user.is_some() { full } else { Login::LIMITS });
+        self.inbound.parser.limit(if user.is_some() { full } else { Login::LIMITS });
         self.output_limit =
             if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };
         login.deadline =

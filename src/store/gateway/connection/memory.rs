@@ -43,14 +43,16 @@ impl Connection {
 
     /// The part of its [memory](Self::memory) that is input and has not become a command yet.
     pub fn input_bytes(&self) -> usize {
-        self.input.filled().len() + self.parser.taken() + size_of_val(&self.arguments[..])
+        self.inbound.input.filled().len()
+            + self.inbound.parser.taken()
+            + size_of_val(&self.inbound.arguments[..])
     }
 
     /// Whether a driver with a [`ClientMemory`] should read although the connection [wants no
     /// input](Self::wants_input), if the socket takes no output. Many clients send a whole pipeline before they read,
     /// so each side would wait for the other.
     pub fn may_read_ahead(&self) -> bool {
-        self.phase == Phase::Open && !self.input_ended && self.input_bytes() < READ_AHEAD
+        self.phase == Phase::Open && !self.inbound.has_ended && self.input_bytes() < READ_AHEAD
     }
 }
 
@@ -90,7 +92,8 @@ impl ClientMemory {
 
     /// Updates the share of a connection.
     pub fn count(&mut self, connection: &mut Connection) {
-        let bytes = if connection.is_exempt { 0 } else { connection.memory().saturating_sub(ALLOWANCE) };
+        let bytes =
+            if connection.modes.is_exempt { 0 } else { connection.memory().saturating_sub(ALLOWANCE) };
         self.replace(mem::replace(&mut connection.counted, bytes), bytes);
     }
 

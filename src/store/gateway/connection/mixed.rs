@@ -43,11 +43,11 @@ impl Connection {
         let refused = match (kind, &*outcome) {
             (Kind::LoggedRead, Outcome::Undetermined) => Refused::TimedOut,
             (Kind::LoggedRead, Outcome::Refused(Refused::DiskFull)) => {
-                self.hides_full_disk = true;
+                self.refusals.hides_full_disk = true;
                 Refused::AfterRefusal
             }
             (Kind::Write, Outcome::Refused(Refused::DiskFull | Refused::AfterRefusal))
-                if mem::take(&mut self.hides_full_disk) =>
+                if mem::take(&mut self.refusals.hides_full_disk) =>
             {
                 Refused::DiskFull
             }

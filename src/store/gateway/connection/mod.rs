@@ -8,7 +8,7 @@
 //!  memory        counts what it holds, within one budget for all
 //!  pieces        takes a long reply from the node as the client reads
 //!  tracking      invalidates what its client caches             notice         what other connections tell it
-//!  watch         MONITOR, SLOWLOG and CLIENT PAUSE              drain          sends its client to another node
+//!  monitor       MONITOR, SLOWLOG and CLIENT PAUSE              drain          sends its client to another node
 //!  continuation  commands of several requests: blocking, edit, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
@@ -22,6 +22,7 @@ mod drain;
 mod login;
 mod memory;
 mod mixed;
+mod monitor;
 mod notice;
 mod output;
 mod pieces;
@@ -30,7 +31,6 @@ mod queue;
 mod step;
 mod tracking;
 mod transaction;
-mod watch;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -245,87 +245,115 @@ impl Continuation {
 /// A client connection. See [the module](super).
 #[derive(Debug)]
 pub struct Connection {
+    // The client.
     pub(super) id: u64,
     pub(super) client: client_info::ClientInfo,
     pub(super) login: login::Login,
-    /// While so many bytes of output wait, no input is read. Small before the login.
-    output_limit: usize,
     pub(super) settings: Settings,
     pub(super) commands: &'static Commands,
     deadlines: Deadlines,
     pub(super) protocol: Protocol,
-    /// Set by READONLY: reads are answered from this node's own state.
-    pub(super) reads_local: bool,
-    /// SELECT of a missing database was refused, or its outcome is unknown. Later writes are meant for that
-    /// database, so they are refused too.
-    pub(super) has_missing_database: bool,
-    input: Input,
-    parser: RequestParser,
-    arguments: Vec<Bytes>,
-    /// A command that waits for earlier ones. No more commands are parsed meanwhile.
-    held: Option<step::Held>,
-    queue: Queue,
+    pub(super) modes: Modes,
+
+    // The way of a command, from input to output.
+    inbound: Inbound,
     /// The command that was parsed last, which is also the one that may be held back.
     current: Stamp,
-    output: Output,
-    subscriber: Option<Box<subscriber::Subscriber>>,
-    /// The transaction since MULTI.
-    transaction: Option<transaction::Transaction>,
-    /// The watched keys of all databases, with their versions at the time of WATCH.
-    watched: BTreeMap<(Prefix, Bytes), u64>,
-    /// What to do with replies that are not passed on unchanged, by request number.
-    continuations: BTreeMap<u64, Continuation>,
+    /// A command that waits for earlier ones. No more commands are parsed meanwhile.
+    held: Option<step::Held>,
     /// Whether later commands wait for the reply to a pending one, such as WATCH.
     is_blocked: bool,
-    epoch: u32,
-    /// How many bytes of input were parsed.
-    consumed: u64,
-    /// The position in the input at which the current command starts.
-    command_start: u64,
-    /// During a refusal: how many bytes had arrived when it started.
-    refused_up_to: Option<u64>,
-    /// The same for the last read that was refused. A write behind it may remove what it was to return.
-    read_refused_up_to: u64,
-    phase: step::Phase,
-    drain: Option<Box<drain::Drain>>,
-    /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.
-    uses_data: bool,
-    input_ended: bool,
-    /// Whether a complete command has arrived.
-    has_sent_command: bool,
-    /// Whether parsing stopped only because too much output was waiting.
-    stopped_by_output: bool,
-    /// Whether output was written since the last step, which also shows that the client is alive.
-    has_written: bool,
-    /// The filter of a pending CLIENT LIST. Its reply may be long, so later commands wait for it.
-    filter: Filter,
-    answered: u64,
+    queue: Queue,
+    /// What to do with replies that are not passed on unchanged, by request number.
+    continuations: BTreeMap<u64, Continuation>,
     /// Pending requests that consist of several commands.
     pipelines: pipeline::Pipelines,
     /// How many reads have passed the log since a write was last pending.
     lone_reads: u16,
+    pub(super) refusals: Refusals,
+    /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
+    long: Option<Box<pieces::LongReplies>>,
+    output: Output,
+    /// While so many bytes of output wait, no input is read. Small before the login.
+    output_limit: usize,
+    /// Whether parsing stopped only because too much output was waiting.
+    stopped_by_output: bool,
+    /// Whether output was written since the last step, which also shows that the client is alive.
+    has_written: bool,
+
+    // What single commands begin.
+    /// The transaction since MULTI.
+    transaction: Option<transaction::Transaction>,
+    /// The watched keys of all databases, with their versions at the time of WATCH.
+    watched: BTreeMap<(Prefix, Bytes), u64>,
+    subscriber: Option<Box<subscriber::Subscriber>>,
+    pub(super) tracking: Option<Box<Tracking>>,
+    reads: Option<Box<tracking::Reads>>,
+    /// The filter of a pending CLIENT LIST. Its reply may be long, so later commands wait for it.
+    filter: Filter,
+
+    // Its accounts, and its end.
+    answered: u64,
+    /// Its share of the [`ClientMemory`].
+    counted: usize,
+    timing: monitor::Timing,
+    /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.
+    uses_data: bool,
+    phase: step::Phase,
+    drain: Option<Box<drain::Drain>>,
+}
+
+/// The input, and how far it is parsed.
+#[derive(Debug)]
+struct Inbound {
+    input: Input,
+    parser: RequestParser,
+    arguments: Vec<Bytes>,
+    /// How many bytes of input were parsed.
+    consumed: u64,
+    /// The position in the input at which the current command starts.
+    command_start: u64,
+    /// Whether a complete command has arrived.
+    has_sent_command: bool,
+    has_ended: bool,
+}
+
+/// What a refused command means for those behind it.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    epoch: u32,
+    /// During a refusal: how many bytes had arrived when it started.
+    up_to: Option<u64>,
+    /// The same for the last read that was refused. A write behind it may remove what it was to return.
+    read_up_to: u64,
+    /// SELECT of a missing database was refused, or its outcome is unknown. Later writes are meant for that
+    /// database, so they are refused too.
+    pub(super) has_missing_database: bool,
     /// A full disk has refused only reads, so the next write has to name the cause.
     hides_full_disk: bool,
     /// Reads that a full disk has refused with a write, and that have yet to be sent again.
     spared: Option<Box<pipeline::Sent>>,
-    /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
-    long: Option<Box<pieces::LongReplies>>,
-    /// Its share of the [`ClientMemory`].
-    counted: usize,
-    /// Set by CLIENT NO-EVICT: it has none.
+}
+
+/// What the client has switched on.
+#[derive(Debug, Default)]
+pub(super) struct Modes {
+    /// Set by READONLY: reads are answered from this node's own state.
+    pub(super) reads_local: bool,
+    /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
     pub(super) is_exempt: bool,
-    pub(super) tracking: Option<Box<Tracking>>,
-    reads: Option<Box<tracking::Reads>>,
-    timing: watch::Timing,
     pub(super) is_monitor: bool,
     replies: Replies,
-    /// What REPLCONF has asked of SYNC: only a file, and only its functions.
-    pub(super) wants_only: [bool; 2],
+    /// Set by REPLCONF: SYNC sends only a file.
+    pub(super) rdb_only: bool,
+    /// Set by REPLCONF: that file has only the functions.
+    pub(super) functions_only: bool,
 }
 
 /// The mode of CLIENT REPLY.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Replies {
+    #[default]
     On,
     Off,
     SkipNext,
@@ -357,7 +385,7 @@ impl Connection {
     /// Whether it closes because the client does not speak RESP. Unlike a command that is too long, the rest of such
     /// input is not worth reading.
     pub fn has_read_garbage(&self) -> bool {
-        self.parser.has_found_garbage(&self.input)
+        self.inbound.parser.has_found_garbage(&self.inbound.input)
     }
 
     /// Names the server's end of the socket, `host:port`, for CLIENT LIST.
@@ -384,25 +412,25 @@ impl Connection {
     /// Takes one of the driver's spare read buffers if the connection has none. Idle connections
     /// need no buffer, so that there can be many of them.
     pub fn lend(&mut self, spares: &mut Vec<BytesMut>) {
-        self.input.lend(spares);
+        self.inbound.input.lend(spares);
     }
 
     /// Returns the read buffer to `spares` if it is empty. `spares` grows to at most `most`
     /// buffers.
     pub fn give_back(&mut self, spares: &mut Vec<BytesMut>, most: usize) {
-        self.input.give_back(spares, most);
+        self.inbound.input.give_back(spares, most);
         self.queue.shrink();
     }
 
     /// Space for at least `min` bytes of input. Read into it, then call [`advance`](Self::advance)
     /// and step `Event::Input`.
     pub fn space(&mut self, min: usize) -> &mut [u8] {
-        self.input.space(min, self.parser.needed_of(&self.input))
+        self.inbound.input.space(min, self.inbound.parser.needed_of(&self.inbound.input))
     }
 
     /// Marks the first `n` bytes of the last [`space`](Self::space) as read.
     pub fn advance(&mut self, n: usize) {
-        self.input.advance(n);
+        self.inbound.input.advance(n);
     }
 
     /// Handles one event. Actions are appended to `out`, and replies to [`output`](Self::output).

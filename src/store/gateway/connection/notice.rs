@@ -35,7 +35,7 @@ impl Connection {
     pub(super) fn on_notice(&mut self, Notice(content): Notice, step: &mut Step<'_>) {
         match content {
             Content::Invalidation(keys) => self.push_invalidation(keys, step),
-            Content::Command(line) if self.is_monitor => self.push(line, step),
+            Content::Command(line) if self.modes.is_monitor => self.push(line, step),
             Content::Command(_) | Content::Wake => {}
         }
     }
@@ -51,7 +51,7 @@ impl Connection {
             None if self.protocol == Protocol::Resp3 && bytes.starts_with(b">") => self.output.share(&bytes),
             None => self.queue.answered(self.protocol, Stamp::default(), Reply::Encoded(bytes)),
         }
-        if self.is_monitor && self.output.len() + self.queue.reply_bytes() > HARD_LIMIT {
+        if self.modes.is_monitor && self.output.len() + self.queue.reply_bytes() > HARD_LIMIT {
             self.output = Output::default();
             self.close(step);
         }

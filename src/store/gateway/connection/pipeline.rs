@@ -249,13 +249,13 @@ impl Connection {
         reads.truncate(sent.leading);
         self.queue.change_kind(sent.first, reads.len(), Kind::LoggedRead, Kind::Read);
         self.begin_refusal();
-        self.hides_full_disk = true;
+        self.refusals.hides_full_disk = true;
         let command = match &reads[..] {
             [read] => read.clone(),
             several => (joining.join)(several, false, &mut step.out.space),
         };
         let spared = Sent { first: sent.first, len: reads.len(), mode: Mode::Read, leading: 0, command };
-        self.spared = Some(Box::new(spared));
+        self.refusals.spared = Some(Box::new(spared));
         Sent { len: sent.len - reads.len(), ..sent }
     }
 

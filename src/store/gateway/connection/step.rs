@@ -72,13 +72,19 @@ impl Connection {
             commands,
             deadlines: Deadlines::default(),
             protocol: Protocol::Resp2,
-            reads_local: false,
-            has_missing_database: false,
-            input: Input::new(CHUNK),
-            parser: RequestParser::new(Login::LIMITS),
+            modes: Default::default(),
+            refusals: Default::default(),
+            inbound: super::Inbound {
+                input: Input::new(CHUNK),
+                parser: RequestParser::new(Login::LIMITS),
+                arguments: Vec::new(),
+                consumed: 0,
+                command_start: 0,
+                has_sent_command: false,
+                has_ended: false,
+            },
             login: Login::default(),
             output_limit: Login::LIMITS.bytes,
-            arguments: Vec::new(),
             held: None,
             queue: Queue::default(),
             current: Stamp::default(),
@@ -88,33 +94,20 @@ impl Connection {
             watched: BTreeMap::new(),
             continuations: BTreeMap::new(),
             is_blocked: false,
-            epoch: 0,
-            consumed: 0,
-            command_start: 0,
-            refused_up_to: None,
-            read_refused_up_to: 0,
             phase: Phase::Open,
             drain: None,
             uses_data: false,
-            input_ended: false,
-            has_sent_command: false,
             stopped_by_output: false,
             has_written: false,
             filter: Filter::default(),
             answered: 0,
             pipelines: Pipelines::default(),
             lone_reads: 0,
-            hides_full_disk: false,
-            spared: None,
             long: None,
             counted: 0,
-            is_exempt: false,
             tracking: None,
             reads: None,
             timing: Default::default(),
-            is_monitor: false,
-            replies: Replies::On,
-            wants_only: [false; 2],
         }
     }
 
@@ -144,7 +137,7 @@ impl Connection {
             self.renew_login(step);
             self.review_subscriptions();
             self.review_wait(step);
-            if self.is_monitor && self.check_rights_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some() {
+            if self.modes.is_monitor && self.check_rights_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some() {
                 self.close_after_replies();
             }
         }
@@ -172,14 +165,14 @@ impl Connection {
         self.held = None;
         self.queue = Queue::default();
         self.pipelines = Pipelines::default();
-        (self.long, self.spared) = (None, None);
+        (self.long, self.refusals.spared) = (None, None);
         step.out.push(Action::Close);
     }
 
     /// Accepts no more input. Commands that have arrived completely still run.
     fn end_input(&mut self) {
         if self.phase == Phase::Open {
-            self.input_ended = true;
+            self.inbound.has_ended = true;
         }
     }
 
@@ -205,13 +198,13 @@ impl Connection {
                 return;
             }
             if self.is_full() {
-                self.stopped_by_output = self.has_much_output() && !self.input.filled().is_empty();
+                self.stopped_by_output = self.has_much_output() && !self.inbound.input.filled().is_empty();
                 return;
             }
             match self.parse() {
                 Ok(true) => self.on_command(step),
                 Ok(false) => {
-                    if self.input_ended {
+                    if self.inbound.has_ended {
                         self.phase = Phase::Closing;
                     }
                     return;
@@ -226,54 +219,56 @@ impl Connection {
     }
 
     fn parse(&mut self) -> Result<bool, crate::codec::resp::ProtocolError> {
-        if self.input.filled().is_empty() {
+        if self.inbound.input.filled().is_empty() {
             return Ok(false);
         }
-        if !self.parser.is_in_array() {
-            self.command_start = self.consumed;
+        if !self.inbound.parser.is_in_array() {
+            self.inbound.command_start = self.inbound.consumed;
         }
-        let before = self.input.filled().len();
-        let result = self.parser.parse(&mut self.input, &mut self.arguments);
-        let taken = before.saturating_sub(self.input.filled().len());
-        self.consumed = self.consumed.wrapping_add(taken as u64);
+        let before = self.inbound.input.filled().len();
+        let result = self.inbound.parser.parse(&mut self.inbound.input, &mut self.inbound.arguments);
+        let taken = before.saturating_sub(self.inbound.input.filled().len());
+        self.inbound.consumed = self.inbound.consumed.wrapping_add(taken as u64);
         result
     }
 
     fn on_command(&mut self, step: &mut Step<'_>) {
-        let mut arguments = mem::take(&mut self.arguments);
-        self.has_sent_command = true;
+        let mut arguments = mem::take(&mut self.inbound.arguments);
+        self.inbound.has_sent_command = true;
         let command = arguments.first().and_then(|name| self.client.note_command(name, self.commands));
         self.current = Stamp { command, parsed: step.now.mono, rejected: false, marks: 0 };
-        if self.replies != Replies::On {
+        if self.modes.replies != Replies::On {
             self.current.marks = Stamp::SILENT;
-            self.replies = if self.replies == Replies::Off { Replies::Off } else { Replies::On };
+            self.modes.replies = if self.modes.replies == Replies::Off { Replies::Off } else { Replies::On };
         }
         self.run(&arguments, false, step);
         arguments.clear();
         arguments.shrink_to(ARGUMENTS_KEPT);
-        self.arguments = arguments;
+        self.inbound.arguments = arguments;
     }
 
     /// CLIENT REPLY, whose own reply is sent only for ON.
     pub(in crate::gateway) fn set_replies(&mut self, mode: Replies) {
         self.current.marks =
             self.current.marks & !Stamp::SILENT | if mode == Replies::On { 0 } else { Stamp::SILENT };
-        if (self.replies, mode) != (Replies::Off, Replies::SkipNext) {
-            self.replies = mode;
+        if (self.modes.replies, mode) != (Replies::Off, Replies::SkipNext) {
+            self.modes.replies = mode;
         }
     }
 
     /// Whether only the current command goes without a reply.
     pub(super) fn is_skipped(&self) -> bool {
-        self.current.marks & Stamp::SILENT != 0 && self.replies == Replies::On
+        self.current.marks & Stamp::SILENT != 0 && self.modes.replies == Replies::On
     }
 
     /// Sends a request to the node, or holds it back until earlier ones allow it.
     pub(super) fn submit(&mut self, mut data: NodeRequest, step: &mut Step<'_>) {
-        if self.command_start < self.read_refused_up_to && data.kind == Kind::Write {
+        if self.inbound.command_start < self.refusals.read_up_to && data.kind == Kind::Write {
             self.begin_refusal();
         }
-        if (self.refused_up_to.is_some() || self.has_missing_database || step.context.process.loading)
+        if (self.refusals.up_to.is_some()
+            || self.refusals.has_missing_database
+            || step.context.process.loading)
             && let Some(reply) = self.refusal(&data, step)
         {
             return self.reject(reply);
@@ -319,18 +314,18 @@ impl Connection {
     #[cold]
     fn refusal(&mut self, data: &NodeRequest, step: &Step<'_>) -> Option<Reply> {
         let is_loading = step.context.process.loading;
-        if is_loading || self.refused_up_to.is_some() {
+        if is_loading || self.refusals.up_to.is_some() {
             // The cause may be over before the rest of this command's pipeline is parsed.
-            let is_covered = self.refused_up_to.is_some_and(|mark| self.command_start < mark);
+            let is_covered = self.refusals.up_to.is_some_and(|mark| self.inbound.command_start < mark);
             let is_needed = data.kind == Kind::Write || matches!(data.continuation, Continuation::Watch(_));
             if is_needed && !is_covered && !planted!("own-refusal-leaves-a-gap") {
-                self.refused_up_to = Some(self.received());
+                self.refusals.up_to = Some(self.received());
             }
             return Some(if is_loading { Reply::error(reply::LOADING) } else { reply::after_refusal() });
         }
         let writes =
             matches!(data.request.bare(), Request::Write(_) | Request::Once { .. } | Request::Block { .. });
-        (self.has_missing_database && writes).then(|| {
+        (self.refusals.has_missing_database && writes).then(|| {
             Reply::error(
                 "ERR this connection has selected a database that is not there, or its SELECT has failed; nothing is \
                  written until a SELECT succeeds",
@@ -403,7 +398,7 @@ impl Connection {
         self.uses_data |= !matches!(request, Request::Barrier);
         self.time_request(number, &request, step);
         let id = RequestId { connection: self.id, number };
-        step.out.push(Action::Request { id, epoch: self.epoch, request });
+        step.out.push(Action::Request { id, epoch: self.refusals.epoch, request });
     }
 
     /// Adds the reply to a command that did not need the node.
@@ -444,7 +439,7 @@ impl Connection {
         }
         if matches!(outcome, Outcome::Refused(_) | Outcome::Undetermined) {
             if waiting.kind == Kind::Read {
-                self.read_refused_up_to = self.received();
+                self.refusals.read_up_to = self.received();
             }
             self.explain_failure(waiting.kind, &mut outcome);
         }
@@ -469,24 +464,29 @@ impl Connection {
 
     /// How many bytes of input have arrived.
     fn received(&self) -> u64 {
-        self.consumed.wrapping_add(self.input.filled().len() as u64)
+        self.inbound.consumed.wrapping_add(self.inbound.input.filled().len() as u64)
     }
 
     /// Refuses the commands that have arrived, because they may rely on a refused write.
     pub(super) fn begin_refusal(&mut self) {
-        self.refused_up_to = self.refused_up_to.or(Some(self.received()));
+        self.refusals.up_to = self.refusals.up_to.or(Some(self.received()));
     }
 
     /// Ends a refusal once all commands that it covers are answered, and starts a new epoch.
     fn end_refusal(&mut self, step: &mut Step<'_>) {
-        let Some(mark) = self.refused_up_to else { return };
-        if let Some(reads) = self.spared.take_if(|_| self.queue.pending().logged() == 0) {
+        let Some(mark) = self.refusals.up_to else { return };
+        if let Some(reads) = self.refusals.spared.take_if(|_| self.queue.pending().logged() == 0) {
             self.send(*reads, step);
         }
-        let next = if self.parser.is_in_array() { self.command_start } else { self.consumed };
+        let next = if self.inbound.parser.is_in_array() {
+            self.inbound.command_start
+        } else {
+            self.inbound.consumed
+        };
         if next >= mark && self.held.is_none() && self.queue.pending().is_empty() {
-            (self.refused_up_to, self.hides_full_disk) = (None, false);
-            self.epoch = self.epoch.wrapping_add(u32::from(!planted!("refusal-never-ends")));
+            (self.refusals.up_to, self.refusals.hides_full_disk) = (None, false);
+            self.refusals.epoch =
+                self.refusals.epoch.wrapping_add(u32::from(!planted!("refusal-never-ends")));
         }
     }
 
@@ -531,12 +531,12 @@ impl Connection {
     }
 
     pub(super) fn takes_input(&self) -> bool {
-        if self.phase != Phase::Open || self.input_ended || self.has_much_output() {
+        if self.phase != Phase::Open || self.inbound.has_ended || self.has_much_output() {
             return false;
         }
         let waits = self.held.is_some() || self.long.is_some() || self.is_blocked || self.is_full();
         // Only the end of the input shows that a blocked client is gone.
-        !waits || self.input.filled().len() < if self.is_waiting() { BEHIND_BLOCKED } else { CHUNK }
+        !waits || self.inbound.input.filled().len() < if self.is_waiting() { BEHIND_BLOCKED } else { CHUNK }
     }
 
     pub(super) fn deadline(&self) -> Option<Micros> {
@@ -565,13 +565,13 @@ impl Connection {
 
     fn timeout(&self) -> Option<Micros> {
         let Deadlines { first_command, stalled_command, idle } = self.deadlines;
-        let first = first_command.filter(|_| !self.has_sent_command);
-        let next = if self.parser.is_midway(&self.input) {
+        let first = first_command.filter(|_| !self.inbound.has_sent_command);
+        let next = if self.inbound.parser.is_midway(&self.inbound.input) {
             stalled_command
         } else {
-            idle.filter(|_| self.subscriber.is_none() && !self.is_monitor)
+            idle.filter(|_| self.subscriber.is_none() && !self.modes.is_monitor)
         };
-        if self.has_sent_command { next } else { first.into_iter().chain(next).min() }
+        if self.inbound.has_sent_command { next } else { first.into_iter().chain(next).min() }
     }
 
     fn on_wake(&mut self, now: Now) {
@@ -582,11 +582,11 @@ impl Connection {
             if self.login.is_in_reserve && self.login.user().is_none() {
                 let error = self.close_over_limit();
                 self.answer_now(Reply::error(error));
-            } else if self.parser.is_midway(&self.input) {
+            } else if self.inbound.parser.is_midway(&self.inbound.input) {
                 self.answer_now(Reply::error("ERR half a command came, and nothing more for a long time"));
             }
             self.phase = Phase::Closing;
         }
-        self.input.release();
+        self.inbound.input.release();
     }
 }

@@ -313,7 +313,7 @@ impl Connection {
             Ok(Response::Reply(reply)) | Err(reply) => return Ok(Queued::Answer(reply)),
             Ok(_) => return Err(Reply::error(NOT_IN_TRANSACTION)),
         };
-        let is_local = self.reads_local && matches!(call, Call::Read(_));
+        let is_local = self.modes.reads_local && matches!(call, Call::Read(_));
         match (self.settings.redirect && !is_local)
             .then(|| topology::leader_address(step.context.node))
             .flatten()
@@ -350,7 +350,7 @@ impl Connection {
             parts.push(match queued {
                 Queued::Call(call, of_first_key) => {
                     slot.get_or_insert(of_first_key);
-                    has_stray_write |= self.has_missing_database && matches!(call, Call::Write(_));
+                    has_stray_write |= self.refusals.has_missing_database && matches!(call, Call::Write(_));
                     calls.push(call);
                     None
                 }
@@ -367,7 +367,7 @@ impl Connection {
             });
         }
         // With this, the whole transaction is refused when it is submitted.
-        self.has_missing_database |= has_stray_write;
+        self.refusals.has_missing_database |= has_stray_write;
         let selects = Some(self.client.database).filter(|database| *database != database_before);
         let memory = size_of_val(&parts[..]) + reply_bytes;
         let assembly = Assembly { parts, protocol: self.protocol, selects, subscribes, memory };
@@ -378,7 +378,7 @@ impl Connection {
         let (call, slot) = ((self.transactions()?.join)(&watched, &calls), slot.unwrap_or_default());
         let request = match (call, once) {
             (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
-            (call, None) => NodeRequest::of(call, slot, self.reads_local && watched.is_empty()),
+            (call, None) => NodeRequest::of(call, slot, self.modes.reads_local && watched.is_empty()),
         };
         Ok(Response::Request(
             NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly)),
@@ -397,7 +397,7 @@ impl Connection {
                 }
                 _ if assembly.subscribes => self.close_after_replies(),
                 // The client cannot know its database either.
-                Outcome::Undetermined => self.has_missing_database |= assembly.selects.is_some(),
+                Outcome::Undetermined => self.refusals.has_missing_database |= assembly.selects.is_some(),
                 _ => {}
             }
         }

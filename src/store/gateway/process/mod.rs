@@ -89,7 +89,7 @@ pub struct Process {
     pub(super) asked_names: masters::AskedNames,
     pub(super) watchers: watchers::Watchers,
     /// The connections that track keys, their keys, and their prefixes.
-    pub(super) tracked: [usize; 3],
+    pub(super) tracked: crate::node::Tracked,
     /// The operating system, its release and the processor, as `uname` names them.
     pub os: alloc::string::String,
     /// How long the driver has worked and not waited for events, in microseconds.

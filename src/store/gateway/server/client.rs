@@ -153,8 +153,8 @@ fn monitor(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Ans
     }
     // This finds those that are gone.
     process.watchers.monitors().into_iter().for_each(|to| Content::Wake.tell(to, step));
-    connection.is_monitor |= process.watchers.add_monitor(connection.id);
-    if connection.is_monitor {
+    connection.modes.is_monitor |= process.watchers.add_monitor(connection.id);
+    if connection.modes.is_monitor {
         ok()
     } else {
         Err(Reply::error("ERR a node has at most 32 monitors: close one"))
@@ -227,5 +227,5 @@ fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {
 
 fn no_evict(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let is_on = argument(arguments, 2).eq_ignore_ascii_case(b"on");
-    switch(connection, arguments, step).inspect(|_| connection.is_exempt = is_on)
+    switch(connection, arguments, step).inspect(|_| connection.modes.is_exempt = is_on)
 }

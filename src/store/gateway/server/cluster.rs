@@ -90,7 +90,7 @@ fn text(text: &str) -> Answer {
 }
 
 fn read_locally(connection: &mut Connection, reads_local: bool) -> Answer {
-    connection.reads_local = reads_local;
+    connection.modes.reads_local = reads_local;
     ok()
 }
 

@@ -175,13 +175,13 @@ fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answe
     connection.track(None, step);
     connection.set_replies(Replies::On);
     step.context.process.watchers.remove_monitor(connection.id);
-    (connection.is_exempt, connection.is_monitor) = (false, false);
+    (connection.modes.is_exempt, connection.modes.is_monitor) = (false, false);
     connection.log_out(step);
     connection.discard_transaction();
     connection.unwatch();
     connection.client.name.clear();
     connection.client.database = Prefix::NONE;
-    (connection.protocol, connection.reads_local, connection.has_missing_database) =
+    (connection.protocol, connection.modes.reads_local, connection.refusals.has_missing_database) =
         (Protocol::Resp2, false, false);
     answer(Reply::of(|out| write::simple(out, "RESET")))
 }
@@ -195,11 +195,11 @@ impl Connection {
     pub(in crate::gateway) fn select(&mut self, database: Result<Prefix, CommandError>) -> Reply {
         match database {
             Ok(database) => {
-                (self.client.database, self.has_missing_database) = (database, false);
+                (self.client.database, self.refusals.has_missing_database) = (database, false);
                 Reply::ok()
             }
             Err(error) => {
-                self.has_missing_database |= error == CommandError::Database;
+                self.refusals.has_missing_database |= error == CommandError::Database;
                 error.into()
             }
         }

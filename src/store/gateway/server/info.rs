@@ -107,7 +107,7 @@ fn clients(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Resul
         write!(to, "maxclients:{most}\r\n")?;
     }
     let blocked = process.blocked_clients + process.watchers.waiting(now.mono);
-    write!(to, "blocked_clients:{blocked}\r\ntracking_clients:{}\r\n", process.tracked[0])
+    write!(to, "blocked_clients:{blocked}\r\ntracking_clients:{}\r\n", process.tracked.clients)
 }
 
 fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
@@ -186,8 +186,8 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("pubsub_channels", process.topics[0] as u64),
         ("pubsub_patterns", process.topics[1] as u64),
         ("pubsubshard_channels", process.topics[2] as u64),
-        ("tracking_total_items", process.tracked[1] as u64),
-        ("tracking_total_prefixes", process.tracked[2] as u64),
+        ("tracking_total_items", process.tracked.items as u64),
+        ("tracking_total_prefixes", process.tracked.prefixes as u64),
     ] {
         write!(to, "{name}:{count}\r\n")?;
     }

@@ -125,8 +125,8 @@ fn replconf(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) 
     for [option, value] in pairs {
         match &option.to_ascii_lowercase()[..] {
             b"capa" => {}
-            b"rdb-only" => connection.wants_only[0] = value == "1",
-            b"rdb-filter-only" => connection.wants_only[1] = true,
+            b"rdb-only" => connection.modes.rdb_only = value == "1",
+            b"rdb-filter-only" => connection.modes.functions_only = true,
             _ => return Err(Reply::quoting("ERR Unrecognized REPLCONF option: ", option, "")),
         }
     }
@@ -134,9 +134,10 @@ fn replconf(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) 
 }
 
 fn sync(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let ([true, only_functions], true) = (connection.wants_only, step.context.process.takes_orders) else {
+    let only_functions = connection.modes.functions_only;
+    if !connection.modes.rdb_only || !step.context.process.takes_orders {
         return Err(Reply::error("ERR no Redis can follow this server; redis-cli --rdb works from 6.2 on"));
-    };
+    }
     end_with_raw_bytes(connection);
     // As a write it waits for earlier reads, whose pieces come from the node.
     let order = Order::OpenDump { has_keys: !only_functions };

@@ -288,7 +288,7 @@ fn a_waiter_and_a_monitor_end_with_their_rights() {
     }
     h.answer(Outcome::Reply("".into()));
     assert_eq!(h.run("ping"), format!("-{NO_KEY}+PONG|"));
-    h.connection.is_monitor = true;
+    h.connection.modes.is_monitor = true;
     h.load("user default on nopass +@all -monitor");
     h.step(Event::Wake);
     assert!(h.closed);

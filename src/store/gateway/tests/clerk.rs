@@ -63,6 +63,7 @@ impl World {
         }
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn perform(&mut self, actions: Vec<client::Action>) {
         for action in actions {
             match action {
@@ -79,6 +80,7 @@ impl World {
                     assert!(self.results.insert(call, result).is_none(), "one end for each call");
                 }
                 client::Action::Send { .. } | client::Action::WakeAt(_) => {}
+                _ => unreachable!(),
             }
         }
     }

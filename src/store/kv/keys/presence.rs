@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
 use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
 use crate::kv::encoding::*;
+use crate::kv::level;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbIndex, DbMut, KvStore};
 
@@ -143,7 +144,7 @@ impl Versions {
 
     /// Whether `key` still has a version that this query has returned.
     pub(in crate::kv) fn is_current(store: &KvStore, key: &[u8], version: u64) -> bool {
-        let index = DbIndex::new(version >> Self::SHIFT).filter(|_| store.level >= 1);
+        let index = DbIndex::new(version >> Self::SHIFT).filter(|_| store.has(level::DATABASES));
         let db = store.db(index.unwrap_or(DbIndex::DEFAULT));
         match Self::missing_since(version).filter(|_| store.has_tombstones()) {
             Some(since) => db.is_missing_since(key, since),

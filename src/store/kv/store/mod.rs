@@ -127,6 +127,11 @@ impl KvStore {
         self.level >= Tombstones::LEVEL
     }
 
+    /// Whether it has reached this [level](super::level).
+    pub(super) const fn has(&self, level: u64) -> bool {
+        self.level >= level
+    }
+
     /// Before level 2, a limit fails one command of a transaction or of a run of pops, and the others run.
     pub(super) const fn has_limits_midway(&self) -> bool {
         self.level < 2

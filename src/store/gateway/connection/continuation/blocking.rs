@@ -165,7 +165,7 @@ impl Connection {
     #[cold]
     pub(in crate::gateway) fn tend_blocking(&mut self, step: &mut Step<'_>) {
         let Some(blocking) = self.blocking() else { return };
-        if self.input_ended || self.phase != Phase::Open {
+        if self.inbound.has_ended || self.phase != Phase::Open {
             // As in Redis, the commands behind it do not run.
             self.close_after_replies();
             self.end_wait(End::Gone, step);

@@ -24,6 +24,7 @@ use self::victims::{Victim, Victims};
 use super::KvStore;
 use super::database::{Database, DbIndex};
 use crate::budget::OVERDRAFT;
+use crate::kv::level;
 use crate::replica::{MemoryLimit, Rank};
 use crate::rng::Rng;
 
@@ -88,7 +89,7 @@ impl KvStore {
 
     pub(in crate::kv) fn set_limit(&mut self, limit: MemoryLimit) {
         self.limit = limit;
-        if self.level >= 1 && self.eviction.limit != limit.bytes {
+        if self.has(level::NOMINATIONS) && self.eviction.limit != limit.bytes {
             self.eviction =
                 Eviction { limit: limit.bytes, ceiling: self.bytes(), victims: Victims::default() };
         }
@@ -97,7 +98,7 @@ impl KvStore {
 
     /// Evicts for a command of `len` bytes while the data is above the limit. Returns whether the command may run.
     pub(in crate::kv) fn make_room(&mut self, len: usize) -> bool {
-        if self.level == 0 || !self.has_evictable() {
+        if !self.has(level::NOMINATIONS) || !self.has_evictable() {
             let evicts = self.limit.evicts;
             self.shrink(self.limit.bytes, BY_SHORT_COMMAND, |store| store.remove_next(evicts));
             return self.is_within_limit();

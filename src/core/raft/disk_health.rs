@@ -70,12 +70,12 @@ impl Raft {
     #[inline]
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
         if self.writes.done() < self.writes.issued() || self.full_since.is_some() {
-            self.seek_relief(out);
+            self.transfer_if_disk_fails(out);
         }
     }
 
     #[cold]
-    fn seek_relief(&mut self, out: &mut Actions) {
+    fn transfer_if_disk_fails(&mut self, out: &mut Actions) {
         planted!("hung-leader-stays" => return);
         let Some(trouble) = self.disk_trouble() else { return };
         let now = self.now.mono;

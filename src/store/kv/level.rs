@@ -1,0 +1,14 @@
+//! The level of the store from which each feature may be in the log. A command has its own in its row.
+
+/// Databases other than 0.
+pub(crate) const DATABASES: u64 = 1;
+/// Libraries of functions.
+pub(crate) const FUNCTIONS: u64 = 1;
+/// Texts of scripts that stay while they are used.
+pub(crate) const USED_SHELF: u64 = 1;
+/// Probes of blocking commands.
+pub(crate) const BLOCKING: u64 = 1;
+/// The leader nominates the victims of evictions.
+pub(crate) const NOMINATIONS: u64 = 1;
+/// Reads within a pipeline of writes, and their replies in pieces.
+pub(crate) const LOGGED_READS: u64 = 1;
