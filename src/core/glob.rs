@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fast_way_agrees_with_the_definition() {
+    fn fast_path_agrees_with_the_definition() {
         let mut rng = Rng::new(11);
         let mut draw = |alphabet: &[u8], most: u64| -> Vec<u8> {
             (0..rng.below(most)).map(|_| alphabet[rng.below(alphabet.len() as u64) as usize]).collect()

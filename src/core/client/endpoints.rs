@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_begin_anew_after_a_success() {
+    fn backoff_doubles_to_its_limit_and_resets_on_success() {
         let mut e = endpoints(1);
         for whole in [10, 20, 40, 80, 160, 320, 640, 1000, 1000] {
             let pause = e.failed();

@@ -155,7 +155,7 @@ fn a_lost_reply_is_asked_for_again_under_the_same_number() {
 }
 
 #[test]
-fn a_refusal_does_not_say_that_an_earlier_sending_was_not_done() {
+fn refusal_of_a_retry_leaves_the_first_attempt_unknown() {
     // Counterexample: the first sending was appended and its reply lost; the second found the disk full, and the clerk reported
     // that nothing was done.
     let mut s = Script::new(true);
@@ -250,7 +250,7 @@ fn without_a_session_a_refused_write_is_sent_again() {
 
 /// Found by the simulator: a member that cannot send on to the leader said so for ever, and was asked for ever.
 #[test]
-fn a_member_that_says_try_again_without_end_is_left_for_another() {
+fn endless_tryagain_moves_to_another_member() {
     let mut s = Script::new(false);
     s.read("GET n");
     s.connect();
@@ -304,7 +304,7 @@ fn redirects_in_a_circle_are_slowed_down() {
 }
 
 #[test]
-fn an_expired_session_ends_what_was_sent_and_nothing_else() {
+fn session_expiry_fails_only_sent_calls() {
     let mut s = Script::new(true);
     let (first, second) = (s.write("INCR n"), s.write("INCR m"));
     s.open_session();
@@ -387,7 +387,7 @@ fn a_session_is_closed_when_nothing_is_under_way_in_it() {
 }
 
 #[test]
-fn a_deadline_tells_the_truth() {
+fn timeout_distinguishes_not_done_from_unknown() {
     for (sent, replies, expected) in [
         (false, None, ClerkError::TimedOut),
         (true, None, ClerkError::Undetermined),

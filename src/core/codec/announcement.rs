@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn who_announces_nothing_can_do_what_the_first_release_can() {
+    fn missing_announcement_means_the_first_release() {
         for message in greetings() {
             let payload = payload(&message.seal(|_| Bytes::new()));
             assert_eq!(Announcement::read(&payload), Announcement::SILENT);

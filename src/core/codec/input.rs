@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_allocation_goes_from_one_buffer_to_another_and_what_was_taken_stays() {
+    fn moving_an_allocation_keeps_taken_bytes() {
         let (mut one, mut other) = (Input::new(64), Input::new(64));
         let mut spares = Vec::new();
         fill(&mut one, b"helloyou");
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_filled_is_taken_in_order() {
+    fn bytes_are_taken_in_fill_order() {
         let mut input = Input::new(8);
         fill(&mut input, b"hello, ");
         fill(&mut input, b"world");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_pushed_comes_behind_what_was_filled() {
+    fn pushed_bytes_follow_filled_bytes() {
         let mut input = Input::new(8);
         fill(&mut input, b"he");
         input.push(b"llo");
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_is_taken_over_where_that_can_be() {
+    fn given_buffer_is_adopted_if_possible() {
         let mut input = Input::new(8);
         input.give(Bytes::from(b"alone".to_vec()));
         input.give(Bytes::from_static(b", shared"));
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn space_grows_with_what_has_arrived_and_not_with_what_was_promised() {
+    fn buffer_grows_by_received_not_announced_bytes() {
         let mut input = Input::new(64);
         assert!(input.space(1, 1 << 30).len() <= 64);
         fill(&mut input, &[b'x'; 1000]);
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_allocation_is_let_go_once_its_bytes_are_taken() {
+    fn large_allocation_is_freed_when_drained() {
         let mut input = Input::new(64);
         fill(&mut input, &[b'x'; 100_000]);
         assert!(input.capacity() >= 100_000);

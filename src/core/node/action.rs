@@ -159,7 +159,7 @@ mod tests {
     /// Requests are moved through these types many thousand times a second, so large and rare
     /// contents are boxed.
     #[test]
-    fn what_every_request_is_moved_in_is_small() {
+    fn events_and_actions_are_small() {
         for (name, bytes) in [
             ("node::Event", size_of::<node::Event<Tape>>()),
             ("node::Action", size_of::<node::Action<Tape>>()),

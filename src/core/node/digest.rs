@@ -199,7 +199,7 @@ mod tests {
     /// be the first of its index and was answered by a broadcast, which the peers answered in turn.
     /// Three restarted nodes sent nothing else.
     #[test]
-    fn a_claim_of_an_index_before_those_kept_is_not_answered() {
+    fn digest_of_a_forgotten_index_is_not_answered() {
         let mut digests = Digests::default();
         for index in 1..=1 + CLAIMS as LogIndex {
             digests.sample(index, 7);

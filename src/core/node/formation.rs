@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_25_is_felt_without_its_guards() {
+    fn trap_25_tests_fail_without_their_guards() {
         let founds: fn() = trap_25_a_disk_that_forgot_founds_nothing;
         let campaigns: fn() = super::super::tests::trap_25_nobody_campaigns_before_every_founder_is_formed;
         for (guard, test) in

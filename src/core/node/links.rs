@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_found_where_the_log_says_is_looked_for_where_the_settings_say() {
+    fn dial_falls_back_to_the_configured_address() {
         let configured = BTreeMap::from([(NodeId(1), "new:1".into())]);
         let mut links = Links::new(NodeId(3), configured, Rng::new(1));
         links.set_peers([(NodeId(1), "old:1"), (NodeId(2), "h:2")].into_iter(), None, 0);

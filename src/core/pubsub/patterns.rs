@@ -60,7 +60,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn the_search_finds_what_trying_all_patterns_finds() {
+    fn pattern_search_equals_a_linear_scan() {
         let (mut rng, mut audience, mut found) = (Rng::new(3), Audience::default(), 0);
         let mut name =
             || (0..rng.below(6)).map(|_| b"!0AAab*?[]\\"[rng.below(11) as usize]).collect::<Vec<_>>();

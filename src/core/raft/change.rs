@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn several_voters_change_jointly_and_who_goes_stays_until_the_end() {
+    fn joint_change_keeps_outgoing_voters_until_it_ends() {
         let start = of(&[1, 2, 3], &[4, 5]);
         let steps = vec![Promote(NodeId(4)), Promote(NodeId(5)), Remove(NodeId(1)), Demote(NodeId(2))];
         let joint = after(&start, steps).unwrap();
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_is_refused_and_says_what() {
+    fn invalid_change_is_refused_with_its_reason() {
         use ChangeRefused::*;
         use ConfigurationError::*;
         let start = of(&[1, 2, 3], &[4]);

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_order_as_5_4_1_says() {
+    fn log_ids_order_by_term_then_index() {
         assert!(LogId::new(2, 1) > LogId::new(1, 9));
         assert!(LogId::new(2, 3) > LogId::new(2, 2));
     }

@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_shared_until_its_entries_go() {
+    fn run_is_shared_until_its_entries_are_removed() {
         let mut log = log(&[2, 2, 2, 2]);
         let same = |a: &Entries, b: &Entries| core::ptr::eq(&a[..], &b[..]);
         let first = log.run(11, 12);
@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn what_arrives_as_a_run_leaves_as_the_same_run() {
+    fn appended_run_is_returned_without_a_copy() {
         let mut log = log(&[2]);
         let run: Entries = [entry(2, 12), entry(3, 13)].into_iter().collect();
         log.extend(run.clone());
@@ -609,7 +609,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_one_by_one_is_handed_out_as_one_run() {
+    fn single_appends_are_returned_as_one_run() {
         let mut log = log(&[2, 2, 2]);
         let all = log.run(11, 13);
         log.push(entry(2, 14));

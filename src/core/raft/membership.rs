@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_16_whatever_changes_the_configuration_in_force_is_counted() {
+    fn trap_16_each_configuration_change_is_counted() {
         type Step = fn(&mut Membership);
         let mut membership = Membership::new(0, voters([1]));
         let steps: [(Step, bool); 7] = [
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_keeps_what_is_in_force_at_the_base() {
+    fn compaction_keeps_the_base_configuration() {
         let mut membership = Membership::new(0, Configuration::default());
         membership.push(1, voters([1]));
         membership.push(5, voters([1, 2]));

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_added_is_found_in_order() {
+    fn peers_are_ordered_by_id() {
         let mut peers = peers(&[7, 2, 9, 2]);
         assert!(peers.iter().map(|(id, peer)| (id.0, peer.next)).eq([(2, 2), (7, 7), (9, 9)]));
         peers.add(NodeId(7), Progress::new(1, 0));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_stay_is_gone() {
+    fn retain_removes_other_peers() {
         let mut peers = peers(&[2, 7, 9]);
         peers.retain(|id| id != NodeId(7));
         assert!(!peers.contains(NodeId(7)) && peers.contains(NodeId(2)) && !peers.is_empty());

@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_late_or_has_to_write_is_at_no_distance() {
+    fn late_or_writing_peer_has_no_distance() {
         let mut peer = replicating(10);
         assert_eq!(peer.distance(10, 100, 0), Some(8), "nothing is known against it");
         assert_eq!(peer.distance(11, 100, 0), None, "it has an entry to write");
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_12_stale_rejections_are_not_minded() {
+    fn trap_12_stale_rejections_are_ignored() {
         let mut peer = replicating(10);
         assert!(!peer.minds_rejection(10) && peer.minds_rejection(11));
         peer.probe(5);

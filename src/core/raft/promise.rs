@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_only_grows_in_whatever_order_it_comes() {
+    fn merged_promises_grow_in_any_order() {
         let said = [promise(3, 0, 10), promise(3, 2, 5), promise(2, 1, 12), promise(1, 3, 0)];
         for first in 0..said.len() {
             let mut known = Promise::default();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn each_comparison_is_felt() {
+    fn tests_fail_without_each_promise_check() {
         let test: fn() = a_later_state_keeps_every_promise_and_an_earlier_one_breaks_it;
         for guard in
             ["forgotten-entries-are-forgiven", "forgotten-term-is-forgiven", "forgotten-vote-is-forgiven"]

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clock_of_a_majority_is_taken_whatever_the_own_one_says() {
+    fn majority_clock_overrides_the_local_one() {
         for own in [0, 2_000_000, u64::MAX] {
             let mut clock = Clock::new(BASE, at(0, 0));
             let stamp = Stamp { unix_ms: 2_003_000, cluster_ms: 520 };
@@ -176,7 +176,7 @@ mod tests {
     /// While log time was ahead of the wall clocks, those of a majority were not known for a moment.
     /// It then jumped, as if it had run at full speed all the time.
     #[test]
-    fn what_passed_at_half_speed_stays_so_when_the_wall_clocks_are_unknown() {
+    fn half_speed_time_is_kept_without_wall_clocks() {
         let mut clock = Clock::new(BASE, at(0, 0));
         for ms in 0..=1_000 {
             clock.stamp(at(ms, 0), Some(500_000 + ms));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_waits_for_the_others_is_felt() {
+    fn test_fails_if_log_time_waits_for_clocks() {
         crate::planted::assert_fails(
             "log-time-waits-for-clocks",
             log_time_goes_on_at_half_speed_while_it_is_ahead,

@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_comes_back_from_its_entry_and_nothing_else_is_one() {
+    fn version_round_trips_and_rejects_other_bytes() {
         for version in [Version::FIRST, Version::new(2, 0), Version::new(u16::MAX, u64::MAX)] {
             assert_eq!(Version::from_cbor(&version.to_cbor()), Some(version));
         }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_build_does_all_below_what_it_can() {
+    fn version_covers_lower_versions() {
         let (newer, other) = (Version::new(3, 1), Version::new(2, 5));
         assert!(newer.covers(&Version::FIRST) && newer.covers(&newer));
         assert!(!newer.covers(&other) && !other.covers(&newer));

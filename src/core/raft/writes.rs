@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_13_a_truncation_takes_back_what_was_durable() {
+    fn trap_13_truncation_lowers_the_durable_index() {
         let mut writes = Writes::new(5);
         writes.clamp(3);
         assert_eq!((writes.persisted(), writes.submitted()), (3, 3));

@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_entry_that_is_none_is_a_fault_and_no_panic() {
+    fn invalid_founding_entry_is_a_fault() {
         let mut machine = Machine::<Tape>::empty();
         let entry = Entry {
             id: LogId::new(0, 1),

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn arbitrary_bytes_decode_to_nothing_or_to_what_encodes_to_them() {
+    fn arbitrary_bytes_round_trip_or_are_rejected() {
         let mut rng = Rng::new(11);
         let (mut nothing, mut something) = (0, 0);
         for _ in 0..20_000 {
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_command_becomes_its_entry_unless_it_is_shared_or_has_the_wrong_room() {
+    fn long_command_is_wrapped_in_place_if_unshared_with_headroom() {
         let text: Vec<u8> = (0..5_000).map(|i| (i % 251) as u8).collect();
         let once = |command| Request::Once { session: 1, seq: 2, ack: 3, command };
         for ask in [Request::Write, once] {

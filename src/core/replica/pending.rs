@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn queries_are_told_in_the_order_in_which_they_are_answered() {
+    fn queries_are_prefetched_in_answer_order() {
         let mut pending = Pending::default();
         for (tag, index) in [(1, 7), (2, 9), (3, 7)] {
             let round = pending.open_round();
@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_end_each_kind_with_what_is_true_of_it() {
+    fn timeout_outcome_by_request_kind() {
         let mut pending = Pending::default();
         assert_eq!(pending.wake_at(), None);
         append(&mut pending, 1, 5_000, 5, 2);
@@ -496,7 +496,7 @@ mod tests {
     }
 
     #[test]
-    fn stopping_ends_all_with_what_is_true_of_them() {
+    fn stop_outcome_by_request_kind() {
         let mut pending = Pending::default();
         append(&mut pending, 1, 100, 5, 2);
         let round = pending.open_round();

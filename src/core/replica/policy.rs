@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn none_means_never_but_one_may_still_be_asked_for() {
+    fn disabled_policy_allows_a_requested_snapshot() {
         let mut policy = SnapshotPolicy::new(None, 0, 0);
         policy.applied(usize::MAX);
         assert!(!policy.is_due());
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn one_at_a_time_and_what_was_applied_meanwhile_counts_for_the_next() {
+    fn entries_applied_during_a_save_count_for_the_next() {
         let mut policy = SnapshotPolicy::new(Some(100), 0, 0);
         policy.applied(100);
         policy.taken();
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn a_switch_starts_anew_even_while_one_is_being_saved() {
+    fn installed_snapshot_resets_the_policy_during_a_save() {
         let mut policy = SnapshotPolicy::new(Some(100), 100, 0);
         policy.applied(100);
         policy.taken();
@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn trap_24_is_felt_without_its_guard() {
+    fn trap_24_test_fails_without_its_guard() {
         crate::planted::assert_fails(
             "snapshots-ignore-their-size",
             trap_24_the_log_must_grow_by_a_share_of_the_last_snapshot,

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn row_22_a_sound_block_of_another_version_is_told_from_rot() {
+    fn row_22_unknown_version_differs_from_corruption() {
         let mut block = Sealer::new(*b"QTST").u64(7).seal(0);
         raise_version(&mut block);
         assert_eq!(open(&block, *b"QTST", 0).unwrap_err(), Unreadable::Version(9));

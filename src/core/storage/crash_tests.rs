@@ -317,7 +317,7 @@ fn row_02_rot_of_marked_bytes_is_never_taken_for_a_shorter_log() {
 }
 
 #[test]
-fn trap_23_is_felt_without_its_guard() {
+fn trap_23_test_fails_without_its_guard() {
     crate::planted::assert_fails(
         "removal-before-the-switch",
         trap_23_and_rows_01_05_09_12_13_16_any_crash_loses_nothing_that_was_durable,

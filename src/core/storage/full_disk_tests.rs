@@ -77,7 +77,7 @@ fn row_07_a_spare_that_a_sync_has_lost_is_made_anew() {
 }
 
 #[test]
-fn a_formation_that_a_sync_has_spoiled_is_gone_over_again() {
+fn formation_restarts_after_a_failed_sync() {
     let mut empty = MemoryDisk::default();
     recover(&mut empty).unwrap();
     with_each_sync_failing(&empty, |disk| {
@@ -101,7 +101,7 @@ fn a_formation_that_a_sync_has_spoiled_is_gone_over_again() {
 }
 
 #[test]
-fn row_05_what_a_sync_has_lost_while_a_directory_was_mended_is_written_again() {
+fn row_05_repair_rewrites_bytes_lost_by_a_sync() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 100));
     with_each_sync_failing(&disk, |disk| {
@@ -117,7 +117,7 @@ fn row_05_what_a_sync_has_lost_while_a_directory_was_mended_is_written_again() {
 }
 
 #[test]
-fn who_says_no_space_for_a_sync_means_that_it_has_lost_something() {
+fn no_space_in_a_sync_counts_as_lost_bytes() {
     let file = FileName::Vote;
     assert_eq!(DiskError::NoSpace(file).of_sync(), DiskError::NotSynced(file));
     assert_eq!(DiskError::Io(None, 5).of_sync(), DiskError::Io(None, 5));

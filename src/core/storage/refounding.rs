@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_disk_holds_becomes_a_cluster_of_one_voter_with_all_of_it() {
+    fn refounding_keeps_all_data_under_one_voter() {
         let replay = everything(&mut old());
         assert_eq!(replay.applied(), LogId::new(3, 9));
         // The founding entry, and those after it, uncommitted ones included.
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_look_writes_nothing_whatever_it_finds() {
+    fn inspection_never_writes() {
         let mut empty = MemoryDisk::default();
         assert!(matches!(look(&mut empty), Err(OpenError::Unformed)));
         let mut unformed = MemoryDisk::default();

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_goes_first_and_only_below_a_durable_snapshot() {
+    fn segments_are_freed_oldest_first_below_a_durable_snapshot() {
         let mut segments = segments();
         assert_eq!(segments.removable(49, 30), None);
         assert_eq!(segments.removable(50, 9), None);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_durable_cut_frees_what_lies_above_it_in_earlier_segments_only() {
+    fn durable_truncation_frees_only_earlier_segments() {
         let mut segments = segments();
         segments.cut(15, 40);
         let indexes: alloc::vec::Vec<_> = segments.0.iter().map(|s| s.last_index).collect();

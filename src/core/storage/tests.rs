@@ -369,7 +369,7 @@ fn row_03_every_segment_keeps_space_for_the_mark() {
 }
 
 #[test]
-fn row_05_what_was_only_in_memory_is_written_and_synced_again() {
+fn row_05_cached_bytes_are_rewritten_and_synced() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=3, 100));
     let batch = log.plan(Some(vote(4)), None, run_of(4, 4..=5, 100));
@@ -387,7 +387,7 @@ fn row_05_what_was_only_in_memory_is_written_and_synced_again() {
 }
 
 #[test]
-fn row_07_without_a_spare_admission_ends_and_begins_again_when_there_is_room() {
+fn row_07_admission_pauses_without_a_spare_segment() {
     let (mut disk, mut log) = formed();
     assert!(log.has_room(1000) && log.has_room(100_000));
     assert!(!log.has_room((1 << 20) + 1), "longer than a record may be");
@@ -439,7 +439,7 @@ fn row_08_a_read_error_is_never_taken_for_an_empty_log() {
 }
 
 #[test]
-fn row_09_leftovers_of_an_older_life_never_follow_new_records() {
+fn row_09_recycled_records_never_follow_new_ones() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=2, 60));
     for index in 3..6 {
@@ -614,7 +614,7 @@ fn row_13_a_missing_segment_is_a_refusal() {
 }
 
 #[test]
-fn row_13_a_snapshot_without_its_switch_changes_nothing_and_the_other_way_round_it_is_a_refusal() {
+fn row_13_unnamed_snapshot_is_ignored_and_a_missing_one_is_refused() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let snapshot = save(&mut disk, LogId::new(1, 6), 100);
@@ -663,7 +663,7 @@ fn row_14_any_flipped_bit_or_lost_byte_of_a_snapshot_is_found() {
 }
 
 #[test]
-fn row_14_what_was_loaded_early_counts_only_as_the_snapshot_that_the_log_names() {
+fn row_14_early_load_counts_only_for_the_named_snapshot() {
     fn early(disk: &mut MemoryDisk, identity: &Identity, snapshot: &SnapshotMeta) -> Option<Vec<u8>> {
         disk.finish(EarlyLoad::new(Collect::default())).take(identity, snapshot)
     }
@@ -866,7 +866,7 @@ fn row_07_a_full_disk_gives_the_space_of_the_next_snapshot_to_the_log() {
 }
 
 #[test]
-fn a_snapshot_that_the_log_never_named_is_removed_when_it_goes_on_from_a_later_one() {
+fn unnamed_snapshot_is_removed_after_a_later_one() {
     let (mut disk, mut log) = formed();
     log.write(&mut disk, run_of(1, 2..=9, 10));
     let overtaken = save(&mut disk, LogId::new(1, 4), 100);

@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_whole_is_held_to_the_limits_too() {
+    fn limits_apply_to_complete_requests() {
         let parse = |limits, bytes: &[u8]| {
             let mut input = Input::new(64);
             input.push(bytes);

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_one_reply_is_refused_and_leaves_nothing() {
+    fn invalid_reply_is_refused_without_output() {
         for bad in [
             "",
             "*1\r\n",
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_that_end_between_elements_give_what_the_whole_reply_does() {
+    fn piecewise_downgrade_equals_whole_downgrade() {
         let elements = ["%3\r\n", "$1\r\na\r\n", "$0\r\n\r\n", "$1\r\nb\r\n", ",1.5\r\n", "_\r\n", "~0\r\n"];
         let mut whole = Vec::new();
         assert_eq!(downgrade(elements.concat().as_bytes(), &mut whole), Ok(()));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_short_way_to_a_length_ends_where_the_long_one_does() {
+    fn fast_reply_length_agrees_with_the_parser() {
         let mut rng = Rng::new(6);
         let mut short = 0;
         for _ in 0..20_000 {

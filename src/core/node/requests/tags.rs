@@ -127,7 +127,7 @@ mod tests {
     use crate::rng::Rng;
 
     #[test]
-    fn it_agrees_with_a_map_and_its_room_is_bounded() {
+    fn agrees_with_a_map_in_bounded_memory() {
         let mut rng = Rng::new(3);
         let (mut tagged, mut map) = (Tagged::default(), BTreeMap::new());
         let (mut tag, mut retired) = (0, 0);

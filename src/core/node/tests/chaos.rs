@@ -182,7 +182,7 @@ impl Run {
 }
 
 #[test]
-fn what_clients_are_told_is_the_truth_whatever_happens() {
+fn outcomes_match_the_log_under_faults() {
     let mut total = [0; 4];
     for seed in 0..40 {
         let mut run = Run::new(seed);

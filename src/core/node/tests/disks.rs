@@ -128,7 +128,7 @@ fn writes_wait_for_the_next_segment_and_not_for_ever() {
 
 /// Counterexample: each read through a follower whose disk was full took five seconds, and was refused then.
 #[test]
-fn each_guard_is_felt() {
+fn tests_fail_without_each_guard() {
     crate::planted::assert_fails("slow-reads-stay", a_node_that_cannot_answer_reads_sends_them_on);
 }
 

@@ -201,7 +201,7 @@ fn the_clients_of_a_follower_whose_disk_hangs_are_served() {
 }
 
 #[test]
-fn a_process_that_stood_still_says_so_once() {
+fn process_stall_is_logged_once() {
     let (mut world, leader, _) = cluster();
     assert_eq!(world.node(leader).status().counters.stalls, 0);
     world.now += 10 * TIMEOUT;
@@ -244,7 +244,7 @@ fn long_messages_of_the_followers_cost_no_election() {
 }
 
 #[test]
-fn each_of_these_mistakes_is_felt() {
+fn tests_fail_with_each_failover_bug() {
     let tests: [(&str, fn()); 9] = [
         (
             "write-is-sent-again-before-the-new-term",

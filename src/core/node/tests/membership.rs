@@ -37,7 +37,7 @@ fn changed(outcome: &Outcome) -> bool {
 }
 
 #[test]
-pub(super) fn a_leader_that_stops_hands_over_first_and_answers_what_it_took() {
+pub(super) fn stopping_leader_transfers_and_answers_pending_requests() {
     let mut world = World::running(3);
     let leader = world.leader();
     world.run_for(1_000_000);
@@ -56,7 +56,7 @@ pub(super) fn a_leader_that_stops_hands_over_first_and_answers_what_it_took() {
 }
 
 #[test]
-fn a_leader_that_nobody_can_succeed_stops_all_the_same() {
+fn leader_without_a_successor_still_stops() {
     let mut world = World::running(3);
     let leader = world.leader();
     (1..=3).filter(|id| *id != leader).for_each(|id| world.crash(id));
@@ -140,7 +140,7 @@ fn is_wiped_and_added_again(keeps_its_settings: bool) {
 }
 
 #[test]
-fn who_waits_to_be_added_says_hello_at_once_whatever_its_id() {
+fn joining_node_dials_regardless_of_its_id() {
     // Counterexample: a replacement for node 1 waited for a second, as the lower of two ids does, for members that did not
     // know of it.
     let mut world = World::running(3);
@@ -158,7 +158,7 @@ fn who_waits_to_be_added_says_hello_at_once_whatever_its_id() {
 }
 
 #[test]
-fn a_learner_that_is_not_there_gets_no_vote() {
+fn unreachable_learner_is_not_promoted() {
     let mut world = World::running(3);
     assert!(changed(&change(&mut world, vec![add(4, 1004)])));
     let refused = change(&mut world, vec![MemberChange::Promote(NodeId(4))]);
@@ -166,7 +166,7 @@ fn a_learner_that_is_not_there_gets_no_vote() {
 }
 
 #[test]
-fn a_change_is_made_at_the_leader_and_a_follower_says_who_that_is() {
+fn follower_redirects_membership_changes() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     for request in
@@ -193,7 +193,7 @@ fn leadership_is_transferred_and_writes_wait_for_it() {
 
 /// Found with real processes: the entry that removed a slow node, or the word that it was committed, never reached it.
 #[test]
-fn who_was_removed_while_it_was_away_hears_so_from_any_member() {
+fn node_removed_while_down_learns_it_from_any_member() {
     let mut world = World::running(3);
     let away = world.follower();
     world.crash(away);
@@ -207,7 +207,7 @@ fn who_was_removed_while_it_was_away_hears_so_from_any_member() {
 
 /// Found by the simulator: peers that were behind knew the disk that a member had before, and stopped it.
 #[test]
-fn who_is_behind_what_a_node_knows_of_its_place_does_not_stop_it() {
+fn stale_peer_cannot_halt_a_member() {
     let mut world = World::running(3);
     let (leader, node) = (world.leader(), world.follower());
     world.write_through(leader, b"a");
@@ -324,7 +324,7 @@ fn a_sole_voter_halts_a_member_that_it_has_met_and_removed() {
 }
 
 #[test]
-pub(super) fn trap_25_the_word_of_another_disk_does_not_count() {
+pub(super) fn trap_25_messages_from_another_disk_do_not_count() {
     let mut world = World::running(3);
     let leader = world.leader();
     let [one, other] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else {
@@ -343,8 +343,8 @@ pub(super) fn trap_25_the_word_of_another_disk_does_not_count() {
 }
 
 #[test]
-fn trap_25_is_felt_without_its_guard() {
-    crate::planted::assert_fails("stranger-counts", trap_25_the_word_of_another_disk_does_not_count);
+fn trap_25_test_fails_without_its_guard() {
+    crate::planted::assert_fails("stranger-counts", trap_25_messages_from_another_disk_do_not_count);
 }
 
 /// Found by the simulator (seed 489): a newcomer that had met a lost member's new disk before it knew the members' disks

@@ -135,7 +135,7 @@ fn writes_and_reads_at_the_leader_and_through_followers() {
 }
 
 #[test]
-fn followers_answer_reads_themselves_after_a_word_of_the_leader() {
+fn follower_serves_reads_after_read_index() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     assert_eq!(world.write_through(leader, b"a"), reply("1"));
@@ -337,7 +337,7 @@ fn the_last_of_a_snapshot_is_loaded_by_its_installation() {
 }
 
 #[test]
-fn what_was_loaded_of_a_file_that_is_begun_anew_counts_for_nothing() {
+fn restarted_transfer_discards_the_partial_load() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| world.machines[&away].jobs_done.contains(&"load on"));
     let node = world.machine(away).node.as_mut().expect("it runs");
@@ -356,7 +356,7 @@ fn what_was_loaded_of_a_file_that_is_begun_anew_counts_for_nothing() {
 /// Counterexample: a piece found no space and the one behind it did. What was loaded of the gap was zeros, and the whole
 /// snapshot had to be sent again.
 #[test]
-fn row_07_a_piece_that_found_no_space_is_no_gap_in_what_is_loaded() {
+fn row_07_chunk_without_space_leaves_no_gap() {
     let (mut world, leader, away) = catching_up();
     // Five pieces are written and not loaded, and four more wait to be.
     let written = |world: &World| {
@@ -461,7 +461,7 @@ fn row_07_a_follower_whose_disk_is_full_waits_for_room() {
 }
 
 #[test]
-fn the_end_of_another_transfer_does_not_let_go_of_the_file_that_is_being_sent() {
+fn snapshot_in_transfer_outlives_another_transfer() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     world.machine(away).jobs_stall = true;
@@ -547,7 +547,7 @@ fn row_18_a_directory_of_another_cluster_is_refused_by_name() {
 
 /// A machine of the cluster's former life is switched on again, after its id was given to another one.
 #[test]
-fn row_18_who_calls_from_another_cluster_under_a_members_id_stops_nobody() {
+fn row_18_foreign_cluster_with_a_member_id_halts_no_node() {
     let mut world = World::running(2);
     for (id, other) in [(1, 2), (2, 1)] {
         let stranger = world.connect(id);
@@ -630,7 +630,7 @@ fn a_lost_link_makes_a_forwarded_write_undetermined_and_a_read_is_asked_again() 
 }
 
 #[test]
-fn what_was_sent_to_a_former_leader_is_given_up_and_never_sent_again() {
+fn request_to_a_former_leader_is_not_resent() {
     let mut world = World::running(3);
     let (leader, follower) = (world.leader(), world.follower());
     world.machine(leader).disk_stalls = true;
@@ -709,7 +709,7 @@ fn row_04_a_failed_sync_halts_and_acknowledges_nothing() {
 }
 
 #[test]
-fn a_stop_answers_what_waits_and_then_says_so() {
+fn stop_answers_pending_requests_first() {
     let mut world = World::running(3);
     let leader = world.leader();
     (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
@@ -778,7 +778,7 @@ fn a_forward_of_another_term_is_refused() {
 }
 
 #[test]
-fn a_stranger_is_turned_away_and_stays_unformed() {
+fn unknown_node_is_rejected_and_stays_unformed() {
     let mut world = World::running(3);
     let mut config = world::config(4, 3);
     config.founders.remove(&NodeId(4));
@@ -831,7 +831,7 @@ fn one_member_that_may_be_behind_cannot_fence_a_node() {
 }
 
 #[test]
-fn what_is_due_is_done_though_nobody_writes() {
+fn deadlines_fire_without_writes() {
     let mut world = World::running(3);
     let leader = world.leader();
     let at = 1_700_000_000_000 + world.now / 1000 + 500;

@@ -101,7 +101,7 @@ fn a_preferred_node_that_keeps_crashing_waits_twice_as_long_each_time() {
 }
 
 #[test]
-fn flapping_is_felt() {
+fn test_fails_without_backoff_for_flapping() {
     crate::planted::assert_fails(
         "preferred-node-flaps",
         a_preferred_node_that_keeps_crashing_waits_twice_as_long_each_time,

@@ -85,7 +85,7 @@ fn row_19_acknowledged_writes_survive_a_disk_that_was_set_back_while_all_were_do
 }
 
 #[test]
-fn row_19_who_was_found_out_stays_out_whomever_it_meets_next() {
+fn row_19_detected_rollback_stays_fenced() {
     let mut world = World::running(3);
     let leader = world.leader();
     let [back, other] = others(leader);
@@ -106,7 +106,7 @@ fn row_19_who_was_found_out_stays_out_whomever_it_meets_next() {
 }
 
 #[test]
-fn row_19_what_was_promised_last_is_written_down_at_a_stop() {
+fn row_19_stop_persists_the_last_promises() {
     let mut world = World::running(3);
     let leader = world.leader();
     write_on(&mut world, leader);
@@ -176,7 +176,7 @@ fn a_copy_beside_its_living_original_is_refused() {
 }
 
 #[test]
-fn the_next_life_of_a_node_whose_connection_never_ended_is_let_in_after_a_while() {
+fn restarted_peer_replaces_its_dead_connection() {
     let mut world = World::running(3);
     let leader = world.leader();
     let dead = world.follower();
@@ -303,7 +303,7 @@ fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
 }
 
 #[test]
-fn each_guard_is_felt() {
+fn tests_fail_without_each_guard() {
     let cases: [(&str, fn()); 4] = [
         ("promises-are-not-given-back", nothing_is_lost_with_who_was_away),
         ("rolled-back-disk-is-welcome", nothing_is_lost_with_who_was_away),

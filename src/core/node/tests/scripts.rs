@@ -230,7 +230,7 @@ fn a_write_waits_for_one_long_script_at_most_and_clients_take_turns() {
 }
 
 #[test]
-fn a_pipeline_of_short_scripts_gives_way_after_each_step() {
+fn pipelined_scripts_yield_after_each_step() {
     let (mut world, leader, _) = cluster();
     (0..3).for_each(|_| _ = write(&mut world, leader, 1, "script s"));
     write(&mut world, leader, 2, "w");

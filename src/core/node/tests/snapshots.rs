@@ -70,7 +70,7 @@ fn row_14_a_snapshot_of_the_leader_that_is_gone_is_replaced() {
 }
 
 #[test]
-fn who_cannot_use_a_sound_snapshot_is_named() {
+fn follower_that_rejects_a_valid_snapshot_is_logged() {
     let (mut world, leader, away) = catching_up();
     world.run_until(20_000_000, |world| !world.node(leader).transfers.sending.is_empty());
     let (term, link, snapshot) = (world.node(leader).term, world.link(leader, away), newest(&world, leader));
@@ -135,7 +135,7 @@ fn overtaken() -> (World, u64, u64, SnapshotId) {
 }
 
 #[test]
-fn a_snapshot_on_its_way_stays_until_it_has_arrived() {
+fn snapshot_in_transfer_is_kept() {
     let (mut world, leader, away, sent) = overtaken();
     world.machine(away).jobs_stall = false;
     run_until_alike(&mut world, away, leader);
@@ -199,7 +199,7 @@ fn two_followers_are_sent_different_snapshots() {
 }
 
 #[test]
-fn the_guards_of_snapshots_are_felt() {
+fn tests_fail_without_each_snapshot_guard() {
     let test: fn() = row_07_pieces_that_a_full_disk_has_lost_are_written_again;
     for guard in ["unsynced-pieces-count", "transfer-never-starts-over"] {
         crate::planted::assert_fails(guard, test);

@@ -42,7 +42,7 @@ fn a_peer_past_the_leaders_log_is_a_disk_that_forgot() {
 }
 
 #[test]
-fn a_commit_index_is_told_by_the_next_append_or_after_its_delay() {
+fn commit_index_leaves_with_the_next_append_or_after_its_delay() {
     let told = |out: &[Action]| {
         let commit = |(to, message): &(NodeId, Message)| match message {
             Message::Append { entries, commit, .. } => Some((*to, entries.len(), *commit)),
@@ -81,7 +81,7 @@ fn a_commit_index_is_told_by_the_next_append_or_after_its_delay() {
 }
 
 #[test]
-fn who_is_told_a_commit_index_takes_it_and_does_not_answer() {
+fn commit_notice_is_applied_without_a_reply() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.receive(2, append(1, at(0, 1), &[1], 1));
     one.sync();
@@ -113,7 +113,7 @@ fn a_batch_is_one_write_and_one_append_per_peer() {
 }
 
 #[test]
-fn what_waits_for_a_followers_disk_is_bounded() {
+fn unsynced_bytes_of_a_follower_are_bounded() {
     let config = Config { max_uncommitted_bytes: 100, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[1, 1, 1], 1));
@@ -126,7 +126,7 @@ fn what_waits_for_a_followers_disk_is_bounded() {
 }
 
 #[test]
-fn what_waits_for_a_leaders_own_disk_is_bounded() {
+fn unsynced_bytes_of_a_leader_are_bounded() {
     // Counterexample: the leader's disk stalled, the followers' did not. Everything was committed, so that nothing was ever
     // refused, and what waited for the leader's disk filled its memory.
     let config = Config { max_uncommitted_bytes: 2 * (PACKED_HEADER + 8), ..Config::new(ME, 1) };
@@ -183,7 +183,7 @@ fn nonsense_from_a_peer_is_not_read() {
 }
 
 #[test]
-fn log_time_is_known_from_the_first_entry_and_that_of_the_majority() {
+fn first_entry_has_the_majority_time() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.pass(2 * ET);
     one.receive(2, Message::PreVoteReply { term: 1, granted: true });
@@ -208,7 +208,7 @@ fn an_early_wake_is_harmless_and_the_timer_is_set_again() {
 }
 
 #[test]
-fn a_deposed_leader_first_hands_out_what_it_committed() {
+fn deposed_leader_applies_its_commits_first() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.out.clear();
@@ -272,7 +272,7 @@ fn a_term_has_one_leader() {
 }
 
 #[test]
-fn what_is_committed_is_acknowledged_whatever_was_asked() {
+fn committed_prefix_is_always_acknowledged() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 4));
     one.receive(3, append(2, at(0, 1), &[1], 4));
@@ -304,7 +304,7 @@ fn a_vote_that_is_in_no_write_yet_is_not_durable() {
 }
 
 #[test]
-fn who_knows_the_terms_leader_votes_for_nobody_in_it_and_who_votes_waits() {
+fn known_leader_prevents_a_vote_and_a_vote_resets_the_timer() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
     one.now = ET;
@@ -332,7 +332,7 @@ fn without_a_majoritys_clocks_log_time_goes_on_by_itself() {
 }
 
 #[test]
-fn chunks_are_asked_for_again_only_for_a_peer_that_is_there() {
+fn chunks_are_resent_only_to_a_reachable_peer() {
     let config = Config { trailing_bytes: 0, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.lead();
@@ -365,7 +365,7 @@ fn chunks_that_wait_for_the_disk_are_bounded() {
 }
 
 #[test]
-fn what_breaks_the_contract_halts() {
+fn contract_violation_halts() {
     let halts = |event: fn() -> Event| {
         let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
         one.receive(2, append(1, at(1, 4), &[], 3));
@@ -466,7 +466,7 @@ fn sent_after_an_absence(written: u64) -> Vec<(SnapshotId, u64)> {
 }
 
 #[test]
-fn a_leader_that_kept_sending_an_old_snapshot_to_a_peer_that_was_away_goes_over_to_the_newest() {
+fn returning_peer_gets_the_newest_snapshot() {
     // Counterexample: nobody keeps the older one's file for a peer that is not connected. Once it was gone, the leader asked
     // for a piece of it for ever.
     assert_eq!(sent_after_an_absence(0), [(meta(at(2, 5), &[1, 2, 3]).id, 0)]);

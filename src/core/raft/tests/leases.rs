@@ -70,7 +70,7 @@ fn a_lease_is_lost_when_a_voter_that_granted_it_is_out_of_reach() {
 }
 
 #[test]
-fn a_voter_promises_what_its_own_election_timeout_covers() {
+fn lease_grant_is_bounded_by_the_voters_timeout() {
     for (length, check_quorum, grants) in [(ET - 1, true, true), (ET, true, false), (1, false, false)] {
         let mut one = One::with(Config { check_quorum, ..Config::new(ME, 1) }, &[1, 2, 3], &[], 1, &[]);
         let out = sent(&one.receive(2, Message::Lease { term: 1, round: 4, length }));

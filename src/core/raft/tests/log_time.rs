@@ -39,7 +39,7 @@ fn answer(one: &mut One, round: Round) -> Vec<Action> {
 }
 
 #[test]
-pub(super) fn a_vote_says_what_time_was_heard_and_when() {
+pub(super) fn vote_carries_the_last_log_time_and_its_age() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.receive(2, Message::TimedHeartbeat { term: 1, round: 1, commit: 0, time: 9_000, read: 0 });
     one.now += 10_000;
@@ -98,7 +98,7 @@ pub(super) fn a_new_leader_goes_on_from_the_latest_time_that_was_heard() {
 }
 
 #[test]
-pub(super) fn after_a_restart_of_all_the_wall_clocks_tell_how_long_it_took() {
+pub(super) fn wall_clocks_measure_the_downtime_of_a_full_restart() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     // Unix time is an hour behind log time.
     one.raft.settle_offset(1, -3_600_000);
@@ -112,7 +112,7 @@ pub(super) fn after_a_restart_of_all_the_wall_clocks_tell_how_long_it_took() {
 /// Counterexample: all nodes lost power just after a read had seen a key dead. The next majority had slower clocks, so
 /// time went on from the last entry, and the key was alive again.
 #[test]
-fn after_a_restart_of_all_the_time_since_the_start_counts_whatever_wall_clocks_say() {
+fn uptime_after_a_full_restart_counts_despite_wall_clocks() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     // The wall clocks are two seconds behind the last entry.
     one.raft.settle_offset(1, WALL as i64 + 2_000);
@@ -139,7 +139,7 @@ pub(super) fn a_read_is_judged_by_the_time_of_its_round() {
 
 /// What is prolonged behind a read's back must not have been dead to the read.
 #[test]
-pub(super) fn a_read_is_judged_by_the_time_of_an_entry_that_may_prolong_a_life() {
+pub(super) fn pending_prolongation_bounds_the_read_time() {
     let mut one = steady();
     one.raft.set_prolongs(|data| data == b"persist");
     one.step(Event::Propose { proposal: 1, data: Bytes::from_static(b"set") });
@@ -244,7 +244,7 @@ fn a_clock_entry_that_is_cut_counts_for_nothing() {
 }
 
 #[test]
-fn a_single_node_tells_itself_the_time() {
+fn single_node_keeps_log_time() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.raft.settle_offset(1, 0);
     one.pass(2 * ET);

@@ -93,7 +93,7 @@ pub(super) fn trap_15_one_change_at_a_time() {
 }
 
 #[test]
-fn who_does_not_lead_changes_nothing_and_hands_nothing_over() {
+fn follower_refuses_changes_and_transfers() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     assert_eq!(answer(&one.step(change(vec![add(N4)]))), Err(Refusal::NotLeader(Some(N2))));
@@ -110,7 +110,7 @@ pub(super) fn trap_16_a_new_member_gets_the_log_from_where_it_is_appended() {
 }
 
 #[test]
-pub(super) fn trap_16_snapshots_hold_only_what_is_committed() {
+pub(super) fn trap_16_snapshot_has_the_committed_configuration() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(change(vec![add(N4)]));
     assert_eq!(one.raft.snapshot_point(2).unwrap().configuration, configuration(&[1, 2, 3], &[]));
@@ -159,7 +159,7 @@ fn an_explicit_joint_configuration_is_left_when_told() {
 }
 
 #[test]
-pub(super) fn trap_18_a_switch_counts_what_is_acknowledged_anew() {
+pub(super) fn trap_18_new_configuration_recomputes_the_commit_index() {
     let mut one = leader(&[1, 2, 3, 4], &[]);
     one.step(Event::Propose { proposal: 1, data: Bytes::new() });
     one.sync();
@@ -170,7 +170,7 @@ pub(super) fn trap_18_a_switch_counts_what_is_acknowledged_anew() {
 }
 
 #[test]
-pub(super) fn trap_18_a_switch_confirms_reads_anew() {
+pub(super) fn trap_18_new_configuration_rechecks_pending_reads() {
     let mut one = leader(&[1, 2, 3, 4], &[]);
     one.step(Event::Read { read: 9 });
     let round = match &one.raft.state {
@@ -183,7 +183,7 @@ pub(super) fn trap_18_a_switch_confirms_reads_anew() {
 }
 
 #[test]
-pub(super) fn trap_18_leadership_goes_to_nobody_who_is_on_his_way_out() {
+pub(super) fn trap_18_outgoing_voter_is_no_transfer_target() {
     let mut one = leader(&[1, 2, 3], &[4]);
     let steps = vec![MemberChange::Promote(N4), MemberChange::Remove(N3)];
     one.step(change(steps));
@@ -220,7 +220,7 @@ pub(super) fn trap_19_a_node_whose_removal_is_committed_campaigns_for_nothing() 
 /// Found by the simulator: a node that was removed while it was away, and added again with the disk that it had, learnt of its
 /// removal first, and stopped for good.
 #[test]
-fn a_node_that_is_added_again_with_its_old_disk_is_not_removed_by_what_was_before() {
+fn readded_node_ignores_its_earlier_removal() {
     let mut one = with_uncommitted(&[1, 2, 3], &configuration(&[2, 3], &[]));
     one.receive(2, Message::Append { term: 1, previous: at(1, 2), entries: entries(3, &[1]), commit: 3 });
     assert!(!one.raft.is_removed(), "the entry that adds it again is on its way");
@@ -332,7 +332,7 @@ fn a_removed_leader_whose_successor_does_not_take_over_follows() {
 }
 
 #[test]
-pub(super) fn who_is_removed_hears_that_it_is_committed() {
+pub(super) fn removed_node_learns_of_the_commit() {
     let mut one = leader(&[1, 2, 3], &[]);
     one.step(change(vec![MemberChange::Remove(N3)]));
     one.sync();
@@ -372,7 +372,7 @@ fn a_new_member_gets_a_vote_when_it_has_answered() {
 /// Found by the simulator: a leader that was alone had just been elected, and gave a vote to a learner that had never been
 /// there: nothing was ever committed again.
 #[test]
-fn who_was_not_heard_since_the_election_is_not_there() {
+fn peer_is_unreachable_until_heard_in_this_term() {
     let mut one = One::of(&[1], &[2, 3], 0, &[]);
     one.pass(2 * ET);
     one.sync();
@@ -385,7 +385,7 @@ fn who_was_not_heard_since_the_election_is_not_there() {
 }
 
 #[test]
-pub(super) fn a_learner_gets_a_vote_when_it_has_caught_up_and_the_refusal_says_how_far_it_is() {
+pub(super) fn promotion_needs_a_caught_up_learner_and_reports_its_lag() {
     let config = Config { max_promotion_lag_bytes: 2 * (PACKED_HEADER + 8), ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[4], 0, &[]);
     one.lead();
@@ -436,7 +436,7 @@ pub(super) fn a_transfer_that_takes_an_election_timeout_is_given_up() {
 }
 
 #[test]
-fn a_word_to_the_successor_that_is_lost_is_repeated() {
+fn lost_timeout_now_is_repeated() {
     let mut one = leader(&[1, 2, 3], &[]);
     let now = (N2, Message::TimeoutNow { term: 1 });
     assert_eq!(sent(&one.step(Event::Transfer { transfer: 7, to: Some(N2) })), std::slice::from_ref(&now));
@@ -464,7 +464,7 @@ fn a_transfer_that_cannot_succeed_is_refused_at_once() {
 }
 
 #[test]
-pub(super) fn whom_the_leader_makes_way_for_campaigns_at_once_and_is_voted_for_by_the_loyal() {
+pub(super) fn transfer_target_campaigns_at_once_and_overrides_stickiness() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     assert_eq!(sent(&one.receive(3, Message::TimeoutNow { term: 1 })), [], "n3 does not lead");
@@ -478,7 +478,7 @@ pub(super) fn whom_the_leader_makes_way_for_campaigns_at_once_and_is_voted_for_b
 }
 
 #[test]
-pub(super) fn a_learner_is_made_way_for_in_vain() {
+pub(super) fn learner_ignores_timeout_now() {
     let mut one = One::of(&[2, 3], &[1], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     one.receive(2, Message::TimeoutNow { term: 1 });
@@ -498,7 +498,7 @@ pub(super) fn a_follower_asks_the_leader_from_where_it_may_read() {
 }
 
 #[test]
-pub(super) fn trap_21_an_answer_to_an_earlier_lifes_query_answers_nothing() {
+pub(super) fn trap_21_reply_for_an_earlier_incarnation_is_ignored() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[], 1));
     one.step(Event::Read { read: 5 });
@@ -559,7 +559,7 @@ fn a_leader_answers_a_followers_query_like_a_read_of_its_own() {
 }
 
 #[test]
-fn a_read_has_the_room_that_its_batch_has_made() {
+fn read_uses_capacity_freed_in_its_batch() {
     let config = Config { max_pending_reads: 1, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3, 4], &[], 0, &[]);
     one.lead();

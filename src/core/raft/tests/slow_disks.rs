@@ -107,7 +107,7 @@ pub(super) fn nodes_whose_disks_take_an_election_timeout_elect() {
 }
 
 #[test]
-fn nodes_elect_whoever_of_them_has_a_slow_disk() {
+fn election_succeeds_with_any_one_slow_disk() {
     for voters in [&[1, 2, 3][..], &[1, 2, 3, 4, 5]] {
         let slowest = |latency| *elections(voters, |_| {}, latency).last().unwrap();
         assert!(

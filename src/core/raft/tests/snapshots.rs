@@ -114,7 +114,7 @@ fn a_transfer_ends_although_its_leader_goes_on_taking_snapshots() {
 
 /// The log that follows the snapshot is there when it is installed, though a later snapshot covers it.
 #[test]
-fn what_follows_a_snapshot_on_its_way_is_kept_until_it_has_arrived() {
+fn entries_after_a_snapshot_in_transfer_are_kept() {
     let (mut cluster, leader) = left_behind(|config| config);
     let is_up_to_date =
         |cluster: &Cluster| cluster.raft(N3).status().applied == cluster.raft(leader).status().applied;
@@ -186,7 +186,7 @@ fn chunk_len(action: &Action) -> Option<u64> {
 
 /// A snapshot is installed when the log has caught up with it, over an entry that removes a member.
 #[test]
-fn what_an_installation_commits_is_reported() {
+fn commit_by_a_snapshot_install_is_reported() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2]);
     installing(&mut one, 1, &snapshot);
@@ -252,7 +252,7 @@ fn an_unreadable_snapshot_is_replaced_at_the_same_index() {
 }
 
 #[test]
-fn an_older_snapshot_that_is_gone_gives_way_to_the_newest() {
+fn missing_old_snapshot_is_replaced_by_the_newest() {
     let (mut leader, older) = sending();
     leader.step(Event::Propose { proposal: 1, data: "x".into() });
     leader.sync();
@@ -267,7 +267,7 @@ fn an_older_snapshot_that_is_gone_gives_way_to_the_newest() {
 
 /// A receiver whose disk is full takes nothing: neither the leader's disk nor its log has to keep the past for it.
 #[test]
-fn a_transfer_that_does_not_get_further_gives_way_to_a_newer_snapshot() {
+fn stalled_transfer_switches_to_a_newer_snapshot() {
     let (mut leader, older) = sending();
     leader.step(Event::Propose { proposal: 1, data: "x".into() });
     leader.sync();
@@ -286,7 +286,7 @@ fn a_transfer_that_does_not_get_further_gives_way_to_a_newer_snapshot() {
 }
 
 #[test]
-fn what_a_full_disk_has_lost_of_a_snapshot_is_taken_again_from_its_start() {
+fn snapshot_lost_to_a_full_disk_restarts_at_offset_0() {
     let config = Config { snapshot_chunk_bytes: 2, max_inflight_chunks: 2, ..Config::new(ME, 1) };
     let mut one = One::with(config, &[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 5), &[1, 2, 3]);
@@ -303,7 +303,7 @@ fn what_a_full_disk_has_lost_of_a_snapshot_is_taken_again_from_its_start() {
 
 /// A leader's log on disk may be longer than what memory has of it.
 #[test]
-fn a_follower_that_needs_what_memory_has_let_go_of_gets_a_snapshot_that_is_taken_for_it() {
+fn follower_behind_the_memory_log_triggers_a_snapshot() {
     let config = Config { trailing_bytes: 0, max_uncommitted_bytes: 1 << 20, ..Config::new(ME, 1) };
     let mut leader = One::with(config, &[1, 2, 3], &[], 0, &[]);
     leader.lead();
@@ -335,7 +335,7 @@ fn a_follower_that_needs_what_memory_has_let_go_of_gets_a_snapshot_that_is_taken
 
 /// Counterexample: with values of 8 MiB, a follower that was a few of them behind got one snapshot after the other.
 #[test]
-fn memory_keeps_what_a_slow_follower_needs_next_if_that_is_not_too_much() {
+fn entries_for_a_slow_follower_are_kept_within_a_limit() {
     let mut leader = One::of(&[1, 2, 3], &[], 0, &[]);
     leader.lead();
     for proposal in 1..=20 {
@@ -353,7 +353,7 @@ fn memory_keeps_what_a_slow_follower_needs_next_if_that_is_not_too_much() {
 
 /// Memory let go of entries after the position of a snapshot while that was being saved.
 #[test]
-fn a_snapshot_that_ends_before_what_memory_has_still_shortens_the_log_on_disk() {
+fn snapshot_before_the_memory_log_compacts_the_disk() {
     let mut one = One::of(&[1], &[], 0, &[]);
     one.pass(2 * ET);
     one.sync();
@@ -370,15 +370,15 @@ fn a_snapshot_that_ends_before_what_memory_has_still_shortens_the_log_on_disk() 
 }
 
 #[test]
-fn the_guards_of_transfers_are_felt() {
+fn tests_fail_without_each_transfer_guard() {
     let tests: [(&str, fn()); 4] = [
         ("newer-snapshot-ends-a-transfer", a_transfer_ends_although_its_leader_goes_on_taking_snapshots),
-        ("log-behind-a-transfer-goes", what_follows_a_snapshot_on_its_way_is_kept_until_it_has_arrived),
+        ("log-behind-a-transfer-goes", entries_after_a_snapshot_in_transfer_are_kept),
         (
             "refused-snapshot-is-sent-at-once",
             a_snapshot_that_a_receiver_cannot_read_is_sent_less_and_less_often,
         ),
-        ("installation-commits-in-silence", what_an_installation_commits_is_reported),
+        ("installation-commits-in-silence", commit_by_a_snapshot_install_is_reported),
     ];
     for (guard, test) in tests {
         crate::planted::assert_fails(guard, test);

@@ -46,7 +46,7 @@ pub(super) fn trap_01_a_candidate_asks_and_counts_itself_only_when_its_vote_is_o
 }
 
 #[test]
-pub(super) fn trap_01_an_earlier_write_says_nothing_of_the_vote() {
+pub(super) fn trap_01_earlier_write_does_not_release_the_vote() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.receive(2, append(1, at(0, 1), &[1], 1));
     one.pass(2 * ET);
@@ -110,7 +110,7 @@ pub(super) fn trap_03_a_pre_vote_changes_no_term_and_is_refused_explicitly() {
 }
 
 #[test]
-pub(super) fn trap_04_a_leader_of_an_earlier_term_is_answered_and_gives_way() {
+pub(super) fn trap_04_stale_leader_is_answered_and_steps_down() {
     let mut stuck = One::of(&[1, 2, 3], &[], 7, &[]);
     let snapshot = meta(at(1, 9), &[1, 2, 3]);
     for message in [
@@ -156,7 +156,7 @@ pub(super) fn trap_06_stickiness_survives_a_restart() {
 }
 
 #[test]
-pub(super) fn trap_06_who_hears_a_leader_elects_no_other() {
+pub(super) fn trap_06_vote_requests_are_ignored_while_a_leader_is_heard() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     one.now = 5 * ET;
     one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
@@ -168,7 +168,7 @@ pub(super) fn trap_06_who_hears_a_leader_elects_no_other() {
 }
 
 #[test]
-pub(super) fn trap_07_a_leader_without_a_majority_goes_quiet() {
+pub(super) fn trap_07_leader_without_a_majority_steps_down() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.now += ET / 2;
@@ -242,7 +242,7 @@ pub(super) fn trap_09_only_an_entry_of_the_own_term_commits_by_counting() {
 }
 
 #[test]
-pub(super) fn trap_10_a_follower_commits_only_what_agrees() {
+pub(super) fn trap_10_follower_commits_only_matched_entries() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     // Our log goes on with 3@1 and 4@1, which this leader may not have.
     one.receive(2, append(2, at(1, 2), &[], 4));
@@ -250,7 +250,7 @@ pub(super) fn trap_10_a_follower_commits_only_what_agrees() {
 }
 
 #[test]
-pub(super) fn trap_10_a_heartbeat_tells_no_more_than_the_peer_has() {
+pub(super) fn trap_10_heartbeat_commit_is_capped_by_the_match_index() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
     one.receive(2, Message::AppendAccepted { term: 1, matched: 2 });
@@ -273,7 +273,7 @@ pub(super) fn trap_10_a_heartbeat_past_the_log_is_a_disk_that_forgot() {
 }
 
 #[test]
-pub(super) fn trap_11_only_what_conflicts_is_cut() {
+pub(super) fn trap_11_only_conflicting_entries_are_truncated() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     // A delayed, shorter append of the same entries cuts nothing.
     one.receive(2, append(1, at(0, 1), &[1], 1));
@@ -322,7 +322,7 @@ pub(super) fn trap_11_a_conflict_is_refused_whatever_its_clock() {
 }
 
 #[test]
-pub(super) fn trap_12_a_stale_rejection_is_not_minded() {
+pub(super) fn trap_12_stale_rejection_is_ignored() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.lead();
     one.receive(2, Message::AppendAccepted { term: 2, matched: 5 });
@@ -526,7 +526,7 @@ pub(super) fn trap_22_chunks_are_taken_in_order() {
 }
 
 #[test]
-pub(super) fn trap_24_a_snapshot_is_taken_of_what_is_applied_and_never_twice() {
+pub(super) fn trap_24_snapshot_is_of_an_applied_index_and_taken_once() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[1, 1, 1]);
     one.receive(2, append(1, at(1, 4), &[], 3));
     let out = one.step(Event::Snapshotted { snapshot: Box::new(meta(at(1, 3), &[1, 2, 3])) });
@@ -538,7 +538,7 @@ pub(super) fn trap_24_a_snapshot_is_taken_of_what_is_applied_and_never_twice() {
 }
 
 #[test]
-pub(super) fn trap_22_what_precedes_a_switch_is_a_write_of_its_own() {
+pub(super) fn trap_22_entries_before_a_switch_are_a_separate_write() {
     let mut one = One::of(&[1, 2, 3], &[], 1, &[]);
     let snapshot = meta(at(1, 3), &[1, 2, 3]);
     installing(&mut one, 1, &snapshot);

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_number_of_replies_only_those_who_keep_many_are_refused() {
+    fn reply_limit_refuses_only_large_sessions() {
         let mut sessions = opened(1025, true);
         (0..SESSION_REPLIES as u64).for_each(|n| _ = send(&mut sessions, 1 + n / 256, n % 256, 0, b""));
         let admitted = (0..256).filter(|seq| send(&mut sessions, 1025, *seq, 0, b"") == Admission::Run);

@@ -77,7 +77,7 @@ fn heard(replica: &Replica<Listener>) -> (usize, usize) {
 }
 
 #[test]
-fn entries_are_told_of_some_at_a_time_before_they_are_applied() {
+fn commands_are_prefetched_in_groups() {
     let mut replica = replica::<Listener>(config(1));
     let run = (1..=100).map(|index| entry(1, index, &[index as u8]));
     replica.perform(apply(run), &mut Actions::new()).expect("no fault");
@@ -85,7 +85,7 @@ fn entries_are_told_of_some_at_a_time_before_they_are_applied() {
 }
 
 #[test]
-fn queries_are_told_of_some_at_a_time_before_they_are_answered_but_not_one_alone() {
+fn queries_are_prefetched_in_groups_unless_alone() {
     let mut replica = replica::<Listener>(config(1));
     let read = |replica: &mut Replica<Listener>, queries: core::ops::Range<u8>| {
         for tag in queries {

@@ -163,7 +163,7 @@ fn without_room_on_disk_writes_are_refused_and_reads_go_on() {
 }
 
 #[test]
-fn stopping_answers_what_waits_by_the_truth_and_refuses_what_comes() {
+fn stop_ends_pending_requests_and_refuses_new_ones() {
     let mut cluster = alone(config);
     let appended = cluster.request(1, write("a"));
     let (before, first) = cluster.event(write("b"));

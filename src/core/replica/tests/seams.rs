@@ -162,7 +162,7 @@ fn a_switch_replaces_all_and_leaves_the_writes_that_it_passes_unknown() {
 }
 
 #[test]
-fn a_snapshot_that_is_not_what_its_name_says_or_is_dropped_is_discarded_elsewhere() {
+fn mismatched_or_dropped_snapshot_is_discarded() {
     let mut replica = replica::<Tape>(config(1));
     let (meta, restored) = snapshot();
     let misnamed = SnapshotId { last: LogId::new(3, 8), ..meta.id };
@@ -179,7 +179,7 @@ fn a_snapshot_that_is_not_what_its_name_says_or_is_dropped_is_discarded_elsewher
 }
 
 #[test]
-fn a_fault_halts_and_answers_all_that_wait_by_the_truth() {
+fn fault_halts_and_ends_pending_requests() {
     let mut replica = replica::<Tape>(config(1));
     appended(&mut replica, 1, 1, 1);
     let event = Event::Request { tag: 2, client: 1, deadline: 9_000_000, request: read() };
@@ -351,7 +351,7 @@ impl StateMachine for Shedder {
 }
 
 #[test]
-fn what_commands_leave_behind_is_discarded_once_after_the_step() {
+fn garbage_is_discarded_once_per_step() {
     let mut replica = replica::<Shedder>(config(1));
     let mut out = Actions::new();
     replica.perform(apply([entry(1, 1, b"a"), entry(1, 2, b"b")]), &mut out).expect("no fault");

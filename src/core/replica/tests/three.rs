@@ -41,7 +41,7 @@ fn a_write_is_applied_by_all_and_answered_by_the_leader() {
 }
 
 #[test]
-fn followers_say_who_leads_and_read_all_the_same_and_a_node_that_knows_none_says_so() {
+fn follower_redirects_writes_serves_reads_or_reports_no_leader() {
     let mut cluster = Cluster::new(3, config);
     assert_eq!(cluster.ask(1, write("a")), Outcome::Refused(Refused::NoLeader));
     assert_eq!(cluster.ask(1, read()), Outcome::Refused(Refused::NoLeader));
@@ -85,7 +85,7 @@ fn exactly_once_append_under_duplicated_retries_through_a_leader_change() {
 }
 
 #[test]
-fn a_replaced_write_is_certainly_not_done_and_a_lost_leadership_alone_says_nothing() {
+fn overwritten_write_is_refused_and_lost_leadership_decides_nothing() {
     let mut cluster = Cluster::new(3, config);
     let old = cluster.elect();
     cluster.isolate(old);
@@ -109,7 +109,7 @@ fn a_replaced_write_is_certainly_not_done_and_a_lost_leadership_alone_says_nothi
 }
 
 #[test]
-fn what_is_never_resolved_ends_at_its_deadline_by_the_truth() {
+fn unresolved_request_ends_at_its_deadline() {
     let mut cluster = Cluster::new(3, config);
     let old = cluster.elect();
     cluster.isolate(old);

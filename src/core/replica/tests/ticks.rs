@@ -40,7 +40,7 @@ fn a_leader_appends_an_entry_when_something_is_due_and_nobody_writes() {
 }
 
 #[test]
-fn a_client_s_entry_does_what_is_due_before_its_command() {
+fn expiry_runs_before_the_command_of_an_entry() {
     let mut cluster = Cluster::new(3, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 5;
@@ -52,7 +52,7 @@ fn a_client_s_entry_does_what_is_due_before_its_command() {
 }
 
 #[test]
-fn whoever_leads_next_does_what_has_become_due() {
+fn next_leader_expires_overdue_items() {
     let mut cluster = Cluster::new(3, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 100;
@@ -65,7 +65,7 @@ fn whoever_leads_next_does_what_has_become_due() {
 }
 
 #[test]
-fn what_is_due_at_once_is_done_in_pieces() {
+fn simultaneous_deadlines_expire_in_pieces() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;
@@ -103,7 +103,7 @@ fn a_deadline_at_which_nothing_is_done_does_not_fill_the_log() {
 }
 
 #[test]
-fn while_the_disk_is_full_nothing_is_appended_and_nobody_is_woken_for_it() {
+fn full_disk_suppresses_ticks_and_their_timer() {
     let mut cluster = Cluster::new(1, config);
     let leader = cluster.elect();
     let at = clock(&cluster) + 10;

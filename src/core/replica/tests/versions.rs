@@ -73,7 +73,7 @@ fn write(machine: &mut Machine<Learner>) -> Vec<u8> {
 }
 
 #[test]
-fn a_machine_is_told_at_its_place_in_the_log_what_all_members_can_do() {
+fn machine_is_raised_at_the_entry_of_the_raise() {
     let mut machine = Machine::<Learner>::empty();
     assert_eq!(write(&mut machine), b"0");
     let second = Version::new(2, 2);
@@ -95,7 +95,7 @@ fn a_machine_is_told_at_its_place_in_the_log_what_all_members_can_do() {
 }
 
 #[test]
-fn what_a_raised_log_holds_is_never_skipped() {
+fn entry_of_a_raised_log_is_never_skipped() {
     let unknown = || Bytes::from_static(b"\xeenew");
     let mut machine = Machine::<Learner>::empty();
     assert_eq!(push(&mut machine, EntryKind::Command, unknown()), Ok((Effect::Nothing, Vec::new())));

@@ -26,7 +26,7 @@ fn asks_for_the_next(actions: &[Action<Tape>]) -> bool {
 }
 
 #[test]
-fn a_step_applies_what_passes_its_work_and_leaves_the_rest_to_the_next() {
+fn apply_stops_at_the_work_budget() {
     let mut replica = sparing();
     for (tag, index) in (1..=6).zip(1..) {
         appended(&mut replica, tag, index, 1);
@@ -45,7 +45,7 @@ fn a_step_applies_what_passes_its_work_and_leaves_the_rest_to_the_next() {
 }
 
 #[test]
-fn what_is_left_is_gone_on_with_at_once_and_one_costly_command_is_a_step_of_its_own() {
+fn backlog_resumes_at_once_and_a_costly_command_has_its_own_step() {
     let mut replica = sparing();
     perform(&mut replica, apply((1..=4).map(|index| entry(1, index, b"toil 1000"))));
     let mut seen = vec![replica.state().items().len()];
@@ -76,7 +76,7 @@ fn only_a_thrifty_follower_leaves_long_entries_to_the_next_wake() {
 }
 
 #[test]
-fn a_read_waits_for_what_is_left_and_sees_it() {
+fn read_waits_for_the_backlog() {
     let mut replica = sparing();
     let ask = Event::Request { tag: 1, client: 1, deadline: 9_000_000, request: read() };
     replica.take(ask, &mut Actions::new());
@@ -88,7 +88,7 @@ fn a_read_waits_for_what_is_left_and_sees_it() {
 }
 
 #[test]
-fn a_step_answers_queries_as_far_as_its_work_goes_whether_of_a_round_or_local() {
+fn queries_stop_at_the_work_budget() {
     for local in [false, true] {
         let mut replica = sparing();
         let request = |tag: Tag| {
@@ -142,7 +142,7 @@ fn with_pieces_the_bytes_of_replies_are_work_and_a_view_keeps_its_place() {
 }
 
 #[test]
-fn a_snapshot_takes_the_place_of_what_is_left() {
+fn snapshot_replaces_the_backlog() {
     let mut replica = sparing();
     appended(&mut replica, 1, 3, 1);
     perform(&mut replica, apply((1..=3).map(|index| entry(1, index, b"toil 100"))));
@@ -180,7 +180,7 @@ fn restarted(commit: u64, config: Config) -> Replica<Tape> {
 }
 
 #[test]
-fn what_was_committed_in_an_earlier_life_is_applied_beside_other_work() {
+fn recovered_entries_are_applied_beside_other_work() {
     // Counterexample: a node that was restarted neither voted nor answered until it had applied all of a long log.
     let mut replica = restarted(9, Config { step_work: 10, max_pending: 3, ..config(1) });
     assert!(asks_for_the_next(&step(&mut replica, vec![])));
@@ -193,7 +193,7 @@ fn what_was_committed_in_an_earlier_life_is_applied_beside_other_work() {
 }
 
 #[test]
-fn a_node_that_starts_takes_no_snapshot_before_it_has_applied_what_its_disk_knows() {
+fn no_snapshot_before_recovered_entries_are_applied() {
     let mut replica = restarted(7, Config { step_work: 10, snapshot_log_bytes: Some(1), ..config(1) });
     let mut saves = |event| {
         let actions = step(&mut replica, event);
@@ -208,7 +208,7 @@ fn a_node_that_starts_takes_no_snapshot_before_it_has_applied_what_its_disk_know
 }
 
 #[test]
-fn who_has_much_left_takes_no_more() {
+fn long_backlog_admits_no_more() {
     let mut replica: Replica<Tape> = replica(Config { step_work: 10, max_pending: 3, ..config(1) });
     let ask = |tag: Tag| Event::Request { tag, client: 1, deadline: 9_000_000, request: write("w") };
     perform(&mut replica, apply((1..=3).map(|index| entry(1, index, b"toil 100"))));
@@ -231,7 +231,7 @@ fn answered(actions: Vec<Action<Tape>>) -> Vec<Tag> {
 }
 
 #[test]
-fn a_client_with_many_costly_queries_makes_way_for_others_and_each_keeps_its_order() {
+fn costly_queries_yield_to_other_clients_and_keep_their_order() {
     let mut replica = sparing();
     let mut seen = vec![];
     let first = (1..=4).map(|tag| ask(tag, 1, true)).chain((5..=6).map(|tag| ask(tag, 2, true)));
@@ -245,7 +245,7 @@ fn a_client_with_many_costly_queries_makes_way_for_others_and_each_keeps_its_ord
 
 /// What is asked later would be answered from an older state than what was asked before.
 #[test]
-fn a_local_read_overtakes_none_that_an_earlier_step_has_left() {
+fn local_read_does_not_overtake_a_deferred_one() {
     let mut replica = sparing();
     let first = step(&mut replica, vec![ask(1, 1, true), ask(2, 1, true)]);
     assert_eq!(answered(first), [1]);
