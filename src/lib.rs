@@ -1,10 +1,7 @@
 #![cfg_attr(doc, doc = include_str!("docs/links.md"))]
 #![doc = include_str!("docs/front.md")]
-#![no_std]
+#![cfg_attr(not(feature = "sim"), no_std)]
 #![forbid(unsafe_code)]
-
-#[cfg(any(test, feature = "sim"))]
-extern crate std;
 
 /// The crate of the byte strings in this library's interface.
 pub use bytes;

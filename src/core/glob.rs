@@ -81,7 +81,6 @@ fn class(mut pattern: &[u8], byte: u8) -> (bool, &[u8]) {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use alloc::vec::Vec;
 
     fn fits(pattern: &[u8], text: &[u8]) -> bool {
         let mut budget = u64::MAX;

@@ -1,9 +1,9 @@
 //! Raft as a pure state machine.
-#![no_std]
+#![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
-#[cfg(any(test, feature = "planted-bugs"))]
+#[cfg(all(not(test), feature = "planted-bugs"))]
 extern crate std;
 
 #[doc(hidden)]

@@ -55,7 +55,6 @@ impl<T> Queue<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::vec::Vec;
 
     #[test]
     fn earliest_first_and_equal_times_in_order() {

@@ -1,9 +1,6 @@
 //! Reduces a run that fails to a smaller one that fails in the same way, with fewer nodes, faults,
 //! clients and choices, and less time.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::cluster::Violation;
 use super::faults::Plan;
 use super::run::{Report, run};

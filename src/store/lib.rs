@@ -2,14 +2,12 @@
 //!
 //! [`kv`] is the data, [`gateway`] serves a client's connection, and [`app`] makes a service of a small state.
 //! Depend on the crate `quorate`, which has these modules beside those of the core, and the manual.
-#![no_std]
+#![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 #[macro_use(planted)]
 extern crate quorate_core;
-#[cfg(test)]
-extern crate std;
 
 use quorate_core::{budget, checksum, codec, cow_map, glob, node, pubsub, raft, replica, rng, time};
 

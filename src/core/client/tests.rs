@@ -1,10 +1,5 @@
 //! The clerk against scripted servers.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::{Action, CallId, CallKind, Clerk, ClerkError, Config, Event, LinkId};

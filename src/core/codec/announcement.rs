@@ -98,7 +98,6 @@ mod tests {
     use super::*;
     use crate::codec::peer::{Facts, Severity};
     use crate::raft::{DiskId, NodeId};
-    use alloc::vec::Vec;
 
     fn greetings() -> [PeerMessage; 3] {
         let (node, disk, cluster) = (NodeId(3), DiskId(u128::MAX / 3), Some(5));

@@ -195,8 +195,6 @@ impl Decoder {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
-    use alloc::vec::Vec;
 
     use super::*;
     use crate::rng::Rng;

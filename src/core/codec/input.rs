@@ -245,7 +245,7 @@ mod tests {
         input.give(Bytes::from(b"alone".to_vec()));
         input.give(Bytes::from_static(b", shared"));
         assert_eq!(input.take(100), b"alone, shared"[..]);
-        let long = Bytes::from(alloc::vec![b'x'; 100]);
+        let long = Bytes::from(vec![b'x'; 100]);
         let at = long.as_ptr();
         input.give(long);
         assert_eq!(input.take(99).as_ptr(), at);

@@ -407,7 +407,6 @@ fn behind(head: Bytes, packed: Bytes) -> Frame {
 
 #[cfg(test)]
 mod tests {
-    use alloc::boxed::Box;
 
     use super::*;
     use crate::raft::{Configuration, Entry, EntryKind, Member, QueryId, SnapshotId, SnapshotMeta};
@@ -498,9 +497,9 @@ mod tests {
             Message::SnapshotReply { term: 3, snapshot: id, progress: SnapshotProgress::Corrupt },
         ];
         let request = Request::Write(Bytes::from_static(b"put"));
-        let requests = alloc::vec![Forwarded { id: 1, connection: 2, epoch: 0, budget: 4, request }];
+        let requests = vec![Forwarded { id: 1, connection: 2, epoch: 0, budget: 4, request }];
         let outcome = Outcome::Reply(Bytes::from_static(b"+OK\r\n"));
-        let mut all = alloc::vec![
+        let mut all = vec![
             PeerMessage::Hello(facts(None)),
             PeerMessage::Welcome(facts(Some(5))),
             PeerMessage::Refuse { text: "no".into(), severity: Severity::Proof },
@@ -508,11 +507,11 @@ mod tests {
             PeerMessage::Refuse { text: "no".into(), severity: Severity::Stranger(7) },
             PeerMessage::Formed { cluster: u128::MAX - 1 },
             PeerMessage::Forward { term: 7, requests },
-            PeerMessage::ForwardReply(alloc::vec![Answered { id: 1, outcome }]),
+            PeerMessage::ForwardReply(vec![Answered { id: 1, outcome }]),
             PeerMessage::Digest { index: 4096, digest: 1 << 127 },
             PeerMessage::Promised {
                 disk: DiskId(1 << 99),
-                promise: Promise { term: 3, vote: None, held: 7 }
+                promise: Promise { term: 3, vote: None, held: 7 },
             },
             PeerMessage::Promised {
                 disk: DiskId(0),
@@ -522,10 +521,10 @@ mod tests {
             PeerMessage::Pong(0),
             PeerMessage::Reads([1, u32::MAX].into()),
             PeerMessage::Vitals(
-                crate::codec::vitals::Vitals { lags: [(NodeId(2), 7)].into(), ..Default::default() }.into()
+                crate::codec::vitals::Vitals { lags: [(NodeId(2), 7)].into(), ..Default::default() }.into(),
             ),
             PeerMessage::Subscribers(
-                crate::pubsub::Scope::ALL.map(|it| (crate::pubsub::Topic::new(it, b"news"), 7)).into()
+                crate::pubsub::Scope::ALL.map(|it| (crate::pubsub::Topic::new(it, b"news"), 7)).into(),
             ),
             PeerMessage::Stamped { at: last, stamp: Stamp { unix_ms: 1 << 40, cluster_ms: 5 } },
         ];

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     fn three() -> Configuration {
-        let voters = alloc::vec![NodeId(1), NodeId(2), NodeId(3)];
+        let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
         Configuration { voters, ..Configuration::default() }
     }
 

@@ -131,7 +131,6 @@ fn push_founder(input: &mut Vec<u8>, id: NodeId, addresses: &Addresses) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::format;
 
     fn founders(n: u64) -> BTreeMap<NodeId, Addresses> {
         (1..=n)

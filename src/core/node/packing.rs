@@ -111,7 +111,7 @@ mod tests {
             id: LogId::new(term, index),
             kind: EntryKind::Command,
             stamp: Stamp::default(),
-            data: Bytes::from(alloc::vec![term as u8; index as usize]),
+            data: Bytes::from(vec![term as u8; index as usize]),
         };
         indexes.map(entry).collect()
     }
@@ -164,7 +164,7 @@ mod tests {
             packing.pack(&run(index, 1..=3));
         }
         assert_eq!(packing.recent.len(), RUNS);
-        packing.remember(run(1, 1..=1), Bytes::from(alloc::vec![0; BYTES + 1]));
+        packing.remember(run(1, 1..=1), Bytes::from(vec![0; BYTES + 1]));
         assert_eq!(packing.recent.len(), 1);
         assert_eq!(packing.bytes, BYTES + 1);
     }

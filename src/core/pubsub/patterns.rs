@@ -52,8 +52,6 @@ pub fn next_candidate<'a, V>(
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::vec::Vec;
 
     use super::super::{Audience, Scope, Topic};
     use super::*;

@@ -261,7 +261,6 @@ impl core::error::Error for ChangeRefused {}
 
 #[cfg(test)]
 mod tests {
-    use std::vec;
 
     use super::super::{DiskId, MAX_ADDRESS, MAX_MEMBERS};
     use super::MemberChange::{AddLearner, Demote, Promote, Readdress, Remove};

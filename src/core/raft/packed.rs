@@ -71,7 +71,7 @@ mod tests {
                 id: LogId::new(2, index),
                 kind: EntryKind::Command,
                 stamp: Stamp { unix_ms: index, cluster_ms: 5 },
-                data: alloc::vec![index as u8; len].into(),
+                data: vec![index as u8; len].into(),
             };
             let entries: Entries = lengths.iter().zip(1..).map(entry).collect();
             let mut whole = BytesMut::new();

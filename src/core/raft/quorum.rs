@@ -128,7 +128,6 @@ fn verdict_half(voters: &[NodeId], vote: &mut impl FnMut(NodeId) -> Option<bool>
 
 #[cfg(test)]
 mod tests {
-    use std::vec::Vec;
 
     use super::*;
 

@@ -166,7 +166,7 @@ mod tests {
         for version in [Version::FIRST, Version::new(2, 0), Version::new(u16::MAX, u64::MAX)] {
             assert_eq!(Version::from_cbor(&version.to_cbor()), Some(version));
         }
-        let longer = [Version::new(2, 3).to_cbor(), alloc::vec![0]].concat();
+        let longer = [Version::new(2, 3).to_cbor(), vec![0]].concat();
         for foreign in [&b""[..], b"\x82\x00\x00", b"\x83\x02\x00\x00", b"\x81\x02", &longer] {
             assert_eq!(Version::from_cbor(foreign), None, "{foreign:x?}");
         }

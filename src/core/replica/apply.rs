@@ -485,7 +485,6 @@ mod tests {
     use crate::raft::{DiskId, Member, NodeId};
     use crate::rng::Rng;
     use alloc::collections::BTreeMap;
-    use alloc::string::String;
     use bytes::BytesMut;
 
     const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };

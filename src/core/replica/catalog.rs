@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn bytes_cut_off_or_out_of_order_are_refused() {
-        let mut bytes = alloc::vec![1; HEADER];
+        let mut bytes = vec![1; HEADER];
         put_fields(&mut bytes, &[b"b", b"1"]);
         assert!(Catalog::decode(&bytes).is_some());
         assert!((1..bytes.len()).all(|cut| cut == HEADER || Catalog::decode(&bytes[..cut]).is_none()));

@@ -319,7 +319,6 @@ pub(super) fn take_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use alloc::vec::Vec;
 
     const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 60_000 };
 

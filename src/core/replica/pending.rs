@@ -335,7 +335,6 @@ mod tests {
     use super::*;
     use crate::rng::Rng;
     use alloc::collections::BTreeMap;
-    use alloc::vec;
 
     fn waiter(tag: Tag, deadline: Micros) -> Waiter {
         Waiter { tag, client: tag % 3, deadline }

@@ -95,7 +95,6 @@ impl Replies {
 mod tests {
     use super::super::testing::Tape;
     use super::*;
-    use alloc::vec;
 
     fn ends(out: &mut Actions<Tape>) -> Vec<(Tag, Outcome)> {
         let reply = |action| match action {

@@ -450,7 +450,6 @@ mod tests {
     use super::*;
     use crate::raft::{Entry, EntryKind};
     use crate::rng::Rng;
-    use alloc::vec;
 
     const LIMITS: Limits = Limits { window: 256, reply_bytes: 1 << 20, ttl_ms: 1000 };
 

@@ -528,7 +528,6 @@ impl core::error::Error for RestoreError {}
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
 
     #[test]
     fn a_small_state_comes_back_from_pieces_of_any_length() {

@@ -49,7 +49,7 @@ mod tests {
         unix.correct(1_000_000, 500);
         assert_eq!(unix.at(1_000_000), 1_000_500);
         unix.correct(1_000_100, 0);
-        let times: alloc::vec::Vec<_> = [0, 10, 998, 1_002, 2_000].map(|ms| unix.at(1_000_100 + ms)).into();
+        let times: Vec<_> = [0, 10, 998, 1_002, 2_000].map(|ms| unix.at(1_000_100 + ms)).into();
         assert_eq!(times, [1_000_600, 1_000_605, 1_001_099, 1_001_102, 1_002_100]);
     }
 

@@ -3,9 +3,6 @@
 //!
 //! `QUORATE_STORAGE_SEEDS` says how many lives, `QUORATE_STORAGE_FIRST` from which seed.
 
-use std::boxed::Box;
-use std::vec::Vec;
-
 use super::testing::MemoryDisk;
 use super::tests::*;
 use super::*;
@@ -68,7 +65,7 @@ struct Life {
 impl Life {
     fn begin(disk: &mut MemoryDisk) -> Self {
         let member = reopen(disk);
-        let states = std::vec![Model::of(&member.recovered)];
+        let states = vec![Model::of(&member.recovered)];
         let boots = member.identity.boots;
         Self { log: member.log, states, boots, done: 0, lane: Vec::new(), upkeep: None }
     }
@@ -167,10 +164,10 @@ impl Life {
 
     /// What was recovered is the state after some batch that is not older than the last one reported; the vote may be
     /// a little newer than the log.
-    fn check(&self, found: &Model) -> Result<(), std::string::String> {
+    fn check(&self, found: &Model) -> Result<(), String> {
         let at = (self.done..self.states.len()).rev().find(|&at| found.same_log(&self.states[at]));
         let Some(_) = at else {
-            return Err(std::format!("lost or invented: {found:?}, of {:?}", &self.states[self.done..]));
+            return Err(format!("lost or invented: {found:?}, of {:?}", &self.states[self.done..]));
         };
         let earliest = (self.done..self.states.len()).find(|&at| found.same_log(&self.states[at]));
         let votes = &self.states[earliest.unwrap_or(self.done)..];

@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     fn file(writes: &[DiskOp]) -> Vec<u8> {
-        let mut bytes = alloc::vec![0; IDENTITY_LEN as usize];
+        let mut bytes = vec![0; IDENTITY_LEN as usize];
         for op in writes {
             if let DiskOp::WriteAt { offset, data, .. } = op {
                 let at = *offset as usize;

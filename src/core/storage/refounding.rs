@@ -138,7 +138,6 @@ impl<V: View> DiskJob for Refounding<V> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::boxed::Box;
 
     use super::super::testing::MemoryDisk;
     use super::super::tests::{pack, perform, recover, reopen, settings};
@@ -148,7 +147,6 @@ mod tests {
     use crate::replica::testing::Tape;
     use crate::replica::{Replay, ReplicaRestorer, ReplicaView, Restored};
     use crate::rng::Rng;
-    use std::vec::Vec;
 
     const OLD: ClusterId = 0xc1;
     const NEW: ClusterId = 0xc2;
@@ -159,7 +157,7 @@ mod tests {
 
     fn entry(term: Term, index: LogIndex) -> Entry {
         // A write, as a replica puts it into its log, of one byte.
-        let data = std::vec![1, index as u8].into();
+        let data = vec![1, index as u8].into();
         let stamp = Stamp { unix_ms: 1000 + index, cluster_ms: 10 * index };
         Entry { id: LogId::new(term, index), kind: EntryKind::Command, stamp, data }
     }
@@ -167,8 +165,8 @@ mod tests {
     fn three_voters() -> Configuration {
         let member = |n: u64| Member {
             disk: DiskId(u128::from(n) + 76),
-            peer_address: std::format!("p:{n}"),
-            client_address: std::format!("c:{n}"),
+            peer_address: format!("p:{n}"),
+            client_address: format!("c:{n}"),
         };
         Configuration::of_voters((1..=3).map(|n| (NodeId(n), member(n))).collect())
     }
@@ -248,7 +246,7 @@ mod tests {
         let replay = everything(&mut old());
         assert_eq!(replay.applied(), LogId::new(3, 9));
         // The founding entry, and those after it, uncommitted ones included.
-        let items: Vec<_> = (2..=9).map(|index| std::vec![index]).collect();
+        let items: Vec<_> = (2..=9).map(|index| vec![index]).collect();
         assert_eq!(replay.state().items(), items);
 
         let mut disk = MemoryDisk::default();

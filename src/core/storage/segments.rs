@@ -118,7 +118,7 @@ mod tests {
     fn durable_truncation_frees_only_earlier_segments() {
         let mut segments = segments();
         segments.cut(15, 40);
-        let indexes: alloc::vec::Vec<_> = segments.0.iter().map(|s| s.last_index).collect();
+        let indexes: Vec<_> = segments.0.iter().map(|s| s.last_index).collect();
         assert_eq!(indexes, [40, 90, 95]);
     }
 }

@@ -1,9 +1,5 @@
 //! Storage as a whole, on a disk that crashes.
 
-use std::boxed::Box;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::testing::MemoryDisk;
@@ -21,7 +17,7 @@ pub(super) fn settings() -> Settings {
 pub(super) fn entry(term: Term, index: LogIndex, len: usize) -> Entry {
     let stamp = Stamp { unix_ms: index, cluster_ms: term };
     let kind = if len == 0 { EntryKind::NoOp } else { EntryKind::Command };
-    Entry { id: LogId::new(term, index), kind, stamp, data: std::vec![index as u8; len].into() }
+    Entry { id: LogId::new(term, index), kind, stamp, data: vec![index as u8; len].into() }
 }
 
 pub(super) fn run_of(term: Term, indexes: core::ops::RangeInclusive<u64>, len: usize) -> Entries {

@@ -1,9 +1,6 @@
 //! How a check reports that the replies and the log cannot both be true.
 
 use std::fmt::{self, Debug};
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::history::{End, History, OpId};
 use crate::raft::LogIndex;

@@ -11,8 +11,6 @@
 //! time after its request, or never. A lost reply, a broken connection and `UNDETERMINED` all mean
 //! that, so they need no call.
 
-use std::vec::Vec;
-
 use super::model::Model;
 use crate::replica::SessionId;
 use crate::time::Micros;

@@ -2,7 +2,6 @@
 //! machine that it checks.
 
 use std::fmt::{self, Debug};
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -99,8 +98,8 @@ pub trait Model {
     ///
     /// A part must say no more than the whole: if the whole has an order, its parts must have it too.
     fn parts(op: &Self::Op, reply: Option<&Self::Reply>) -> Vec<Part<Self::Op, Self::Reply>> {
-        let (keys, op, reply) = (std::vec![Bytes::new()], op.clone(), reply.cloned());
-        std::vec![Part { keys, op, reply, needs_log: false }]
+        let (keys, op, reply) = (vec![Bytes::new()], op.clone(), reply.cloned());
+        vec![Part { keys, op, reply, needs_log: false }]
     }
 
     /// Whether `op` leaves the same state behind and gets the same answer whatever the state was, on the keys of its
@@ -112,7 +111,7 @@ pub trait Model {
 
     /// The commands of which an entry's command is made, in order. A client's node may have joined several.
     fn commands(command: &Bytes) -> Vec<Bytes> {
-        std::vec![command.clone()]
+        vec![command.clone()]
     }
 
     /// Whether one of these commands is a read, which a client's node has put beside a write.

@@ -1,8 +1,5 @@
 //! Short notations for histories and logs of the key-value store, for the tests of the checks.
 
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::history::{HistoryOf, OpId};
@@ -121,7 +118,7 @@ pub(super) fn replayed(script: &str, entries: &str) -> Result<Replayed, Contradi
 /// What the replay finds broken, in words.
 pub(super) fn broken(script: &str, entries: &str) -> String {
     match replayed(script, entries) {
-        Ok(replayed) => std::format!("nothing: {:?}", replayed.placed),
+        Ok(replayed) => format!("nothing: {:?}", replayed.placed),
         Err(contradiction) => contradiction.rule.broken().into(),
     }
 }

@@ -1,8 +1,5 @@
 //! The bounds of what a node keeps in memory, and checks of them.
 
-use std::format;
-use std::string::String;
-
 use super::Cluster;
 use crate::raft::{EntryKind, NodeId, Role, Status};
 use crate::replica::StateMachine;

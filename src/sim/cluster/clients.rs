@@ -1,10 +1,7 @@
 //! Clients of a cluster as in production: clerks that speak RESP with the gateways of the nodes.
 //! Connections split the bytes arbitrarily and break when the node's process ends.
 
-use std::boxed::Box;
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -143,7 +140,7 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     pub(in crate::sim) fn close_socket(&mut self, socket: ClerkId) {
-        self.perform_for_clerk(socket, std::vec![client::Action::Close { link: 0 }]);
+        self.perform_for_clerk(socket, vec![client::Action::Close { link: 0 }]);
     }
 
     /// What has arrived at sockets since the last call. `None` is the end of a connection.

@@ -1,7 +1,5 @@
 //! Connections between nodes: how they are opened, and how the first frame on one can be delayed.
 
-use std::vec::Vec;
-
 use super::{Cluster, Happening, Machine};
 use crate::node::{Event, LinkId};
 use crate::raft::NodeId;

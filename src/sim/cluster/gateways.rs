@@ -2,8 +2,6 @@
 //! [`Connection`].
 
 use std::collections::{BTreeSet, VecDeque};
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

@@ -2,7 +2,6 @@
 //! between any two of them and during each.
 
 use std::collections::VecDeque;
-use std::vec::Vec;
 
 use crate::node::Job;
 use crate::replica::StateMachine;
@@ -122,7 +121,7 @@ mod tests {
     const SYNC: DiskOp = DiskOp::Sync { file: FileName::Vote };
 
     fn batch(id: BatchId) -> DiskBatch {
-        DiskBatch { id, ops: std::vec![DiskOp::Create { file: FileName::Segment(id) }, SYNC] }
+        DiskBatch { id, ops: vec![DiskOp::Create { file: FileName::Segment(id) }, SYNC] }
     }
 
     /// Performs everything; the operations in order and the reports, with the number of operations before each.

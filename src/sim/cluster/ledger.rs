@@ -2,9 +2,6 @@
 //! logs with it.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::Xxh3;

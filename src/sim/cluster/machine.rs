@@ -1,8 +1,6 @@
 //! One machine of a cluster. Its disk and clocks survive a crash, its process does not.
 
 use std::collections::BTreeSet;
-use std::string::String;
-use std::vec::Vec;
 
 use super::Happening;
 use super::counting::{Failures, Shown};

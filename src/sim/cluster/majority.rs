@@ -1,7 +1,5 @@
 //! Computes majorities independently of the core's `raft/quorum.rs`, to test it.
 
-use std::vec::Vec;
-
 use crate::raft::{Configuration, NodeId};
 
 /// The half of a configuration of whose voters no more than half are `counted`: how many are, and of how many. `None` when

@@ -36,8 +36,6 @@ pub(crate) use safety::Breach;
 pub use settings::Settings;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -424,7 +422,7 @@ impl<S: StateMachine> Cluster<S> {
         let node = self.pending.get(&request).copied();
         if !self.run_until(60_000_000, |cluster| cluster.answers.contains_key(&request))? {
             let node = node.unwrap_or(NodeId(0));
-            return Err(self.violation(node, std::format!("{request:?} waits for ever")));
+            return Err(self.violation(node, format!("{request:?} waits for ever")));
         }
         Ok(self.take_answer(request).unwrap_or(Answer::ConnectionLost))
     }

@@ -1,9 +1,6 @@
 //! Reports events of a cluster to the trace. Without a reader of the trace, this only checks a
 //! flag.
 
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::{Answer, Ask, ClerkId, Cluster, Machine};
@@ -115,10 +112,8 @@ impl<S: StateMachine> Cluster<S> {
         self.trace.event(self.now, None, || {
             let (ending, reply) = match result {
                 Ok(value) => (Ending::Done, value_in_words(value)),
-                Err(ClerkError::Undetermined) => {
-                    (Ending::Unknown, std::format!("{}", ClerkError::Undetermined))
-                }
-                Err(error) => (Ending::NotDone, std::format!("{error}")),
+                Err(ClerkError::Undetermined) => (Ending::Unknown, format!("{}", ClerkError::Undetermined)),
+                Err(error) => (Ending::NotDone, format!("{error}")),
             };
             What::Return { client: ClientName::Clerk(clerk), call, ending, reply }
         });
@@ -154,30 +149,30 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
         Request::Read(query) => ("read", query),
         Request::ReadLocal(query) => ("read-local", query),
         Request::Reconfigure(change) => {
-            words = std::format!("{:?}", change.steps);
+            words = format!("{:?}", change.steps);
             ("reconfigure", words.as_bytes())
         }
         Request::Transfer(to) => {
-            words = to.map_or_else(String::new, |to| std::format!("{to:?}"));
+            words = to.map_or_else(String::new, |to| format!("{to:?}"));
             ("transfer", words.as_bytes())
         }
         Request::Raise(_) => ("raise", b""),
         _ => unreachable!(),
     };
-    std::vec![Bytes::from_static(kind.as_bytes()), Bytes::copy_from_slice(bytes)]
+    vec![Bytes::from_static(kind.as_bytes()), Bytes::copy_from_slice(bytes)]
 }
 
 fn answer_in_words(answer: &Answer) -> (Ending, String) {
     match answer {
         Answer::Outcome(Outcome::Reply(reply)) => (Ending::Done, in_text(reply.trim_ascii_end())),
-        Answer::Outcome(Outcome::SessionOpened(session)) => (Ending::Done, std::format!("session {session}")),
+        Answer::Outcome(Outcome::SessionOpened(session)) => (Ending::Done, format!("session {session}")),
         Answer::Outcome(Outcome::SessionClosed) => (Ending::Done, "session closed".into()),
-        Answer::Outcome(Outcome::Reconfigured(index)) => (Ending::Done, std::format!("changed at {index}")),
+        Answer::Outcome(Outcome::Reconfigured(index)) => (Ending::Done, format!("changed at {index}")),
         Answer::Outcome(Outcome::Transferred) => (Ending::Done, "handed over".into()),
-        Answer::Outcome(Outcome::Applied(index)) => (Ending::Done, std::format!("applied up to {index}")),
-        Answer::Outcome(Outcome::Raised(version)) => (Ending::Done, std::format!("raised to {version}")),
+        Answer::Outcome(Outcome::Applied(index)) => (Ending::Done, format!("applied up to {index}")),
+        Answer::Outcome(Outcome::Raised(version)) => (Ending::Done, format!("raised to {version}")),
         Answer::Outcome(Outcome::Undetermined) => (Ending::Unknown, "undetermined".into()),
-        Answer::Outcome(outcome) => (Ending::NotDone, std::format!("{outcome:?}")),
+        Answer::Outcome(outcome) => (Ending::NotDone, format!("{outcome:?}")),
         Answer::ConnectionLost => (Ending::Unknown, "the connection is lost".into()),
     }
 }
@@ -185,11 +180,11 @@ fn answer_in_words(answer: &Answer) -> (Ending, String) {
 fn value_in_words(value: &Value) -> String {
     match value {
         Value::Null => "nothing".into(),
-        Value::Integer(number) => std::format!("{number}"),
+        Value::Integer(number) => format!("{number}"),
         Value::Array(values) => {
             let words: Vec<String> = values.iter().map(value_in_words).collect();
-            std::format!("[{}]", words.join(", "))
+            format!("[{}]", words.join(", "))
         }
-        _ => value.text().map_or_else(|| std::format!("{value:?}"), |text| in_text(text)),
+        _ => value.text().map_or_else(|| format!("{value:?}"), |text| in_text(text)),
     }
 }

@@ -1,9 +1,6 @@
 //! The driver's part: passes batches of events to a node, and starts the disk operations and frames
 //! that it asks for.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::clients::Wire;
 use super::{Answer, Checked, Cluster, Happening, counting};
 use crate::codec::frame::{FRAME_HEADER, Frame};
@@ -132,7 +129,7 @@ impl<S: StateMachine> Cluster<S> {
             Action::Reply { request, outcome } => {
                 self.count_outcome(&outcome);
                 self.trace.record(self.now, node, "reply", &[&request.number.to_le_bytes()], || {
-                    std::format!("{request:?} {outcome:?}")
+                    format!("{request:?} {outcome:?}")
                 });
                 match self.answer_gateway(request, &outcome) {
                     Ok(true) => return Ok(()),
@@ -140,7 +137,7 @@ impl<S: StateMachine> Cluster<S> {
                     Err(what) => return Err(self.violation(node, what)),
                 }
                 if self.pending.remove(&request).is_none() {
-                    return Err(self.violation(node, std::format!("{request:?} is answered twice")));
+                    return Err(self.violation(node, format!("{request:?} is answered twice")));
                 }
                 let answer = Answer::Outcome(outcome);
                 self.observe_answer(request, &answer);
@@ -161,9 +158,9 @@ impl<S: StateMachine> Cluster<S> {
             Action::Discard(garbage) => drop(garbage),
             Action::Stopped => self.end(node, super::Crash::Process),
             Action::Halt(fault) => {
-                let words = std::format!("halted: {fault}");
+                let words = format!("halted: {fault}");
                 self.trace.record(self.now, node, "halt", &[words.as_bytes()], || words.clone());
-                self.trace.event(self.now, node, || What::Halt { fault: std::format!("{fault}") });
+                self.trace.event(self.now, node, || What::Halt { fault: format!("{fault}") });
                 let is_so = self.count_halt(node, &fault);
                 self.crash(node, super::Crash::Process);
                 // Whatever else has befallen it: who was removed is to end.
@@ -190,7 +187,7 @@ impl<S: StateMachine> Cluster<S> {
         frame.0.iter().for_each(|piece| self.frames.push(piece));
         let payload = match self.frames.next_frame() {
             Ok(Some(payload)) if self.frames.unfinished() == 0 => payload,
-            other => return Err(self.violation(node, std::format!("sends no frame: {other:?}"))),
+            other => return Err(self.violation(node, format!("sends no frame: {other:?}"))),
         };
         let (kind, care) = (Kind::of(&payload), (self.settings.care)(&payload));
         let parcel = Parcel { kind, care, bytes: FRAME_HEADER + payload.len() };
@@ -306,8 +303,7 @@ impl<S: StateMachine> Cluster<S> {
         }
         for (batch, result) in reports {
             let error = result.as_ref().err();
-            self.trace
-                .event(now, node, || What::Persisted { batch, error: error.map(|e| std::format!("{e}")) });
+            self.trace.event(now, node, || What::Persisted { batch, error: error.map(|e| format!("{e}")) });
             self.deliver(node, life, Event::DiskDone { batch, result });
         }
         self.start_lanes(node);

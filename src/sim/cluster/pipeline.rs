@@ -10,8 +10,6 @@
 //! may take effect either.
 
 use std::collections::VecDeque;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -442,18 +440,17 @@ impl Pipeline {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::vec;
 
     fn words(line: &str) -> Vec<Bytes> {
         line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
     }
 
     fn get(key: &str) -> Ask {
-        Ask::Command(CallKind::Read, words(&std::format!("GET {key}")))
+        Ask::Command(CallKind::Read, words(&format!("GET {key}")))
     }
 
     fn del(key: &str) -> Ask {
-        Ask::Command(CallKind::Write, words(&std::format!("DEL {key}")))
+        Ask::Command(CallKind::Write, words(&format!("DEL {key}")))
     }
 
     struct Scene(Pipeline, Vec<Action>);

@@ -1,8 +1,5 @@
 //! Starts and ends the processes of machines, and replaces their disks.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::{Answer, Checked, Cluster, Crash, Happening, machine, settings};
 use crate::node::{Fault, LinkId, Node, RequestId};
 use crate::raft::{Configuration, Member, NodeId};
@@ -61,7 +58,7 @@ impl<S: StateMachine> Cluster<S> {
         machine.begin_life();
         let mut actions = crate::node::Actions::new();
         let started = Node::new(machine.config.clone(), machine.clock.read(now), &mut actions);
-        let mut started = started.map_err(|error| self.violation(node, std::format!("settings: {error}")))?;
+        let mut started = started.map_err(|error| self.violation(node, format!("settings: {error}")))?;
         self.set_up(&mut started);
         let life = self.machine(node).lives;
         self.machine(node).process = Some(machine::Process::new(started));
@@ -97,7 +94,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// A process is no more, whatever ended it.
     pub(in crate::sim) fn end(&mut self, node: NodeId, crash: Crash) {
-        self.trace.record(self.now, node, "crash", &[], || std::format!("{crash:?}"));
+        self.trace.record(self.now, node, "crash", &[], || format!("{crash:?}"));
         self.trace.event(self.now, node, || What::Crash(crash));
         let machine = self.machine(node);
         machine.paused_until = 0;

@@ -11,8 +11,6 @@
 //! * when the node restarts: it must recover everything that it ever promised.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
 
 use super::ledger::{Ledger, Log};
 use crate::codec::peer::PeerMessage;

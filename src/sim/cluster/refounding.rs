@@ -1,10 +1,6 @@
 //! A cluster's second life: what `quorate snapshot restore` and `quorate recover` do, and what the checkers
 //! keep of the first one.
 
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use super::settings::addresses;
 use super::{Checked, Cluster};
 use crate::node::Addresses;

@@ -1,9 +1,6 @@
 //! Invariants that hold after every step of every node.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::ledger::{Committed, Ledger, Log};
 use super::majority::{short_half, short_of_all};
@@ -336,7 +333,6 @@ mod tests {
     use super::*;
     use crate::raft::{Config, Entry, EntryKind, Member, Recovered, Stamp};
     use crate::time::Now;
-    use std::vec::Vec;
 
     /// A core whose log holds, after the founding entry, entries of these terms with this data.
     fn core(id: u64, entries: &[(Term, &'static str)]) -> Raft {

@@ -1,7 +1,6 @@
 //! What a cluster is made of.
 
 use std::collections::BTreeMap;
-use std::format;
 
 use crate::node::{self, Addresses, Fault};
 use crate::raft::{self, DiskId, NodeId};

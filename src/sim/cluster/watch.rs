@@ -2,8 +2,6 @@
 
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::string::String;
-use std::vec::Vec;
 
 use super::majority::{short_half, short_of_all};
 use super::observe::written_bytes;
@@ -140,7 +138,7 @@ impl<S: StateMachine> Cluster<S> {
         let is_long = status.last.index - status.first_index.min(status.last.index) > LONG_LOG;
         let is_due = !is_long || self.trace.events().is_multiple_of(LONG_LOG_STEPS);
         if checked.is_ok() && is_due && own_alarms_count() {
-            checked = raft.check_invariants().map_err(|fault| std::format!("core: {fault}"));
+            checked = raft.check_invariants().map_err(|fault| format!("core: {fault}"));
         }
         for what in self.safety.seldom.drain(..) {
             self.tally.add(what);
@@ -179,7 +177,7 @@ impl<S: StateMachine> Cluster<S> {
         };
         match short_of_all(deciding.iter(), short) {
             None => Ok(()),
-            Some((on_disk, all)) => Err(std::format!(
+            Some((on_disk, all)) => Err(format!(
                 "durability: {index} is committed, and a power failure now would leave it on {on_disk} of {all} disks"
             )),
         }
@@ -192,9 +190,7 @@ impl<S: StateMachine> Cluster<S> {
             batch.ops.iter().any(|op| matches!(op, DiskOp::Create { file: FileName::Segment(_) }));
         let bytes = written_bytes(batch);
         if is_unallocated && bytes > OWN_BYTES && self.machines[&node].node().is_some_and(|it| it.leads()) {
-            return Err(
-                self.violation(node, std::format!("space: {bytes} bytes are admitted, and not allocated"))
-            );
+            return Err(self.violation(node, format!("space: {bytes} bytes are admitted, and not allocated")));
         }
         Ok(())
     }
@@ -223,7 +219,7 @@ impl<S: StateMachine> Cluster<S> {
         };
         let held = match self.worst_case(node) {
             Ok(found) => claim.is_held_by(&found, &self.safety.ledger),
-            Err(text) => Err(std::format!("persistence: after a power failure now, {text}")),
+            Err(text) => Err(format!("persistence: after a power failure now, {text}")),
         };
         held.map_err(|what| self.violation(node, what))
     }
@@ -236,7 +232,7 @@ impl<S: StateMachine> Cluster<S> {
         match recovery.take() {
             Ok(Opened::Formed { recovered, .. }) => Ok(recovered),
             Ok(Opened::Unformed(_)) => Err("the directory belongs to no cluster".into()),
-            Err(error) => Err(std::format!("{error}")),
+            Err(error) => Err(format!("{error}")),
         }
     }
 }

@@ -1,9 +1,5 @@
 //! Whether a driver's disk performs operations as the library expects.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use crate::rng::Rng;
@@ -87,7 +83,7 @@ fn draw(rng: &mut Rng) -> DiskOp {
         9 => DiskOp::Remove { file },
         10 => DiskOp::SyncDirectory,
         _ => {
-            let piece = |rng: &mut Rng| Bytes::from(std::vec![rng.next_u64() as u8; rng.below(900) as usize]);
+            let piece = |rng: &mut Rng| Bytes::from(vec![rng.next_u64() as u8; rng.below(900) as usize]);
             DiskOp::WriteAt { file, offset, data: (0..rng.below(80)).map(|_| piece(rng)).collect() }
         }
     }

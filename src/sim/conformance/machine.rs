@@ -1,11 +1,8 @@
 //! Whether a state machine keeps the rules of [`StateMachine`].
 
-use std::format;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::string::String;
 use std::thread;
 use std::time::{Duration, Instant};
-use std::vec::Vec;
 
 use bytes::Bytes;
 

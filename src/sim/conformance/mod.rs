@@ -35,10 +35,7 @@ pub use disk::check_disk;
 pub use machine::check_machine;
 
 use std::env;
-use std::format;
-use std::string::{String, ToString};
 use std::time::{Duration, Instant};
-use std::vec::Vec;
 
 use super::check::Itself;
 use super::cluster::Violation;

@@ -2,12 +2,9 @@
 #![allow(clippy::disallowed_types, reason = "the order of a `HashMap` is one of the mistakes")]
 
 use std::any::Any;
-use std::boxed::Box;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -175,8 +172,8 @@ fn ask(rng: &mut Rng) -> Request {
     let item = rng.below(30) as u8;
     match rng.below(5) {
         0 => Request::Read(Bytes::new()),
-        1 => Request::Write(std::vec![item, rng.below(9) as u8].into()),
-        _ => Request::Write(std::vec![item].into()),
+        1 => Request::Write(vec![item, rng.below(9) as u8].into()),
+        _ => Request::Write(vec![item].into()),
     }
 }
 

@@ -1,8 +1,6 @@
 //! Lost writes: acknowledged and synced, but missing on the medium. While the operating system has
 //! them in its cache, nobody can notice.
 
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::contents::Astray;

@@ -1,7 +1,6 @@
 //! The bytes of one file: as a reader sees them, and as they are on the medium.
 
 use std::borrow::Cow;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -280,7 +279,6 @@ fn apply(bytes: &mut Vec<u8>, change: &Change, fate: Fate) {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
-    use std::vec;
 
     fn crashed(mut file: Contents, seed: u64) -> Vec<u8> {
         file.crash(&mut Rng::new(seed), &mut Counts::default());

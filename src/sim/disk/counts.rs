@@ -97,7 +97,7 @@ mod tests {
     fn counts_add_up_by_name() {
         let mut sum = Counts { reads: 1, stalls: 2, ..Counts::default() };
         sum.add(&Counts { stalls: 3, ..Counts::default() });
-        let nonzero: std::vec::Vec<_> = sum.each().filter(|(_, count)| *count > 0).collect();
+        let nonzero: Vec<_> = sum.each().filter(|(_, count)| *count > 0).collect();
         assert_eq!(nonzero, [("disk: reads", 1), ("disk: stall", 5)]);
     }
 }

@@ -1,7 +1,6 @@
 //! The file names of a directory: as a reader sees them, and as they are on the medium.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::vec::Vec;
 
 use crate::rng::Rng;
 use crate::storage::FileName;
@@ -151,7 +150,7 @@ mod tests {
         directory.link(OLD, 1);
         assert!(directory.rename(OLD, NEW));
         directory.sync();
-        assert_eq!(outcomes(&directory), BTreeSet::from([std::vec![(NEW, 1)]]));
+        assert_eq!(outcomes(&directory), BTreeSet::from([vec![(NEW, 1)]]));
     }
 
     #[test]
@@ -161,8 +160,8 @@ mod tests {
         directory.link(OLD, 2);
         directory.sync();
         assert!(directory.rename(OLD, NEW));
-        let old = std::vec![(NEW, 1), (OLD, 2)];
-        let new = std::vec![(NEW, 2)];
+        let old = vec![(NEW, 1), (OLD, 2)];
+        let new = vec![(NEW, 2)];
         assert_eq!(outcomes(&directory), BTreeSet::from([old, new]));
     }
 

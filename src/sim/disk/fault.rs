@@ -1,10 +1,6 @@
 //! Disk faults, and how a node must react to each (`storage_rows`). Tests and random runs cause
 //! them.
 
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use crate::node::Fault;
 use crate::raft::LogIndex;
 use crate::sim::census::met;

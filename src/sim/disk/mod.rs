@@ -27,7 +27,6 @@ pub use weather::{DiskWeather, Pace};
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -499,5 +498,5 @@ fn whole(data: &[Bytes]) -> Bytes {
 /// Zeros without memory of their own, unless they are very many.
 fn zeros(len: usize) -> Bytes {
     static ZEROS: [u8; 1 << 17] = [0; 1 << 17];
-    ZEROS.get(..len).map_or_else(|| std::vec![0; len].into(), Bytes::from_static)
+    ZEROS.get(..len).map_or_else(|| vec![0; len].into(), Bytes::from_static)
 }

@@ -1,8 +1,5 @@
 //! Damages data on a disk in places where a node must notice it.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::{Disk, DiskFault, Expectation, OpKind, Wound};
 use crate::node::Fault;
 use crate::rng::Rng;
@@ -140,7 +137,7 @@ impl Disk {
         let records: Vec<_> = survey.proven().collect();
         let record = *pick(&records, rng)?;
         self.counts.stale_writes += 1;
-        self.spoil(record.part.file, record.part.offset, &std::vec![0; record.part.len as usize]);
+        self.spoil(record.part.file, record.part.offset, &vec![0; record.part.len as usize]);
         Some(Wound { index: Some(record.index), ..wound(DiskFault::StaleWrite, &record.part) })
     }
 
@@ -155,7 +152,7 @@ impl Disk {
             return None;
         }
         self.counts.misdirected_writes += 1;
-        self.spoil(from.part.file, from.part.offset, &std::vec![0; bytes.len()]);
+        self.spoil(from.part.file, from.part.offset, &vec![0; bytes.len()]);
         self.spoil(to.part.file, to.part.offset, &bytes);
         let first = hits.first()?;
         Some(Wound { index: Some(first.index), ..wound(DiskFault::MisdirectedWrite, &first.part) })

@@ -8,7 +8,6 @@ use crate::replica::Request;
 use crate::sim::{Cluster, Crash, Settings};
 use smallvec::smallvec;
 use std::collections::VecDeque;
-use std::format;
 
 const FILE: FileName = FileName::Vote;
 const TEMPORARY: FileName = FileName::Temporary(1);
@@ -192,7 +191,7 @@ fn used_as(mut settings: Settings, weather: DiskWeather) -> Cluster<KvStore> {
     cluster.machine(NodeId(1)).disk.set_weather(DiskWeather { pace, ..weather });
     for n in 0..60 + seed % 40 {
         let key = Bytes::from(format!("key-{}", n % 7).into_bytes());
-        let words = [Bytes::from_static(b"SET"), key, Bytes::from(std::vec![b'v'; 900])];
+        let words = [Bytes::from_static(b"SET"), key, Bytes::from(vec![b'v'; 900])];
         let Ok(Call::Write(command)) = parse(&words) else { panic!("is a command") };
         let request = cluster.request(NodeId(1), Request::Write(command));
         cluster.answer(request).expect("no promise is broken");
@@ -277,7 +276,7 @@ fn what_strikes_a_process_is_met_as_the_table_says() {
                 let words = [
                     Bytes::from_static(b"SET"),
                     Bytes::from(format!("{}", n % 5)),
-                    Bytes::from(std::vec![0; 900]),
+                    Bytes::from(vec![0; 900]),
                 ];
                 let Ok(Call::Write(command)) = parse(&words) else { panic!("is a command") };
                 cluster.request(NodeId(1), Request::Write(command));

@@ -134,7 +134,6 @@ impl Default for Pace {
 mod tests {
     use super::*;
     use crate::storage::FileName;
-    use std::vec::Vec;
 
     const SYNC: DiskOp = DiskOp::Sync { file: FileName::Vote };
 

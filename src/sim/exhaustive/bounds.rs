@@ -1,8 +1,6 @@
 //! The limits of an exploration, and its results.
 
 use std::collections::BTreeMap;
-use std::string::String;
-use std::vec::Vec;
 
 /// How often each event may happen, over all nodes. Messages and disk writes need no budget:
 /// whatever was sent or issued may be delivered or completed at any time, or never.

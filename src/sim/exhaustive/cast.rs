@@ -6,8 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::hash::Hash;
-use std::string::String;
-use std::vec::Vec;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 

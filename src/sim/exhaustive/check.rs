@@ -1,9 +1,6 @@
 //! Invariants between the nodes, checked in every situation: those of figure 3 of the paper, and
 //! that committed entries are on a majority of disks.
 
-use std::format;
-use std::string::String;
-
 use smallvec::SmallVec;
 
 use super::cast::{Cast, EntryId, Progressed, View};

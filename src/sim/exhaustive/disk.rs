@@ -3,7 +3,6 @@
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
-use std::vec::Vec;
 
 use crate::raft::{
     DiskId, Entries, Entry, HardState, LogId, LogIndex, NodeId, Persist, PersistId, Recovered, SnapshotMeta,

@@ -2,8 +2,6 @@
 
 use core::mem;
 use core::ops::ControlFlow;
-use std::string::String;
-use std::vec::Vec;
 
 use super::bounds::{Bounds, Counterexample, Exploration, MOST_NODES, Progress};
 use super::cast::Cast;

@@ -4,12 +4,8 @@
 //! Invariants that concern a single node are checked here after each of its steps. The most
 //! important one is that no message leaves before the data it depends on is durable.
 
-use std::boxed::Box;
 use std::collections::VecDeque;
-use std::format;
 use std::hash::{Hash, Hasher};
-use std::string::{String, ToString};
-use std::vec::Vec;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3;
@@ -262,7 +258,7 @@ impl Member {
             Action::Persist(persist) => self.disk.ask(persist),
             Action::Send { to, message } => self.send(to, message, effects),
             Action::SendSnapshotChunk { to, term, snapshot, offset, len } => {
-                let data = Bytes::from(std::vec![0; usize::try_from(len).unwrap_or(0)]);
+                let data = Bytes::from(vec![0; usize::try_from(len).unwrap_or(0)]);
                 self.send(to, Message::SnapshotChunk { term, snapshot, offset, data }, effects);
             }
             Action::Apply(entries) => entries.iter().for_each(|entry| self.apply(entry, effects)),

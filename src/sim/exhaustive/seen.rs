@@ -3,8 +3,6 @@
 //! Two different states with the same fingerprint would count as one. Among 10⁸ states the
 //! probability of that is below 10⁻²².
 
-use std::vec::Vec;
-
 /// A set of fingerprints. It has no order that anybody could see.
 #[derive(Debug)]
 pub(super) struct Seen {
@@ -15,7 +13,7 @@ pub(super) struct Seen {
 
 impl Seen {
     pub(super) fn new() -> Self {
-        Self { places: std::vec![0; 1024], len: 0 }
+        Self { places: vec![0; 1024], len: 0 }
     }
 
     /// Adds a fingerprint. False if it was there.
@@ -31,7 +29,7 @@ impl Seen {
     }
 
     fn grow(&mut self) {
-        let mut larger = std::vec![0; self.places.len() * 2];
+        let mut larger = vec![0; self.places.len() * 2];
         for &fingerprint in self.places.iter().filter(|&&place| place != 0) {
             put(&mut larger, fingerprint);
         }

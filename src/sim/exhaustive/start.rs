@@ -1,8 +1,5 @@
 //! The paths to the starts of explorations.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::bounds::{Budget, Start};
 use super::cast::{Cast, Stimulus};
 use super::member::Flight;

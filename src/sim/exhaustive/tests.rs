@@ -2,8 +2,6 @@
 
 use core::ops::ControlFlow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::String;
-use std::vec::Vec;
 
 use super::bounds::{Bounds, Budget, Exploration, Start};
 use super::cast::{Cast, Stimulus};

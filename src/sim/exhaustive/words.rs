@@ -1,9 +1,5 @@
 //! Describes steps in words, for a counterexample.
 
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use super::cast::{Cast, MemberId, Stimulus};
 use super::member::Flight;
 use super::world::{Move, World};

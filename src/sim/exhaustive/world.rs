@@ -1,9 +1,5 @@
 //! One situation of the whole cluster, its possible next steps, and their results.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 

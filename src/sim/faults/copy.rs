@@ -11,7 +11,6 @@ use crate::sim::census::met;
 use crate::sim::cluster::{Checked, Cluster, Crash};
 use crate::sim::disk::Disk;
 use crate::time::Micros;
-use std::format;
 
 const SECOND: Micros = 1_000_000;
 
@@ -116,8 +115,7 @@ impl Nemesis {
     /// The connection between a node and another one breaks, and the hello on the next one is late: who is judged by it has gone
     /// on since.
     pub(super) fn hold_hello<S: StateMachine>(&mut self, node: NodeId, cluster: &mut Cluster<S>) {
-        let others: std::vec::Vec<NodeId> =
-            cluster.nodes().into_iter().filter(|other| *other != node).collect();
+        let others: Vec<NodeId> = cluster.nodes().into_iter().filter(|other| *other != node).collect();
         let Some(&other) = others.get(self.rng.below(others.len() as u64) as usize) else { return };
         cluster.hold_hello(node, other, HELD);
         cluster.befell(node, met::LATE_HELLO);

@@ -2,9 +2,6 @@
 //! each node without a valid disk of its own refuses to start or to take part.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::nemesis::Deed;
 use super::{Fault, Nemesis, Who};

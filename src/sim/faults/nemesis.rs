@@ -1,8 +1,6 @@
 //! Causes a plan's faults, and ends them when their time is over.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::String;
-use std::vec::Vec;
 
 use super::copy::Copy;
 use super::disks::{Disks, can_spare};
@@ -422,7 +420,6 @@ pub(super) mod tests {
     use super::*;
     use crate::kv::KvStore;
     use crate::sim::cluster::{Crash, Settings};
-    use std::vec::Vec;
 
     pub(in crate::sim::faults) fn formed(nodes: u64) -> Cluster<KvStore> {
         let mut cluster = Cluster::new(Settings::new(7, nodes));

@@ -7,7 +7,6 @@
 //! ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::vec::Vec;
 
 use super::{Disks, Errand, Nemesis, duration};
 use crate::node::{Event, Fault};

@@ -1,7 +1,5 @@
 //! A run before it starts: everything that the seed determines in advance.
 
-use std::vec::Vec;
-
 use super::{Errand, Fault, Profile, Quirk, Who, duration};
 use crate::rng::Rng;
 use crate::sim::cluster::Settings;

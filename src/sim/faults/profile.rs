@@ -172,8 +172,8 @@ impl Profile {
     }
 
     /// Faults between `from` and `to`, in order of time.
-    pub(super) fn faults(self, rng: &mut Rng, from: u64, to: u64) -> std::vec::Vec<(u64, Fault)> {
-        let mut faults = std::vec::Vec::new();
+    pub(super) fn faults(self, rng: &mut Rng, from: u64, to: u64) -> Vec<(u64, Fault)> {
+        let mut faults = Vec::new();
         for (rates, fault) in TABLE {
             // Of four kinds of faults one does not happen in this run, and one happens often.
             let share = [0, 10, 10, 30][rng.below(4) as usize];
@@ -193,10 +193,10 @@ const ERRANDS: [u64; 5] = [6, 30, 150, 60, 300];
 
 impl Profile {
     /// What the operator does between `from` and `to`, in order of time. In every third run nobody touches the membership.
-    pub(super) fn errands(self, rng: &mut Rng, from: u64, to: u64) -> std::vec::Vec<(u64, Errand)> {
+    pub(super) fn errands(self, rng: &mut Rng, from: u64, to: u64) -> Vec<(u64, Errand)> {
         let share = [0, 10, 30][rng.below(3) as usize];
         let count = ERRANDS[self as usize] * share / 10 * (to - from) / (600 * SECOND);
-        let mut errands: std::vec::Vec<_> = (0..count)
+        let mut errands: Vec<_> = (0..count)
             .map(|_| {
                 let errand = Errand::draw(rng);
                 (from + rng.below(to - from), errand)

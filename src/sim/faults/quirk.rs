@@ -94,7 +94,7 @@ impl Quirk {
     }
 
     /// Some of them: each with a chance of one in `of`.
-    pub(super) fn draw(rng: &mut Rng, of: u64) -> std::vec::Vec<Self> {
+    pub(super) fn draw(rng: &mut Rng, of: u64) -> Vec<Self> {
         Self::ALL.into_iter().filter(|_| rng.chance(1, of)).collect()
     }
 

@@ -10,11 +10,7 @@
 //! another node [must know better](super::witnesses). Any consequence is a violation too, unless
 //! [nobody could know](SetBacks::excuse).
 
-use std::boxed::Box;
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::nemesis::Deed;
 use super::replacement::Replacement;

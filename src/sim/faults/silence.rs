@@ -1,9 +1,6 @@
 //! Checks that a connected majority makes progress: it elects a leader, and the leader commits its
 //! entries.
 
-use std::format;
-use std::string::String;
-
 use crate::raft::{LogIndex, NodeId};
 use crate::replica::StateMachine;
 use crate::sim::cluster::{Cluster, short_half};

@@ -3,10 +3,6 @@
 //! The catalog keeps a user as the rules that describe it, and parses them again for each change. A
 //! file's user is parsed only once. So the two differ if a description loses anything.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use super::server::Server;
 use crate::codec::resp::Value;
 use crate::gateway::{Commands, Settings, UserFile};
@@ -88,7 +84,7 @@ fn listed_rules(server: &mut Server, name: &str) -> Vec<Vec<u8>> {
 
 /// A user's description, and the verdicts on some commands. Keys and channels are taken from `rules`.
 fn rights(server: &mut Server, name: &str, rules: &[Vec<u8>]) -> Vec<Value> {
-    let mut replies = std::vec![description(server, name)];
+    let mut replies = vec![description(server, name)];
     let patterns = rules.iter().filter_map(|rule| rule.splitn(2, |byte| b"~&|".contains(byte)).nth(1));
     for key in patterns.take(2).chain([&b"a"[..]]) {
         let commands: [&[&[u8]]; 5] = [

@@ -1,8 +1,6 @@
 //! Interprets bytes as a plan: the cluster, its faults with their times, and its clients. The whole
 //! simulator checks the run.
 
-use std::vec::Vec;
-
 use super::Source;
 use crate::sim::faults::{Manner, Plan, Population};
 use crate::sim::run::run;

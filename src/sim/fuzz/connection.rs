@@ -1,7 +1,5 @@
 //! Arbitrary bytes from a client, in arbitrary pieces.
 
-use std::vec::Vec;
-
 use super::server::{Server, replies};
 use crate::codec::input::Input;
 use crate::codec::resp::{RequestLimits, RequestParser, Value};

@@ -1,7 +1,5 @@
 //! Arbitrary bytes for every parser.
 
-use std::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::Source;
@@ -153,7 +151,7 @@ fn commands(mut source: Source<'_>) {
             match words.map(|words| parse(&words)) {
                 Some(Ok(Call::Write(command))) => store.apply(context, &command, &mut out),
                 Some(Ok(Call::Read(query))) => store.query(context, &query, &mut out),
-                Some(Err(error)) => drop(std::format!("{error}")),
+                Some(Err(error)) => drop(format!("{error}")),
                 None => return,
             }
         }

@@ -1,7 +1,5 @@
 //! Arbitrary bytes as a data directory.
 
-use std::vec::Vec;
-
 use super::Source;
 use crate::raft::{DiskId, NodeId};
 use crate::rng::Rng;
@@ -65,7 +63,7 @@ fn open(disk: &mut Disk) -> Option<(u64, u64, Option<NodeId>)> {
         }
         Ok(Opened::Unformed(_)) => None,
         Err(error) => {
-            assert!(!std::format!("{error}").is_empty());
+            assert!(!format!("{error}").is_empty());
             None
         }
     }

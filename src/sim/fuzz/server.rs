@@ -1,10 +1,7 @@
 //! One connection with a stand-in for its driver and its node: a bare store and a catalog.
 
 use std::collections::VecDeque;
-use std::string::String;
 use std::sync::Arc;
-use std::vec::Vec;
-use std::{format, vec};
 
 use bytes::Bytes;
 

@@ -1,9 +1,5 @@
 //! Sends commands to servers, and waits until enough of them have applied one.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::oracle::command_of;

@@ -1,8 +1,6 @@
 //! What the tester of the Raft tests checks at its servers.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::vec::Vec;
 
 use super::servers::{MS, Servers};
 use crate::raft::{NodeId, Term};

@@ -1,7 +1,5 @@
 //! Part 2D: log compaction.
 
-use std::format;
-
 use super::persistence::restart_all;
 use super::servers::Servers;
 use super::{LabReport, LabTest};

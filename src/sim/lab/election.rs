@@ -1,7 +1,5 @@
 //! Part 2A: leader election.
 
-use std::vec::Vec;
-
 use super::servers::{ET, MS, Servers};
 use super::{LabReport, LabTest};
 use crate::raft::NodeId;

@@ -1,8 +1,6 @@
 //! The tests of parts 3A and 3B that do not use the generic test.
 
 use std::collections::BTreeSet;
-use std::format;
-use std::vec::Vec;
 
 use super::servers::{ET, MS};
 use super::service::{Call, Service};
@@ -16,7 +14,7 @@ pub(super) fn speed(test: &LabTest, seed: u64) -> Checked<LabReport> {
     let mut service = Service::new(test, seed)?;
     let clerk = service.clerk();
     service.get(clerk, "x")?;
-    let (start, mut expected) = (service.sim.now(), std::string::String::new());
+    let (start, mut expected) = (service.sim.now(), String::new());
     for number in 0..OPERATIONS {
         let piece = format!("x 0 {number} y");
         expected += &piece;

@@ -48,9 +48,6 @@ mod workload;
 
 pub use catalogue::catalogue;
 
-use std::format;
-use std::string::String;
-
 use super::cluster::{Checked, Cluster, Violation};
 use super::network::{Kind, Kinds};
 use crate::raft::NodeId;

@@ -2,9 +2,6 @@
 //! gap.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

@@ -1,9 +1,5 @@
 //! Part 2C: persistence and restarts.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::agreement::{Accepted, Agreement, Offer, Verdict};

@@ -1,9 +1,5 @@
 //! Part 2B: agreement on a log.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use super::servers::{ET, MS, Servers};
 use super::{LabReport, LabTest};
 use crate::raft::NodeId;

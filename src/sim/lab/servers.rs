@@ -1,9 +1,6 @@
 //! The servers of the Raft tests: their connections, crashes and timers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::agreement::Agreement;
 use super::oracle::Oracle;

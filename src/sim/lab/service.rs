@@ -1,9 +1,6 @@
 //! The key-value service of the lab's third part, and its clerks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

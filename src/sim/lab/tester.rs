@@ -1,8 +1,6 @@
 //! The state machine of the Raft tests. It keeps every command that it applied, in order, without
 //! interpreting it.
 
-use std::vec::Vec;
-
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -1,9 +1,6 @@
 //! The lab's generic key-value test and its clients.
 
 use std::collections::BTreeSet;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::servers::{ET, MS};
 use super::service::{Call, Ended, PATIENCE, Service};

@@ -1,9 +1,5 @@
 //! Compares what readers saw of a key with how long it should have lived, by true time.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use super::{MS, ms};
 use crate::raft::NodeId;
 use crate::sim::Clock;

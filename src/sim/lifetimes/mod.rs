@@ -9,10 +9,6 @@ mod judge;
 #[cfg(test)]
 mod tests;
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::check::{KvModel, KvOp, Model};

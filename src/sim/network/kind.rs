@@ -184,7 +184,6 @@ impl Kinds {
 
 #[cfg(test)]
 mod tests {
-    use std::boxed::Box;
 
     use super::*;
     use crate::codec::frame::FRAME_HEADER;
@@ -194,14 +193,13 @@ mod tests {
         SnapshotProgress, Stamp,
     };
     use bytes::Bytes;
-    use std::vec::Vec;
 
     fn core_messages() -> Vec<Message> {
         let (term, last) = (300, LogId::new(2, 70_000));
         let id = SnapshotId { last, checksum: 9 };
         let configuration = Configuration::default();
         let meta = SnapshotMeta { id, len: 3, stamp: Stamp::default(), configuration };
-        std::vec![
+        vec![
             Message::PreVote { term, last },
             Message::PreVoteReply { term, granted: true },
             Message::Vote { term, last, transfer: false },
@@ -215,7 +213,7 @@ mod tests {
                 term,
                 snapshot: Box::new(meta),
                 offset: 0,
-                data: Bytes::from_static(b"abc")
+                data: Bytes::from_static(b"abc"),
             },
             Message::SnapshotReply { term, snapshot: id, progress: SnapshotProgress::Corrupt },
             Message::TimeoutNow { term },
@@ -237,13 +235,13 @@ mod tests {
             founders: 1,
             complete: true,
         };
-        let mut messages = std::vec![
+        let mut messages = vec![
             PeerMessage::Hello(facts.clone()),
             PeerMessage::Welcome(facts),
             PeerMessage::Refuse { text: "no".into(), severity: Severity::Retry },
             PeerMessage::Formed { cluster: 1 },
-            PeerMessage::Forward { term: 1, requests: std::vec![] },
-            PeerMessage::ForwardReply(std::vec![]),
+            PeerMessage::Forward { term: 1, requests: vec![] },
+            PeerMessage::ForwardReply(vec![]),
             PeerMessage::Digest { index: 1, digest: 1 },
             PeerMessage::Promised { disk: DiskId(1), promise: Promise::default() },
             PeerMessage::Ping(1),

@@ -443,7 +443,6 @@ impl Network {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::vec::Vec;
 
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);

@@ -106,7 +106,6 @@ impl Shape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::vec::Vec;
 
     fn nodes(n: u64) -> Vec<NodeId> {
         (1..=n).map(NodeId).collect()

@@ -1,7 +1,5 @@
 //! How a direction between two nodes treats frames, and for which nodes and frames that holds.
 
-use std::vec::Vec;
-
 use super::kind::{Kind, Kinds};
 use crate::raft::NodeId;
 use crate::rng::Rng;

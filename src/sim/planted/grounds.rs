@@ -1,7 +1,6 @@
 //! The runs that look for planted bugs: many faults in a short time.
 
 use core::ops::ControlFlow;
-use std::vec::Vec;
 
 use super::{Bug, Outcome, Profile, Room};
 use crate::raft::NodeId;

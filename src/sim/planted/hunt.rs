@@ -2,7 +2,6 @@
 
 use core::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::string::String;
 
 use super::{Bug, with};
 use crate::time::Micros;
@@ -130,8 +129,6 @@ impl fmt::Display for Hunt {
 mod tests {
     use super::super::find;
     use super::*;
-    use std::string::ToString;
-    use std::vec::Vec;
 
     fn outcome(violation: Option<&str>) -> Outcome {
         Outcome { violation: violation.map(Into::into), simulated: 2_000_000 }

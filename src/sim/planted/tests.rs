@@ -5,10 +5,8 @@ use super::*;
 use quorate_core::planted;
 use quorate_core::planted::{guards, is_any_active};
 use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
-use std::string::String;
-use std::vec::Vec;
-use std::{format, fs};
 
 fn sources(directory: &Path, found: &mut Vec<String>) {
     for entry in fs::read_dir(directory).expect("the sources are there") {
@@ -69,7 +67,7 @@ fn are_found(expected: &[(&str, &[&str])]) {
     for (name, checkers) in expected {
         let bug = find(name).expect("is in the catalogue");
         let hunted = hunt(bug, random(), SEEDS, || true);
-        std::println!("{hunted}");
+        println!("{hunted}");
         let found = hunted.found.unwrap_or_else(|| panic!("{name} survived"));
         assert!(checkers.contains(&found.checker()), "{name}: {}", found.violation);
     }

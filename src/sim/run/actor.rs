@@ -1,9 +1,6 @@
 //! One client of a run: its requests, how they are sent, and their results.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -133,7 +130,7 @@ impl Actor {
                 break;
             }
             let op = workload.next(number, &mut self.rng);
-            let ops = if is_pipeline { workload.on_a_connection(op) } else { std::vec![op] };
+            let ops = if is_pipeline { workload.on_a_connection(op) } else { vec![op] };
             for op in ops {
                 let id = history.ask(number, cluster.now(), op.clone());
                 let request = match workload.travel(&op) {

@@ -1,8 +1,5 @@
 //! The end of a run: compares the replies that clients got with the log, and counts what happened.
 
-use std::format;
-use std::vec::Vec;
-
 use super::Run;
 use crate::replica::{Request, request_of};
 use crate::sim::census::met;

@@ -9,10 +9,6 @@
 mod actor;
 mod judge;
 
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use super::census::met;
 use super::check::HistoryOf;
 use super::cluster::{Checked, Cluster, Violation};

@@ -1,10 +1,6 @@
 //! A full cache goes through failovers and restores, with one of the policies that evict. The cluster compares the
 //! digests of its nodes at every entry, so all must evict alike.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use super::{MS, Run};
 use crate::codec::resp::Value;
 use crate::raft::NodeId;

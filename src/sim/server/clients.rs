@@ -2,9 +2,6 @@
 //! have a session. Their calls are the history that is judged.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::string::String;
-use std::vec::Vec;
-use std::{format, vec};
 
 use bytes::Bytes;
 

@@ -4,9 +4,6 @@
 //! key `any`. The replies of these commands are the same in both protocols.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

@@ -1,8 +1,5 @@
 //! What happens to the cluster while its clients go on. After each episode every member must serve.
 
-use std::format;
-use std::vec::Vec;
-
 use super::collections::AMPLE;
 use super::{MS, Run, SECOND};
 use crate::codec::resp::Value;

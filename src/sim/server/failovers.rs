@@ -1,8 +1,6 @@
 //! An episode in which only the leader fails, again and again. The clients of all other nodes may notice nothing
 //! but pauses.
 
-use std::format;
-
 use super::{MS, Run, SECOND};
 use crate::node::Event;
 use crate::raft::NodeId;

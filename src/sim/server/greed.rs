@@ -1,10 +1,6 @@
 //! Clients that ask for more than the budgets allow. The cluster checks those after every step. Here the modest
 //! clients must be served meanwhile.
 
-use std::string::String;
-use std::vec::Vec;
-use std::{format, vec};
-
 use super::{Run, SECOND};
 use crate::codec::resp::Value;
 use crate::raft::NodeId;

@@ -1,9 +1,6 @@
 //! Compares what clients saw with what the log has done. Each function checks one promise.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::MS;
 use super::clients::{Ask, Call, Conversation, History};

@@ -37,11 +37,6 @@ mod queues;
 mod tests;
 mod tracking;
 
-use std::boxed::Box;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use super::faults::Quirk;
 use super::{Checked, Cluster, Crash, Disk, Settings, Tally, Violation};
 use crate::codec::resp::Value;

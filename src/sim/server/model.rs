@@ -2,9 +2,6 @@
 //! users and messages there were at each index.
 
 use std::collections::BTreeMap;
-use std::string::{String, ToString};
-use std::vec::Vec;
-use std::{format, vec};
 
 use super::clients::USERS;
 use super::collections::{self, Collections};

@@ -2,10 +2,6 @@
 //!
 //! Each write contains a *mark* with its number, by which the model finds it in the log.
 
-use std::string::{String, ToString};
-use std::vec::Vec;
-use std::{format, vec};
-
 use bytes::Bytes;
 
 use super::collections;

@@ -1,9 +1,6 @@
 //! Job queues under pressure: a backlog, rival workers, heavy writers, a full disk, and a right that ends.
 
 use std::collections::BTreeSet;
-use std::string::String;
-use std::vec::Vec;
-use std::{format, vec};
 
 use bytes::Bytes;
 

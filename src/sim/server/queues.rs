@@ -5,9 +5,6 @@
 //! other pops leave no trace: only as many jobs may be missing as pops have an unknown outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::{String, ToString};
-use std::vec::Vec;
-use std::{format, vec};
 
 use super::clients::{Ask, History};
 use super::{MS, Run, SECOND};

@@ -15,7 +15,7 @@ fn the_whole_server_keeps_its_promises() {
 fn is_found<T>(run: fn(u64) -> Checked<T>, name: &str, checker: &str, first: u64) {
     let (found, _) = with(find(name).unwrap(), || (first..first + 500).find_map(|seed| run(seed).err()));
     let found = found.unwrap_or_else(|| panic!("{name} is not found"));
-    std::println!("{name}: {found}");
+    println!("{name}: {found}");
     assert_eq!((found.checker(), run(found.seed).err()), (checker, None), "{name}: {found}");
 }
 

@@ -2,9 +2,6 @@
 //! off. None may hold an outdated value for longer than an election timeout and a half.
 
 use std::collections::BTreeMap;
-use std::string::String;
-use std::vec::Vec;
-use std::{format, vec};
 
 use super::clients::Ask;
 use super::{MS, Run, SECOND};

@@ -1,9 +1,6 @@
 //! The events of a run. Each variant is a kind of event.
 
-use std::boxed::Box;
-use std::string::String;
 use std::sync::Arc;
-use std::vec::Vec;
 
 use bytes::Bytes;
 use smallvec::SmallVec;

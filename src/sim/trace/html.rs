@@ -1,7 +1,5 @@
 //! Renders a run as a web page: a single file that loads nothing from a network.
 
-use std::string::String;
-
 use super::event::{TraceEvent, What};
 use super::{RunFacts, write_ndjson};
 

@@ -1,7 +1,6 @@
 //! The part of JSON that a trace needs: objects with numbers, booleans, strings, lists and objects.
 
 use core::fmt::{self, Write};
-use std::string::String;
 
 /// An object, or a list, that is being written to the end of a string.
 pub(super) struct Json<'a> {

@@ -24,11 +24,7 @@ pub use timeline::timeline;
 pub(in crate::sim) use words::in_text;
 
 use core::fmt::Write;
-use std::boxed::Box;
 use std::collections::VecDeque;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use xxhash_rust::xxh3::Xxh3;
 

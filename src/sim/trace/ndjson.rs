@@ -51,7 +51,6 @@
 //! by the messages and `changes`, in any order that leads to `state`.
 
 use core::fmt::{self, Write};
-use std::string::String;
 
 use super::RunFacts;
 use super::event::{Ending, Fate, State, TraceEvent, What};
@@ -214,7 +213,7 @@ fn write_region(json: &mut Json<'_>, region: &Region) {
         json.number("to", to.0);
     }
     if let Some(kinds) = kinds_of(region.kinds) {
-        json.texts("kinds", kinds.map(|kind| std::format!("{kind:?}")));
+        json.texts("kinds", kinds.map(|kind| format!("{kind:?}")));
     }
 }
 
@@ -269,7 +268,6 @@ fn write_mark(json: &mut Json<'_>, mark: &EntryMark) {
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
-    use std::vec::Vec;
 
     use bytes::Bytes;
     use smallvec::smallvec;
@@ -316,7 +314,7 @@ mod tests {
             r#","seed":7,"profile":"wild","replay":"quorate sim --seed 7","nodes":[1,2],"forgotten":3}"#
         ));
         let text = r#""text":"VIOLATION a \"promise\"","reason":"a \"promise\"""#;
-        let last = std::format!(r#"{{"at":9,"name":"Violation","node":2,{text}}}"#);
+        let last = format!(r#"{{"at":9,"name":"Violation","node":2,{text}}}"#);
         assert_eq!(lines[1..], [last]);
     }
 
@@ -338,11 +336,11 @@ mod tests {
             r#""entries":[{"term":2,"kind":"command","hash":"80b2cd11"}],"commit":3}"#
         );
         let words = "n2 Append, term 2, previous 4@1, 1 entry, commit 3";
-        let sent = std::format!(
+        let sent = format!(
             r#"{{"at":1500,"name":"SendAppend","node":1,"text":"→ {words} (doubled)",{said},"fate":"arrives","arrives":[1600,1700]}}"#
         );
         let words = words.replace("n2", "n1");
-        let received = std::format!(
+        let received = format!(
             r#"{{"at":1500,"name":"ReceiveAppend","node":2,"text":"← {words}",{said},"arrived":1499}}"#
         );
         assert_eq!(lines[1..], [sent, received]);

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::vec::Vec;
 
 use bytes::Bytes;
 use smallvec::SmallVec;

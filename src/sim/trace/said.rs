@@ -1,9 +1,6 @@
 //! The contents of a frame between nodes without its bulk data: marks instead of entries, and a
 //! length instead of a snapshot's bytes.
 
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -76,10 +73,9 @@ impl Said {
     pub fn read(payload: &Bytes) -> Self {
         match PeerMessage::open(payload) {
             Ok((message, _)) => Self::of(&message),
-            Err(error) => Self {
-                kind: Kind::Unknown,
-                fields: std::vec![("error", Value::Text(std::format!("{error}")))],
-            },
+            Err(error) => {
+                Self { kind: Kind::Unknown, fields: vec![("error", Value::Text(format!("{error}")))] }
+            }
         }
     }
 
@@ -90,34 +86,32 @@ impl Said {
             PeerMessage::Raft(message) => of_core(message),
             PeerMessage::Hello(facts) => (Kind::Hello, of_facts(facts)),
             PeerMessage::Welcome(facts) => (Kind::Welcome, of_facts(facts)),
-            PeerMessage::Refuse { text, .. } => {
-                (Kind::Refuse, std::vec![("reason", Value::Text(text.clone()))])
-            }
+            PeerMessage::Refuse { text, .. } => (Kind::Refuse, vec![("reason", Value::Text(text.clone()))]),
             PeerMessage::Formed { .. } => (Kind::Formed, Vec::new()),
             PeerMessage::Forward { term, requests } | PeerMessage::Submit { term, requests, .. } => {
-                (Kind::Forward, std::vec![number("term", *term), number("requests", requests.len() as u64)])
+                (Kind::Forward, vec![number("term", *term), number("requests", requests.len() as u64)])
             }
             PeerMessage::ForwardReply(answers) => {
-                (Kind::ForwardReply, std::vec![number("answers", answers.len() as u64)])
+                (Kind::ForwardReply, vec![number("answers", answers.len() as u64)])
             }
             PeerMessage::Digest { index, digest } => {
-                let digest = Value::Text(std::format!("{digest:032x}"));
-                (Kind::Digest, std::vec![number("index", *index), ("digest", digest)])
+                let digest = Value::Text(format!("{digest:032x}"));
+                (Kind::Digest, vec![number("index", *index), ("digest", digest)])
             }
             PeerMessage::Promised { promise, .. } => {
                 let vote = number("vote", promise.vote.map_or(0, |id| id.0));
-                (Kind::Promised, std::vec![number("term", promise.term), vote, number("held", promise.held)])
+                (Kind::Promised, vec![number("term", promise.term), vote, number("held", promise.held)])
             }
-            PeerMessage::Ping(asked) => (Kind::Ping, std::vec![number("number", *asked)]),
-            PeerMessage::Pong(asked) => (Kind::Pong, std::vec![number("number", *asked)]),
+            PeerMessage::Ping(asked) => (Kind::Ping, vec![number("number", *asked)]),
+            PeerMessage::Pong(asked) => (Kind::Pong, vec![number("number", *asked)]),
             PeerMessage::Seeking => (Kind::Ping, Vec::new()),
             PeerMessage::Sighting { has_leader } => {
-                (Kind::Pong, std::vec![number("leader", u64::from(*has_leader))])
+                (Kind::Pong, vec![number("leader", u64::from(*has_leader))])
             }
             PeerMessage::Subscribers(_) | PeerMessage::Reads(_) | PeerMessage::Vitals(_) => {
                 (Kind::Unknown, Vec::new())
             }
-            PeerMessage::Stamped { at, .. } => (Kind::Stamped, std::vec![position("at", *at)]),
+            PeerMessage::Stamped { at, .. } => (Kind::Stamped, vec![position("at", *at)]),
             _ => unreachable!(),
         };
         Self { kind, fields }
@@ -128,7 +122,7 @@ type Fields = Vec<(&'static str, Value)>;
 
 fn of_facts(facts: &Facts) -> Fields {
     let NodeId(node) = facts.node;
-    std::vec![
+    vec![
         number("speaker", node),
         number("boots", facts.boots),
         number("last", facts.last),
@@ -139,39 +133,37 @@ fn of_facts(facts: &Facts) -> Fields {
 #[deny(clippy::wildcard_enum_match_arm)]
 fn of_core(message: &Message) -> (Kind, Fields) {
     let (kind, more) = match message {
-        Message::PreVote { last, .. } => (Kind::PreVote, std::vec![position("last", *last)]),
-        Message::PreVoteReply { granted, .. } => (Kind::PreVoteReply, std::vec![flag("granted", *granted)]),
+        Message::PreVote { last, .. } => (Kind::PreVote, vec![position("last", *last)]),
+        Message::PreVoteReply { granted, .. } => (Kind::PreVoteReply, vec![flag("granted", *granted)]),
         Message::Vote { last, transfer, .. } => {
-            (Kind::Vote, std::vec![position("last", *last), flag("transfer", *transfer)])
+            (Kind::Vote, vec![position("last", *last), flag("transfer", *transfer)])
         }
-        Message::VoteReply { granted, .. } => (Kind::VoteReply, std::vec![flag("granted", *granted)]),
+        Message::VoteReply { granted, .. } => (Kind::VoteReply, vec![flag("granted", *granted)]),
         Message::VoteGranted { time, age, .. } => {
-            (Kind::VoteReply, std::vec![flag("granted", true), number("time", *time), number("age", *age)])
+            (Kind::VoteReply, vec![flag("granted", true), number("time", *time), number("age", *age)])
         }
         Message::Append { previous, entries, commit, .. } => {
             let entries = entries.iter().map(EntryMark::of).collect();
             let entries = ("entries", Value::Entries(entries));
-            (Kind::Append, std::vec![position("previous", *previous), entries, number("commit", *commit)])
+            (Kind::Append, vec![position("previous", *previous), entries, number("commit", *commit)])
         }
-        Message::AppendAccepted { matched, .. } => {
-            (Kind::AppendAccepted, std::vec![number("matched", *matched)])
-        }
+        Message::AppendAccepted { matched, .. } => (Kind::AppendAccepted, vec![number("matched", *matched)]),
         Message::AppendRejected { probed, hint, .. } => {
-            (Kind::AppendRejected, std::vec![number("probed", *probed), position("hint", *hint)])
+            (Kind::AppendRejected, vec![number("probed", *probed), position("hint", *hint)])
         }
         Message::Heartbeat { round, commit, .. } => {
-            (Kind::Heartbeat, std::vec![number("round", *round), number("commit", *commit)])
+            (Kind::Heartbeat, vec![number("round", *round), number("commit", *commit)])
         }
         Message::TimedHeartbeat { round, commit, time, read, .. } => {
             let [round, commit] = [number("round", *round), number("commit", *commit)];
-            (Kind::Heartbeat, std::vec![round, commit, number("time", *time), number("read", *read)])
+            (Kind::Heartbeat, vec![round, commit, number("time", *time), number("read", *read)])
         }
-        Message::HeartbeatReply { round, .. } => (Kind::HeartbeatReply, std::vec![number("round", *round)]),
+        Message::HeartbeatReply { round, .. } => (Kind::HeartbeatReply, vec![number("round", *round)]),
         Message::Lease { round, length, .. } => {
-            (Kind::Lease, std::vec![number("round", *round), number("length", *length)])
+            (Kind::Lease, vec![number("round", *round), number("length", *length)])
         }
-        Message::LeaseGranted { round, .. } => (Kind::LeaseGranted, std::vec![number("round", *round)]),
-        Message::TimeoutNow { .. } => (Kind::TimeoutNow, std::vec![]),
+        Message::LeaseGranted { round, .. } => (Kind::LeaseGranted, vec![number("round", *round)]),
+        Message::TimeoutNow { .. } => (Kind::TimeoutNow, vec![]),
         Message::ReadIndex { query, .. } => (Kind::ReadIndex, query_fields(*query)),
         Message::ReadIndexReply { query, index, .. } => {
             let mut fields = query_fields(*query);
@@ -185,7 +177,7 @@ fn of_core(message: &Message) -> (Kind, Fields) {
         }
         Message::SnapshotChunk { snapshot, offset, data, .. } => (
             Kind::SnapshotChunk,
-            std::vec![
+            vec![
                 position("snapshot", snapshot.id.last),
                 number("offset", *offset),
                 number("bytes", data.len() as u64),
@@ -199,17 +191,17 @@ fn of_core(message: &Message) -> (Kind, Fields) {
                 SnapshotProgress::Corrupt => flag("corrupt", true),
                 _ => unreachable!(),
             };
-            (Kind::SnapshotReply, std::vec![position("snapshot", snapshot.last), progress])
+            (Kind::SnapshotReply, vec![position("snapshot", snapshot.last), progress])
         }
         _ => unreachable!(),
     };
-    let mut fields = std::vec![number("term", message.term())];
+    let mut fields = vec![number("term", message.term())];
     fields.extend(more);
     (kind, fields)
 }
 
 fn query_fields(query: QueryId) -> Fields {
-    std::vec![number("life", query.life), number("query", query.number)]
+    vec![number("life", query.life), number("query", query.number)]
 }
 
 fn number(name: &'static str, value: u64) -> (&'static str, Value) {

@@ -1,8 +1,6 @@
 //! Events of a whole run, held against what the nodes say of themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::string::ToString;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

@@ -2,9 +2,6 @@
 //! partitions, the calls on one key, and the violation.
 
 use core::fmt::Write;
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
 
 use super::RunFacts;
 use super::event::{Change, ClientName, TraceEvent, What};
@@ -177,7 +174,7 @@ mod tests {
     fn call(call: u64, words: [&'static str; 2]) -> [What; 2] {
         let client = ClientName::Clerk(0);
         let words = words.map(|word| Bytes::from_static(word.as_bytes())).into();
-        let back = What::Return { client, call, ending: Ending::Done, reply: std::format!("reply {call}") };
+        let back = What::Return { client, call, ending: Ending::Done, reply: format!("reply {call}") };
         [What::Invoke { client, call, words }, back]
     }
 

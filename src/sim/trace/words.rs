@@ -1,7 +1,6 @@
 //! Formats events as single lines, for timelines, pages and text searches.
 
 use core::fmt::{self, Display, Formatter};
-use std::string::String;
 
 use super::event::{Change, Fate, Step, What};
 use super::said::{EntryMark, Said, Value};
@@ -164,7 +163,7 @@ struct Part<'a>(&'a Region);
 impl Display for Part<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let Region { from, to, kinds } = self.0;
-        let node = |id: &Option<NodeId>| id.map_or_else(|| "any".into(), |id| std::format!("{id:?}"));
+        let node = |id: &Option<NodeId>| id.map_or_else(|| "any".into(), |id| format!("{id:?}"));
         write!(f, "{}→{}", node(from), node(to))?;
         match kinds_of(*kinds) {
             None => Ok(()),
@@ -219,11 +218,11 @@ pub(in crate::sim) fn in_text(bytes: &[u8]) -> String {
         for char in chunk.valid().chars() {
             match char {
                 '\\' => out.push_str("\\\\"),
-                '\0'..='\x1f' | '\x7f' => out.push_str(&std::format!("\\x{:02x}", u32::from(char))),
+                '\0'..='\x1f' | '\x7f' => out.push_str(&format!("\\x{:02x}", u32::from(char))),
                 _ => out.push(char),
             }
         }
-        chunk.invalid().iter().for_each(|byte| out.push_str(&std::format!("\\x{byte:02x}")));
+        chunk.invalid().iter().for_each(|byte| out.push_str(&format!("\\x{byte:02x}")));
     }
     out
 }
@@ -231,7 +230,7 @@ pub(in crate::sim) fn in_text(bytes: &[u8]) -> String {
 /// The beginning of a text, and how much there is besides.
 pub(super) fn shortened(text: &str) -> String {
     match text.char_indices().nth(WORD) {
-        Some((end, _)) => std::format!("{}…+{}", &text[..end], text.len() - end),
+        Some((end, _)) => format!("{}…+{}", &text[..end], text.len() - end),
         None => text.into(),
     }
 }
@@ -249,7 +248,7 @@ mod tests {
     #[test]
     fn long_words_are_cut_between_characters() {
         let long = "ü".repeat(WORD + 3);
-        assert_eq!(shortened(&long), std::format!("{}…+6", "ü".repeat(WORD)));
+        assert_eq!(shortened(&long), format!("{}…+6", "ü".repeat(WORD)));
         assert_eq!(shortened("short"), "short");
     }
 }

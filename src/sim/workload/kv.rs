@@ -1,9 +1,6 @@
 //! Clients of the key-value store.
 
 use std::collections::BTreeMap;
-use std::string::{String, ToString};
-use std::vec::Vec;
-use std::{format, vec};
 
 use bytes::Bytes;
 

@@ -3,9 +3,6 @@
 mod commands;
 mod kv;
 
-use std::string::String;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::check::{Committed, HistoryOf, Itself, Model, Replayed};
@@ -51,7 +48,7 @@ pub trait Workload {
 
     /// What `op` is on a connection that the client has to itself: operations that leave in one piece.
     fn on_a_connection(&self, op: <Self::Model as Model>::Op) -> Vec<<Self::Model as Model>::Op> {
-        std::vec![op]
+        vec![op]
     }
 
     /// How it is asked.
@@ -138,7 +135,7 @@ where
     fn reply(&self, heard: Heard) -> Bytes {
         match heard {
             Heard::Bytes(bytes) => bytes,
-            Heard::Value(value) => std::format!("{value:?}").into(),
+            Heard::Value(value) => format!("{value:?}").into(),
         }
     }
 }

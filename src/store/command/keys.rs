@@ -191,7 +191,6 @@ impl KeySpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
 
     #[test]
     fn keys_are_found_after_a_keyword() {

@@ -20,8 +20,6 @@ mod table;
 mod transactions;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
@@ -34,10 +32,8 @@ use crate::time::Now;
 
 /// Three members; node 1 leads.
 pub(super) fn status() -> Status {
-    let addresses = |n: u64| Addresses {
-        peer: alloc::format!("10.0.0.{n}:720{n}"),
-        client: alloc::format!("10.0.0.{n}:710{n}"),
-    };
+    let addresses =
+        |n: u64| Addresses { peer: format!("10.0.0.{n}:720{n}"), client: format!("10.0.0.{n}:710{n}") };
     let raft = raft::Status {
         id: NodeId(1),
         role: Role::Leader,

@@ -139,7 +139,6 @@ impl Decimal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::string::ToString;
 
     #[test]
     fn only_canonical_integers_are_integers() {

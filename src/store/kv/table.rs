@@ -275,7 +275,6 @@ mod tests {
     use super::*;
     use crate::kv::encoding::Packer;
     use crate::kv::limits::{MAX_KEY, MAX_VALUE};
-    use alloc::string::String;
     use bytes::BytesMut;
 
     /// What running packed bytes as a write comes to.
@@ -396,8 +395,8 @@ mod tests {
         let mut space = BytesMut::new();
         let both = packer(&mut space, SET).byte(3).bytes(b"k").bytes(b"v").finish();
         let unknown = packer(&mut space, SET).byte(16).bytes(b"k").bytes(b"v").finish();
-        let long = packer(&mut space, SET).byte(0).bytes(&alloc::vec![0; MAX_KEY + 1]).bytes(b"v").finish();
-        let value = alloc::vec![0; MAX_VALUE + 1];
+        let long = packer(&mut space, SET).byte(0).bytes(&vec![0; MAX_KEY + 1]).bytes(b"v").finish();
+        let value = vec![0; MAX_VALUE + 1];
         let longer = packer(&mut space, SET).byte(0).bytes(b"k").bytes(&value).finish();
         for packed in [both, unknown, long, longer] {
             assert_eq!(write(&packed), Err(Refused::Arguments(SET)));
@@ -495,7 +494,7 @@ mod tests {
         ]
         .into_iter()
         .map(cost)
-        .chain([cost(&alloc::format!("set k {}", long(10_000)))])
+        .chain([cost(&format!("set k {}", long(10_000)))])
         .collect();
         let expected = [
             1000, 1000, 4195304, 4194804, 4195304, 12585912, 2004, 1000, 4195304, 4195304, 1000, 2098152,

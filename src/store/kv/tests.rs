@@ -15,9 +15,6 @@ mod state;
 mod transactions;
 mod work;
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::store::{Db, DbIndex, Value};
@@ -100,7 +97,7 @@ impl Client {
         self.store.keep_published(None);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace("__keyevent@0__:", "");
         let messages = self.store.take_published();
-        messages.iter().map(|it| alloc::format!("{} {}", text(&it.channel.name), text(&it.payload))).collect()
+        messages.iter().map(|it| format!("{} {}", text(&it.channel.name), text(&it.payload))).collect()
     }
 
     fn db(&self) -> Db<'_> {

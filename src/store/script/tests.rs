@@ -1,8 +1,5 @@
 //! The engine with an interpreter that only passes its arguments on as commands, separated by `/`.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::*;
@@ -70,9 +67,9 @@ fn words(line: &str) -> Vec<Bytes> {
 
 /// A script of these commands, sent in a database.
 fn script(database: u8, commands: &str) -> Call {
-    let prefix = Prefix::select(&words(&alloc::format!("SELECT {database}"))).unwrap();
+    let prefix = Prefix::select(&words(&format!("SELECT {database}"))).unwrap();
     let space = &mut BytesMut::new();
-    prefix.wrap(scripted::pack(&words(&alloc::format!("EVAL text 0 {commands}")), true, space), space)
+    prefix.wrap(scripted::pack(&words(&format!("EVAL text 0 {commands}")), true, space), space)
 }
 
 fn store_at(level: u64) -> KvStore {
@@ -119,15 +116,15 @@ fn ask(store: &mut KvStore, line: &str) -> String {
 
 /// Sixteen of these fill a shelf.
 fn large(number: usize) -> String {
-    alloc::format!("{number:04}{}", "x".repeat(MAX_TEXT - 132))
+    format!("{number:04}{}", "x".repeat(MAX_TEXT - 132))
 }
 
 fn load(store: &mut KvStore, text: &str) {
-    assert!(ask(store, &alloc::format!("SCRIPT LOAD {text}")).starts_with("$40|"));
+    assert!(ask(store, &format!("SCRIPT LOAD {text}")).starts_with("$40|"));
 }
 
 fn by_sha(store: &mut KvStore, text: &str) -> String {
-    ask(store, &alloc::format!("EVALSHA {} 0 PING", sha1hex(text.as_bytes())))
+    ask(store, &format!("EVALSHA {} 0 PING", sha1hex(text.as_bytes())))
 }
 
 #[test]
@@ -136,7 +133,7 @@ fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
     let first = large(0);
     (0..16).for_each(|number| load(store, &large(number)));
     ["used", "idle"].into_iter().for_each(|text| load(store, text));
-    let exists = alloc::format!("SCRIPT EXISTS {} {}", sha1hex(b"used"), sha1hex(b"idle"));
+    let exists = format!("SCRIPT EXISTS {} {}", sha1hex(b"used"), sha1hex(b"idle"));
     for number in 16..33 {
         load(store, &large(number));
         assert_eq!(by_sha(store, "used"), "+PONG|");
@@ -145,7 +142,7 @@ fn loading_never_fails_and_keeps_the_first_texts_and_those_in_use() {
     assert!(by_sha(store, "idle").starts_with("-NOSCRIPT") && by_sha(store, &first) == "+PONG|");
 
     // A node that starts from a snapshot evicts the same texts.
-    (33..49).for_each(|number| _ = ask(store, &alloc::format!("EVAL {} 0 PING", large(number))));
+    (33..49).for_each(|number| _ = ask(store, &format!("EVAL {} 0 PING", large(number))));
     let (mut view, mut restorer, mut piece) = (store.view(), KvStore::restorer(), Vec::new());
     while view.read(1 << 20, &mut piece) {
         restorer.push(&core::mem::take(&mut piece)).unwrap();
@@ -161,7 +158,7 @@ fn from_level_1_on_a_text_of_eval_stays_while_it_is_used() {
         let store = &mut store_at(level);
         ask(store, "EVAL used 0 PING");
         (0..600).all(|n| {
-            ask(store, &alloc::format!("EVAL {n} 0 PING"));
+            ask(store, &format!("EVAL {n} 0 PING"));
             by_sha(store, "used") == "+PONG|"
         })
     };
@@ -199,9 +196,9 @@ fn engine() -> Engine<CallsItsArguments> {
 #[test]
 fn only_a_long_script_lists_more_keys_than_a_step_does() {
     let store = &mut store_at(1);
-    let pairs: String = (0..=kv::MAX_LISTED_KEYS / 4).map(|n| alloc::format!(" #{n} v")).collect();
+    let pairs: String = (0..=kv::MAX_LISTED_KEYS / 4).map(|n| format!(" #{n} v")).collect();
     for part in ["a", "b", "c", "d"] {
-        run(store, script(0, &alloc::format!("MSET{}", pairs.replace('#', part))));
+        run(store, script(0, &format!("MSET{}", pairs.replace('#', part))));
     }
     let (refusal, needs_more_time) = tried(store, engine(), "KEYS b750?");
     assert!(
@@ -219,7 +216,7 @@ fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_tim
     let [quick, paused]: [fn() -> u64; 2] = [|| 0, || TIME.fetch_add(1 << 30, Ordering::Relaxed)];
     let reply = |sets, clock| {
         let long = engine().for_long_script(StopFlag::default(), 10_000, clock);
-        tried(&store_at(1), long, &alloc::format!("{}GET k", "SET k v / ".repeat(sets))).0
+        tried(&store_at(1), long, &format!("{}GET k", "SET k v / ".repeat(sets))).0
     };
     assert_eq!([reply(5, paused), reply(50, quick)], ["$1|v|"; 2]);
     assert!(reply(50, paused).starts_with("-ERR the script writes more than a node can apply"));
@@ -230,16 +227,16 @@ fn the_writes_of_a_long_script_count_as_the_less_of_their_estimate_and_their_tim
 fn a_script_that_meets_a_limit_does_nothing() {
     let store = &mut store_at(1);
     assert_eq!(run(store, script(0, "SETRANGE long 8388607 x / RPUSH jobs job")), ":1|");
-    let long_channel = alloc::format!("PUBLISH {} job", "c".repeat(70_000));
-    for line in [&long_channel, &alloc::format!("EVAL {} 0", "t".repeat(2 << 20))] {
+    let long_channel = format!("PUBLISH {} job", "c".repeat(70_000));
+    for line in [&long_channel, &format!("EVAL {} 0", "t".repeat(2 << 20))] {
         let both = [script(0, "LPOP jobs"), scripted::pack(&words(line), true, &mut BytesMut::new())];
         assert!(run(store, kv::transaction(&[], &both)).starts_with("-ERR the script meets a limit ("));
     }
-    let long_key = alloc::format!("GET {}", "k".repeat(70_000));
+    let long_key = format!("GET {}", "k".repeat(70_000));
     for command in
         ["APPEND long y", "MGET long long long", "SETBIT bits 100000000 1", &long_key, &long_channel]
     {
-        let reply = run(store, script(0, &alloc::format!("LPOP jobs / {command}")));
+        let reply = run(store, script(0, &format!("LPOP jobs / {command}")));
         assert!(reply.starts_with("-ERR the script meets a limit ("), "{reply}");
         assert_eq!(run(store, script(0, "LLEN jobs")), ":1|");
     }

@@ -253,7 +253,6 @@ fn line_value(kind: u8, line: Bytes) -> Result<Value, ReplyError> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec;
 
     use super::*;
     use crate::rng::Rng;
@@ -348,7 +347,7 @@ mod tests {
                 (0..rng.below(60)).map(|_| ALPHABET[rng.below(ALPHABET.len() as u64) as usize]).collect();
             let whole = parse(&bytes, || usize::MAX);
             let same = |other: (Vec<Value>, Option<ReplyError>)| {
-                assert_eq!(alloc::format!("{other:?}"), alloc::format!("{whole:?}"));
+                assert_eq!(format!("{other:?}"), format!("{whole:?}"));
             };
             same(parse(&bytes, || 1));
             same(parse(&bytes, || rng.below(9) as usize));

@@ -404,9 +404,6 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::string::{String, ToString};
-    use alloc::vec;
 
     use super::*;
     use crate::rng::Rng;

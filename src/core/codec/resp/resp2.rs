@@ -142,8 +142,6 @@ pub fn is_whole_reply(reply: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::string::String;
 
     use bytes::Bytes;
 

@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn batches_keep_order_and_bounds_and_a_long_one_is_alone() {
-        let sizes = alloc::vec![10, BATCH_BYTES - 10, 1, BATCH_BYTES * 3, 5];
+        let sizes = vec![10, BATCH_BYTES - 10, 1, BATCH_BYTES * 3, 5];
         let got = batches(sizes, |size| *size);
         let expected: [&[usize]; 4] = [&[10, BATCH_BYTES - 10], &[1], &[BATCH_BYTES * 3], &[5]];
         assert_eq!(got, expected);

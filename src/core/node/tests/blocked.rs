@@ -52,7 +52,7 @@ fn a_waiter_is_undetermined_if_a_snapshot_may_have_skipped_its_entry() {
 fn waiters_above_64_mib_are_refused() {
     let mut world = World::running(1);
     world.run_for(SECOND / 10);
-    let command = Bytes::from([&b"never"[..], &alloc::vec![0; 1 << 20]].concat());
+    let command = Bytes::from([&b"never"[..], &vec![0; 1 << 20]].concat());
     let ended: Vec<_> = (1..=64)
         .flat_map(|connection| {
             let waiter = block(&mut world, 1, connection, &command);

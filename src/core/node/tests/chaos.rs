@@ -1,9 +1,6 @@
 //! Seeded runs with crashes, partitions, stalled disks and pipelines: what clients are told is the truth.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 

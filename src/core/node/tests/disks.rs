@@ -36,7 +36,7 @@ fn a_leader_whose_disk_hangs_hands_over_and_says_why() {
 
 /// Each on a connection of its own: behind a refused write of one connection the next ones are refused too.
 fn write_16_kib(world: &mut World, id: u64) -> Outcome {
-    let request = Request::Write(Bytes::from(alloc::vec![b'x'; 16 << 10]));
+    let request = Request::Write(Bytes::from(vec![b'x'; 16 << 10]));
     let write = world.ask_in(id, 2 + world.now, 0, request);
     world.answer(id, write)
 }
@@ -96,7 +96,7 @@ fn writes_wait_for_the_next_segment_and_not_for_ever() {
     world.settle();
     let leader = world.leader();
     world.machine(leader).jobs_stall = true;
-    let request = Request::Write(Bytes::from(alloc::vec![b'x'; 16 << 10]));
+    let request = Request::Write(Bytes::from(vec![b'x'; 16 << 10]));
     let mut asked = Vec::new();
     for connection in 0..200 {
         asked.push(world.ask_in(leader, 10 + connection, 0, request.clone()));
@@ -120,9 +120,8 @@ fn writes_wait_for_the_next_segment_and_not_for_ever() {
         })
         .collect();
     world.run_for(2 * world.machines[&leader].config.request_timeout);
-    let late = asked
-        .iter()
-        .filter(|name| answered(&world, name) == Some(alloc::vec![Outcome::Refused(Refused::Busy)]));
+    let late =
+        asked.iter().filter(|name| answered(&world, name) == Some(vec![Outcome::Refused(Refused::Busy)]));
     assert!(late.count() > 10);
 }
 
@@ -166,7 +165,7 @@ fn a_follower_whose_record_outgrows_its_segment_on_a_full_disk_waits_and_catches
     world.run_for(1_000_000);
     let long = 2 * world.machine(follower).config.segment_bytes as usize;
     world.machine(follower).disk.full = true;
-    let write = world.ask(leader, Request::Write(alloc::vec![b'x'; long].into()));
+    let write = world.ask(leader, Request::Write(vec![b'x'; long].into()));
     assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
     world.run_for(1_000_000);
     assert!(world.machine(follower).log_waits && world.node(follower).space.is_full);
@@ -188,7 +187,7 @@ fn a_write_that_waits_for_a_segment_does_not_pass_one_that_has_waited_too_long()
         world.settle();
         world.machine(1).jobs_stall = true;
         while world.node(1).space.waiting.is_empty() {
-            world.ask_in(1, 7, 0, Request::Write(alloc::vec![b'x'; 16 << 10].into()));
+            world.ask_in(1, 7, 0, Request::Write(vec![b'x'; 16 << 10].into()));
             world.round();
         }
         let most_of_a_timeout = world.machine(1).config.request_timeout * 2 / 3;

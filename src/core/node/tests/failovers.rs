@@ -88,7 +88,7 @@ fn a_leader_drops_a_write_that_a_later_one_of_its_origin_has_overtaken() {
             budget: TIMEOUT,
             request: Request::Write(command.into()),
         };
-        world.inject(leader, link, &PeerMessage::Submit { term, process: 5, requests: alloc::vec![write] });
+        world.inject(leader, link, &PeerMessage::Submit { term, process: 5, requests: vec![write] });
     }
     world.run_for(10_000);
     assert_eq!(world.query(leader, b"all"), reply("later,"));
@@ -143,9 +143,8 @@ fn writes_above_the_limit_of_uncommitted_bytes_wait_their_turn_in_order() {
     (1..=3).for_each(|id| world.start(id));
     world.settle();
     // Each node may have one open, and no two fit.
-    let commands = |node| {
-        (0..20).map(move |n| (node, Bytes::from(alloc::vec![b'x'; if n % 2 == 0 { 5 << 10 } else { 1 }])))
-    };
+    let commands =
+        |node| (0..20).map(move |n| (node, Bytes::from(vec![b'x'; if n % 2 == 0 { 5 << 10 } else { 1 }])));
     let writes: Vec<_> =
         (1..=3).flat_map(commands).map(|(node, it)| (node, world.ask(node, Request::Write(it)))).collect();
     let places = writes.into_iter().map(|(node, write)| match world.answer(node, write) {

@@ -1,7 +1,6 @@
 //! Members come and go, and leaders make way.
 
 use alloc::collections::BTreeMap;
-use alloc::vec;
 
 use super::world::{World, addresses, config};
 use super::*;

@@ -15,9 +15,6 @@ mod snapshots;
 mod upgrade;
 mod world;
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use self::world::World;
@@ -448,7 +445,7 @@ fn row_07_a_follower_whose_disk_is_full_waits_for_room() {
         world.machine(full).disk.full = true;
         let last = |world: &World, id| world.node(id).status().raft.map_or(0, |raft| raft.last.index);
         for _ in 0..120 {
-            let write = world.ask(leader, Request::Write(Bytes::from(alloc::vec![b'x'; 16 << 10])));
+            let write = world.ask(leader, Request::Write(Bytes::from(vec![b'x'; 16 << 10])));
             assert!(matches!(world.answer(leader, write), Outcome::Reply(_)), "the others have room");
         }
         world.run_for(2_000_000);
@@ -683,7 +680,7 @@ fn after_a_refused_write_the_rest_of_its_pipeline_is_refused_here_and_at_the_lea
     // Only the leader finds the first one too long.
     world.machine(leader).node.as_mut().unwrap().config.raft.max_entry_bytes = 2 << 10;
     for id in [leader, follower] {
-        let first = world.ask_in(id, 7, 0, Request::Write(Bytes::from(alloc::vec![b'x'; 3 << 10])));
+        let first = world.ask_in(id, 7, 0, Request::Write(Bytes::from(vec![b'x'; 3 << 10])));
         let second = world.ask_in(id, 7, 0, Request::Write(Bytes::from_static(b"small")));
         let other = world.ask_in(id, 8, 0, Request::Write(Bytes::from_static(b"other")));
         assert_eq!(world.answer(id, first), Outcome::Refused(Refused::TooLarge));
@@ -769,10 +766,10 @@ fn a_forward_of_another_term_is_refused() {
     let (term, link) = (world.node(leader).term, world.link(leader, follower));
     let request = Request::Write(Bytes::from_static(b"late"));
     let late = Forwarded { id: 1, connection: 1, epoch: 0, budget: 1_000_000, request };
-    world.inject(leader, link, &PeerMessage::Forward { term: term - 1, requests: alloc::vec![late.clone()] });
+    world.inject(leader, link, &PeerMessage::Forward { term: term - 1, requests: vec![late.clone()] });
     world.run_for(200_000);
     assert_eq!(world.query(leader, b"count"), reply("0"));
-    world.inject(leader, link, &PeerMessage::Forward { term, requests: alloc::vec![late] });
+    world.inject(leader, link, &PeerMessage::Forward { term, requests: vec![late] });
     world.run_for(200_000);
     assert_eq!(world.query(leader, b"count"), reply("1"));
 }
@@ -801,9 +798,9 @@ fn a_leader_remembers_a_refusal_until_the_next_epoch_of_the_stream() {
     let (leader, follower) = (world.leader(), world.follower());
     let (term, link) = (world.node(leader).term, world.link(leader, follower));
     let mut forward = |id, epoch, len| {
-        let request = Request::Write(Bytes::from(alloc::vec![b'x'; len]));
+        let request = Request::Write(Bytes::from(vec![b'x'; len]));
         let one = Forwarded { id, connection: 1, epoch, budget: 1_000_000, request };
-        world.inject(leader, link, &PeerMessage::Forward { term, requests: alloc::vec![one] });
+        world.inject(leader, link, &PeerMessage::Forward { term, requests: vec![one] });
         world.run_for(100_000);
         world.query(leader, b"count")
     };

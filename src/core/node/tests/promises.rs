@@ -1,7 +1,5 @@
 //! Disks that were set back to an earlier state, or copied while their node runs.
 
-use alloc::string::String;
-
 use super::world::{Disk, World};
 use super::*;
 use crate::codec::peer::{Facts, PeerMessage};
@@ -289,7 +287,7 @@ fn an_entry_of_an_unknown_kind_does_not_close_the_connection() {
         packed[4] = 77;
         packed.freeze()
     });
-    let frame: Bytes = frame.0.iter().flatten().copied().skip(8).collect::<alloc::vec::Vec<u8>>().into();
+    let frame: Bytes = frame.0.iter().flatten().copied().skip(8).collect::<Vec<u8>>().into();
     for _ in 0..5 {
         world.tell(follower, Event::LinkFrame { link, frame: frame.clone() });
         world.run_for(1_000);

@@ -40,7 +40,7 @@ fn after_a_read_that_is_asked_again_later_ones_are_asked_again() {
     let old = Answered { id: tags[2], outcome: Outcome::Reply(Bytes::from_static(b"old")) };
     let leader = world.leader();
     let link = world.link(follower, leader);
-    world.inject(follower, link, &PeerMessage::ForwardReply(alloc::vec![refused, old]));
+    world.inject(follower, link, &PeerMessage::ForwardReply(vec![refused, old]));
     world.run_for(1_000);
     assert!(!world.machines[&follower].replies.contains_key(&second));
     world.release();

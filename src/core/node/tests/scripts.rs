@@ -1,8 +1,5 @@
 //! Long scripts: what goes on meanwhile, what waits, and what is left of one that does not finish.
 
-use alloc::boxed::Box;
-use alloc::string::String;
-
 use super::*;
 use crate::node::RequestId;
 use crate::pubsub::Audience;

@@ -101,7 +101,7 @@ fn row_07_pieces_that_a_full_disk_has_lost_are_written_again() {
     world.settle();
     let leader = world.leader();
     for _ in 0..24 {
-        let write = world.ask(leader, Request::Write(Bytes::from(alloc::vec![b'x'; 64 << 10])));
+        let write = world.ask(leader, Request::Write(Bytes::from(vec![b'x'; 64 << 10])));
         assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
     }
     world.run_for(1_000_000);

@@ -114,7 +114,7 @@ fn a_log_that_was_raised_above_this_build_is_not_taken() {
         entries.pack(&mut packed);
         packed.freeze()
     });
-    let frame: Bytes = frame.0.iter().flatten().copied().skip(8).collect::<alloc::vec::Vec<u8>>().into();
+    let frame: Bytes = frame.0.iter().flatten().copied().skip(8).collect::<Vec<u8>>().into();
     let before = world.machines[&follower].disk.contents();
     let link = world.link(follower, leader);
     world.tell(follower, Event::LinkFrame { link, frame });

@@ -1,10 +1,6 @@
 //! A driver in memory: nodes on disks of vectors, connections that are queues, a clock that jumps to the next wake-up.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

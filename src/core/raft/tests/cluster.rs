@@ -1,9 +1,6 @@
 //! What only our own tests need of a cluster: traces, counts, and a second core that checks batches.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

@@ -1,8 +1,5 @@
 //! What one core does and does not do, beside the traps.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::*;

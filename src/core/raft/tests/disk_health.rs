@@ -1,7 +1,5 @@
 //! Leaders whose own disk hangs or is full.
 
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::*;

@@ -31,10 +31,6 @@
 //! show              where everybody is
 //! ```
 
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use super::super::*;
 use super::cluster::{Cluster, Flight, configuration, member};
 use super::text;

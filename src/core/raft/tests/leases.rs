@@ -1,7 +1,5 @@
 //! Read leases (dissertation §6.4.1).
 
-use std::vec;
-
 use super::super::*;
 use super::cluster::{Cluster, WALL, configuration};
 use super::membership::{N4, acknowledge, add, change, leader};

@@ -1,8 +1,5 @@
 //! Steady log time, from cluster version 3 on.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::log_time::offset_of;

@@ -1,8 +1,5 @@
 //! Changes of the membership and transfers of leadership, each rule against one core.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::*;

@@ -2,9 +2,6 @@
 //! of figure 3 hold after every step, and when the faults end, the cluster goes on.
 
 use std::collections::BTreeMap;
-use std::format;
-use std::string::String;
-use std::vec::Vec;
 
 use super::super::*;
 use super::cluster::{Cluster, KINDS, configuration, member};

@@ -1,7 +1,5 @@
 //! A member that comes back with less than it had acknowledged. No disk may do that, and some do.
 
-use std::vec::Vec;
-
 use super::super::*;
 use super::cluster::configuration;
 use super::one::*;

@@ -1,8 +1,6 @@
 //! Elections where a write to disk takes as long as an election timeout, or longer.
 
 use std::collections::BTreeMap;
-use std::vec;
-use std::vec::Vec;
 
 use super::super::*;
 use super::cluster::{Cluster, configuration};

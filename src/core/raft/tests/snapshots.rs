@@ -1,7 +1,5 @@
 //! Snapshots on their way: transfers that end, files that cannot be read, what an installation leads to.
 
-use std::vec::Vec;
-
 use super::super::*;
 use super::cluster::{Cluster, Flight, configuration};
 use super::one::*;

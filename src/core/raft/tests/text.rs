@@ -1,9 +1,5 @@
 //! Actions as terse text, for golden scenarios.
 
-use std::format;
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use super::super::*;
 
 fn entries(run: &Entries) -> String {

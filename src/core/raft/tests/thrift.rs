@@ -1,8 +1,5 @@
 //! Thrifty replication: who gets which entries at once.
 
-use std::vec;
-use std::vec::Vec;
-
 use super::super::*;
 use super::one::*;
 

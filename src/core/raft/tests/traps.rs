@@ -1,8 +1,5 @@
 //! The numbered traps, each against one core.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::*;

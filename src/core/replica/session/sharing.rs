@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn old_long_replies_are_dropped_and_their_commands_do_not_run_again() {
-        let long = alloc::vec![7; 1 << 20];
+        let long = vec![7; 1 << 20];
         for has_budget in [false, true] {
             let mut sessions = opened(70, has_budget);
             send(&mut sessions, 1, 1, 0, &long[..1000]);

@@ -1,6 +1,5 @@
 //! What a state machine is told of before it has to do it.
 
-use alloc::vec::Vec;
 use core::cell::{Cell, RefCell};
 
 use super::cluster::config;

@@ -1,9 +1,6 @@
 //! A cluster in memory: messages in a queue, disks and snapshot files as values, time as a number.
 
-use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;

@@ -1,9 +1,5 @@
 //! One replica: what a batch becomes, and each way for a request to end.
 
-use alloc::string::String;
-use alloc::vec;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::cluster::{Cluster, TIMEOUT, config, once, open, read, reply, write};
@@ -214,7 +210,7 @@ fn a_snapshot_taken_while_an_apply_is_handled_shortens_the_log_and_survives_a_re
     let mut cluster = alone(eager);
     let Outcome::SessionOpened(id) = cluster.ask(1, open("n")) else { panic!("no session") };
     for seq in 1..=40 {
-        let item = alloc::format!("{seq}");
+        let item = format!("{seq}");
         assert_eq!(cluster.ask(1, once(id, seq, seq - 1, &item)), reply(&item));
     }
     let saves = cluster.nodes[&1].seen.iter().filter(|&&name| name == "save").count();
@@ -255,7 +251,7 @@ fn replies_keep_the_order_of_the_log() {
     cluster.step(1, events);
     cluster.settle();
     for (n, tag) in tags.into_iter().enumerate() {
-        let expected: String = alloc::format!("{}", n + 1);
+        let expected: String = format!("{}", n + 1);
         assert_eq!(cluster.end(tag), Some(&reply(&expected)));
     }
 }

@@ -1,8 +1,5 @@
 //! The seam to the core, by actions that a test makes up: what a well-behaved core seldom or never does to a leader alone.
 
-use alloc::boxed::Box;
-use alloc::vec;
-use alloc::vec::Vec;
 use core::any::Any;
 
 use bytes::{Bytes, BytesMut};

@@ -1,9 +1,5 @@
 //! Three replicas: leader changes, retries, and a follower that catches up by a snapshot.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::cluster::{Cluster, TIMEOUT, config, once, open, read, reply, write};

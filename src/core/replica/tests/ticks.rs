@@ -1,8 +1,5 @@
 //! What time alone brings about: ticks, and what is due at entries.
 
-use alloc::format;
-use alloc::vec::Vec;
-
 use super::cluster::{Cluster, config, read, reply, write};
 use crate::replica::Request;
 

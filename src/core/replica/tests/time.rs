@@ -1,7 +1,5 @@
 //! Time at a replica, from cluster version 3 on.
 
-use alloc::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use crate::raft::{Entry, EntryKind, Fault, LogId, Stamp, Version};

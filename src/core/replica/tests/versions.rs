@@ -1,7 +1,5 @@
 //! A state machine of one's own that learns a command.
 
-use alloc::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use crate::raft::{CLUSTER_VERSION, Entry, EntryKind, Fault, LogId, Stamp, Version};
@@ -45,7 +43,7 @@ impl StateMachine for Learner {
     fn query(&self, _: Context, _: &[u8], _: &mut Vec<u8>) {}
 
     fn view(&self) -> Vec<u8> {
-        alloc::vec![self.level as u8]
+        vec![self.level as u8]
     }
 
     fn restorer() -> Self::Restorer {

@@ -1,9 +1,5 @@
 //! What one step does of what there is to do: so much, and the rest later, and in order.
 
-use alloc::boxed::Box;
-use alloc::vec;
-use alloc::vec::Vec;
-
 use super::cluster::{config, read, reply, write};
 use super::seams::{NOW, appended, apply, ends, entry, perform, replica, snapshot};
 use crate::raft;

@@ -1,9 +1,5 @@
 //! Argument parsing, and the error replies of Redis for arguments that it refuses.
 
-use std::format;
-use std::string::ToString;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use crate::kv::{MAX_KEY, MAX_VALUE};

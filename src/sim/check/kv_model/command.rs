@@ -1,7 +1,5 @@
 //! Parsing of commands, by Redis's documentation.
 
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::arguments::{Refusal, Word, unknown, wrong_number};
@@ -263,17 +261,17 @@ impl<'a> Command<'a> {
             | Self::SetBit { key, .. }
             | Self::StrLen { key }
             | Self::Ttl { key, .. }
-            | Self::Type { key } => std::vec![Key(key)],
+            | Self::Type { key } => vec![Key(key)],
             Self::Append { key, tail: value }
             | Self::IncrByFloat { key, by: value }
-            | Self::SetRange { key, value, .. } => std::vec![Key(key), Value(value)],
-            Self::Copy { from, to, .. } | Self::Rename { from, to, .. } => std::vec![Key(from), Key(to)],
+            | Self::SetRange { key, value, .. } => vec![Key(key), Value(value)],
+            Self::Copy { from, to, .. } | Self::Rename { from, to, .. } => vec![Key(from), Key(to)],
             Self::DelEx { key, ref condition } => {
                 let operand = condition.as_ref().and_then(Condition::operand);
                 core::iter::once(Key(key)).chain(operand.map(Value)).collect()
             }
-            Self::Keys { pattern } => std::vec![Value(pattern)],
-            Self::Lcs(Lcs { a, b, .. }) => std::vec![Key(a), Key(b)],
+            Self::Keys { pattern } => vec![Value(pattern)],
+            Self::Lcs(Lcs { a, b, .. }) => vec![Key(a), Key(b)],
             Self::MSet { pairs: all } => pairs(all),
             Self::MSetEx(MSetEx { pairs: all, .. }) => pairs(all),
             Self::Scan(Scan { pattern, only_type, .. }) => {

@@ -1,7 +1,5 @@
 //! Lifetimes, which end at a log time, and dates.
 
-use std::format;
-
 use bytes::Bytes;
 
 use super::arguments::{Refusal, SYNTAX, about, integer, is};

@@ -6,9 +6,6 @@
 //! includes whatever INCRBYFLOAT itself wrote in this range. Anything else, such as hexadecimal
 //! digits, is treated as invalid here, while Redis accepts more.
 
-use std::string::String;
-use std::vec::Vec;
-
 use super::arguments::number;
 
 const NOT_A_FLOAT: &str = "ERR value is not a valid float";
@@ -134,7 +131,7 @@ impl Extended {
         let decimals = text.trim_end_matches('0');
         let sign = if self.is_negative && (whole > 0 || !decimals.is_empty()) { "-" } else { "" };
         let point = if decimals.is_empty() { "" } else { "." };
-        std::format!("{sign}{whole}{point}{decimals}")
+        format!("{sign}{whole}{point}{decimals}")
     }
 
     /// What stands before the point, and the decimals.

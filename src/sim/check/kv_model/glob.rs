@@ -1,7 +1,5 @@
 //! Redis's glob patterns, matched by following all possibilities at the same time.
 
-use std::vec::Vec;
-
 /// One element of a pattern.
 #[derive(Debug)]
 enum Element {
@@ -24,7 +22,7 @@ impl Glob {
     pub(super) fn new(mut pattern: &[u8]) -> Self {
         let fits_nothing = matches!(pattern, b"" | b"*");
         let mut elements = Vec::new();
-        let literal = |byte| Element::One { ranges: std::vec![(byte, byte)], is_negated: false };
+        let literal = |byte| Element::One { ranges: vec![(byte, byte)], is_negated: false };
         while let Some((&byte, mut rest)) = pattern.split_first() {
             elements.push(match (byte, rest.first()) {
                 (b'*', _) => Element::Any,
@@ -51,11 +49,11 @@ impl Glob {
             return self.fits_nothing;
         }
         // `reached[n]`: what was read fits the first n elements.
-        let mut reached = std::vec![false; self.elements.len() + 1];
+        let mut reached = vec![false; self.elements.len() + 1];
         reached[0] = true;
         self.skip_stars(&mut reached);
         for &byte in text {
-            let mut next = std::vec![false; reached.len()];
+            let mut next = vec![false; reached.len()];
             for (at, element) in self.elements.iter().enumerate().filter(|&(at, _)| reached[at]) {
                 match element {
                     Element::Any => next[at] = true,

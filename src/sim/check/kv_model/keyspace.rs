@@ -1,8 +1,5 @@
 //! Commands for keys of any value: existence, renaming, copying.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::arguments::{Refusal, SYNTAX, cursor, distinct, integer, is};

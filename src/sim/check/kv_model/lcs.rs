@@ -1,8 +1,5 @@
 //! The longest common subsequence of two values.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::arguments::{Refusal, SYNTAX, integer, is};

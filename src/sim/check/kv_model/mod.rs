@@ -39,7 +39,6 @@ mod tests;
 mod transaction;
 
 use std::collections::BTreeMap;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -107,7 +106,7 @@ impl Model for KvModel {
     }
 
     fn commands(command: &Bytes) -> Vec<Bytes> {
-        pipelined(command).unwrap_or_else(|| std::vec![command.clone()])
+        pipelined(command).unwrap_or_else(|| vec![command.clone()])
     }
 
     fn is_logged_read(command: &[u8]) -> bool {

@@ -5,9 +5,6 @@
 //! key decides about another, as in RENAME, MSETNX or a transaction, these keys are checked
 //! together. If log time or log indexes decide, the operation is left out.
 
-use std::vec;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::model::Part;

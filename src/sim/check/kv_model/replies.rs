@@ -1,8 +1,5 @@
 //! Encoding and parsing of replies, and their length.
 
-use std::string::ToString;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use crate::codec::resp::Value;

@@ -6,8 +6,6 @@
 //! whole iteration, wherever between them the calls saw the state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::format;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

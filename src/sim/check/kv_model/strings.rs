@@ -1,8 +1,5 @@
 //! Commands that read, set and extend strings.
 
-use std::string::ToString;
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::arguments::{NOT_A_NUMBER, Refusal, SYNTAX, TOO_LONG, integer, is, number, range, wrong_number};

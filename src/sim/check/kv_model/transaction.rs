@@ -3,7 +3,6 @@
 //! Only [`request`] knows how a transaction reaches the log.
 
 use std::fmt::{self, Debug};
-use std::vec::Vec;
 
 use bytes::Bytes;
 

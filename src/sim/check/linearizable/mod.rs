@@ -41,10 +41,7 @@ mod timeline;
 mod window;
 
 use std::fmt::{self, Debug};
-use std::format;
 use std::hash::Hash;
-use std::string::String;
-use std::vec::Vec;
 
 use bytes::Bytes;
 
@@ -66,7 +63,7 @@ pub enum Verdict {
         steps: u64,
     },
     /// There is none.
-    Illegal(std::boxed::Box<Illegal>),
+    Illegal(Box<Illegal>),
     /// No object without an order was found, but the budget did not suffice for at least one
     /// object. These are the keys of the first such object.
     Undecided {

@@ -1,7 +1,6 @@
 //! The independent objects of a history.
 
 use std::collections::BTreeMap;
-use std::vec::Vec;
 
 use bytes::Bytes;
 

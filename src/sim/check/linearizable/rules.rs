@@ -1,7 +1,6 @@
 //! Asks the model about an operation in a state, and counts these questions.
 
 use std::hash::Hash;
-use std::vec::Vec;
 
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -22,7 +21,7 @@ impl<'a, M: Model + Clone + Hash> Rules<'a, M> {
     pub(super) fn new(calls: &'a [Call<M>], budget: u64) -> Self {
         let is_unknown = |call: &&usize| calls[**call].returned.is_none();
         let unknown: Vec<usize> = (0..calls.len()).filter(|call| is_unknown(&call)).collect();
-        let mut twins = std::vec![None; calls.len()];
+        let mut twins = vec![None; calls.len()];
         for (at, &call) in unknown.iter().enumerate() {
             let twin = unknown[..at].iter().rev().find(|&&other| calls[other].op == calls[call].op);
             twins[call] = twin.copied();

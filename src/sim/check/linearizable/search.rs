@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::hash::Hash;
-use std::vec::Vec;
 
 use super::super::history::OpId;
 use super::super::model::Model;
@@ -98,7 +97,7 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
             rules: Rules::new(calls, budget),
             timeline: Timeline::new(spans),
             unknown: (0..calls.len()).filter(|&call| calls[call].returned.is_none()).collect(),
-            is_placed: std::vec![false; calls.len()],
+            is_placed: vec![false; calls.len()],
             state: initial.clone(),
             state_print: fingerprint(initial),
             placed_print: 0,
@@ -139,7 +138,7 @@ impl<'a, M: Model + Clone + Hash> Search<'a, M> {
         if !core::mem::replace(&mut level.is_tried, true)
             && let Some((state, print)) = self.rules.write(&self.state, closing)
         {
-            return Some(Path::new(std::vec![closing], state, print));
+            return Some(Path::new(vec![closing], state, print));
         }
         if level.window.is_none() {
             let candidates = self.candidates(closing);

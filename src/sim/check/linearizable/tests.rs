@@ -1,9 +1,5 @@
 //! The search against trying all orders, and each kind of lie that it does not accept.
 
-use std::string::String;
-use std::vec;
-use std::vec::Vec;
-
 use super::super::history::{End, History};
 use super::super::kv_model::{KvModel, KvOp};
 use super::super::model::Part;
@@ -118,10 +114,10 @@ fn keys_are_looked_at_by_themselves() {
 fn keys_of_which_only_the_log_tells_are_left_out() {
     let with_deadline =
         "1 > set x 1 px 5\n1 < +OK|\n1 > get x\n1 < _|\n1 > set y 1\n1 < +OK|\n1 > get y\n1 < ";
-    assert!(has_order(&std::format!("{with_deadline}$1|1|")));
-    assert!(!has_order(&std::format!("{with_deadline}_|")), "the others are judged");
+    assert!(has_order(&format!("{with_deadline}$1|1|")));
+    assert!(!has_order(&format!("{with_deadline}_|")), "the others are judged");
     assert!(
-        has_order(&std::format!("2 > copy y x\n2 < :0|\n{with_deadline}_|")),
+        has_order(&format!("2 > copy y x\n2 < :0|\n{with_deadline}_|")),
         "it stands together with the other"
     );
     // A deadline of unknown outcome is one; one that was refused is none.
@@ -132,8 +128,8 @@ fn keys_of_which_only_the_log_tells_are_left_out() {
 #[test]
 fn what_touches_every_key_is_seen_at_each() {
     let flushed = "1 > mset a 1 b 2\n1 < +OK|\n1 > flushall\n1 < +OK|\n1 > get b\n1 < ";
-    assert!(has_order(&std::format!("{flushed}_|")));
-    assert!(!has_order(&std::format!("{flushed}$1|2|")));
+    assert!(has_order(&format!("{flushed}_|")));
+    assert!(!has_order(&format!("{flushed}$1|2|")));
     assert!(!has_order("1 > set a 1\n1 < +OK|\n1 > randomkey\n1 < _|"));
     assert!(has_order("1 > set a 1\n2 > randomkey\n2 < _|\n1 < +OK|"));
 }
@@ -141,16 +137,16 @@ fn what_touches_every_key_is_seen_at_each() {
 #[test]
 fn a_torn_rename_is_found_and_a_torn_transaction() {
     let renamed = "1 > set a 1\n1 < +OK|\n1 > rename a b\n1 < +OK|\n1 > get a\n1 < ";
-    assert!(has_order(&std::format!("{renamed}_|\n1 > get b\n1 < $1|1|")));
-    assert!(!has_order(&std::format!("{renamed}_|\n1 > get b\n1 < _|")));
-    assert!(!has_order(&std::format!("{renamed}$1|1|")));
+    assert!(has_order(&format!("{renamed}_|\n1 > get b\n1 < $1|1|")));
+    assert!(!has_order(&format!("{renamed}_|\n1 > get b\n1 < _|")));
+    assert!(!has_order(&format!("{renamed}$1|1|")));
     let torn = |seen: &str| {
         let mut history = HistoryOf::<KvModel>::new();
         let words = super::super::testing::words;
-        let commands = std::vec![words("set a 1"), words("set b 1")];
+        let commands = vec![words("set a 1"), words("set b 1")];
         history.ask(1, 0, KvOp::Transaction { watched: Vec::new(), commands });
         for (key, reply) in [("a", "$1|1|"), ("b", seen)] {
-            let id = history.ask(2, 1, words(&std::format!("get {key}")).into());
+            let id = history.ask(2, 1, words(&format!("get {key}")).into());
             history.replied(id, 2, super::super::testing::value(reply));
         }
         !matches!(linearizable(&KvModel::default(), &history, 1_000), Verdict::Ok { .. })
@@ -177,7 +173,7 @@ fn what_is_reported_is_the_first_return_that_no_order_reaches() {
     };
     assert_eq!((illegal.unexplained, &illegal.concurrent[..]), (4, &[][..]));
     assert_eq!(illegal.order, [0, 2, 1]);
-    let text = std::format!("{illegal}");
+    let text = format!("{illegal}");
     assert!(text.starts_with("linearizable: no order of the operations on [b\"x\"] explains #4"), "{text}");
     assert!(text.contains("done          #0") && text.ends_with("{b\"x\": b\"2\"}, written: {} }"), "{text}");
 }
@@ -205,12 +201,12 @@ fn many_unknown_outcomes_cost_little_while_there_is_an_order() {
 fn equal_operations_of_unknown_outcome_are_not_tried_in_all_their_orders() {
     let lost = "1 > incr n\n".repeat(12);
     let Verdict::Illegal(illegal) =
-        linearizable(&KvModel::default(), &history(&std::format!("{lost} 2 > get n\n2 < $2|13|")), 200)
+        linearizable(&KvModel::default(), &history(&format!("{lost} 2 > get n\n2 < $2|13|")), 200)
     else {
         panic!("undecided")
     };
     assert_eq!(illegal.unexplained, 12);
-    assert!(has_order(&std::format!("{lost} 2 > get n\n2 < $2|12|")));
+    assert!(has_order(&format!("{lost} 2 > get n\n2 < $2|12|")));
 }
 
 #[test]
@@ -234,7 +230,7 @@ fn a_budget_that_is_used_up_decides_nothing() {
     let mut history = HistoryOf::<KvModel>::new();
     let words = |op: String| KvOp::from(super::super::testing::words(&op));
     for n in 0..20 {
-        history.ask(n, 0, words(std::format!("append x {n}")));
+        history.ask(n, 0, words(format!("append x {n}")));
     }
     let id = history.ask(1, 1, words("get x".into()));
     history.replied(id, 1, super::super::testing::value("$1|?|"));

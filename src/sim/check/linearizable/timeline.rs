@@ -1,8 +1,6 @@
 //! The requests and returns of answered operations in real-time order. Operations can be taken out
 //! and put back.
 
-use std::vec::Vec;
-
 /// Something that happened; the number is an operation's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mark {
@@ -31,7 +29,7 @@ impl Timeline {
             }
         }
         moments.sort_unstable_by_key(|&(moment, _)| moment);
-        let mut places = std::vec![(0, 0); count];
+        let mut places = vec![(0, 0); count];
         for (at, (_, mark)) in moments.iter().enumerate() {
             match *mark {
                 Mark::Call(number) => places[number].0 = at + 1,

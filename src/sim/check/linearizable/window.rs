@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::Hash;
-use std::vec::Vec;
 
 use super::super::model::Model;
 use super::rules::Rules;

@@ -1,8 +1,5 @@
 //! The error message for an operation without a place.
 
-use std::format;
-use std::string::ToString;
-
 use super::super::contradiction::{Contradiction, Rule, brief, describe};
 use super::super::history::OpId;
 use super::super::model::Model;

@@ -59,7 +59,6 @@ mod writes;
 pub use sessions::SessionLimits;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::vec::Vec;
 
 use super::contradiction::Contradiction;
 use super::history::{HistoryOf, OpId};

@@ -1,7 +1,5 @@
 //! The one pass over the log.
 
-use std::vec::Vec;
-
 use super::super::contradiction::{Contradiction, Rule, brief};
 use super::super::history::{End, HistoryOf, Moment, OpId};
 use super::super::model::Model;
@@ -99,7 +97,7 @@ impl<'a, M: Model> Sweep<'a, M> {
             at: Context::at(log.first().map_or(0, |entry| entry.index.saturating_sub(1)), 0),
             returned: returned.into_iter().map(|(_, id)| id).collect(),
             settled: 0,
-            placed: std::vec![None; operations.len()],
+            placed: vec![None; operations.len()],
             executed: Vec::new(),
             next_read: 0,
             waiting: Vec::new(),
@@ -212,7 +210,7 @@ impl<'a, M: Model> Sweep<'a, M> {
             return Err(self.has_no_place(before));
         }
         if let Some(write) = self.comes_after(id) {
-            let text = std::format!("it is done after #{write}, which was done behind it on its connection");
+            let text = format!("it is done after #{write}, which was done behind it on its connection");
             return Err(self.contradiction(Rule::Order, Some(id), &text));
         }
         self.placed[id] = Some(entry.index);
@@ -408,7 +406,7 @@ impl<'a, M: Model> Sweep<'a, M> {
     }
 
     fn is_answered_wrong(&self, id: OpId, expected: &M::Reply) -> Contradiction {
-        self.contradiction(Rule::Reply, Some(id), &std::format!("right is {}", brief(expected)))
+        self.contradiction(Rule::Reply, Some(id), &format!("right is {}", brief(expected)))
     }
 }
 

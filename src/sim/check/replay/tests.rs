@@ -1,9 +1,5 @@
 //! What the replay accepts, and each kind of lie that it does not.
 
-use std::format;
-use std::string::String;
-use std::vec::Vec;
-
 use super::super::contradiction::Rule;
 use super::super::history::{End, History};
 use super::super::kv_model::KvModel;
@@ -459,7 +455,7 @@ fn a_state_machine_judges_itself() {
     let placed = replay(Itself::<Tape>::new(0), limits, &log, &history).map(|replayed| replayed.placed);
     assert_eq!(
         placed,
-        Ok(std::vec![Some(2), Some(3), Some(3), None]),
+        Ok(vec![Some(2), Some(3), Some(3), None]),
         "reads of one node's own state are not judged"
     );
     let broken = replay(Itself::<Tape>::new(0), limits, &log[..2], &history);
@@ -479,7 +475,7 @@ fn run(rng: &mut Rng, operations: usize, clients: u64) -> Run {
     let mut history = HistoryOf::<KvModel>::new();
     let (mut log, mut model) = (Vec::new(), KvModel::default());
     // For each client the operation under way, and its reply once it took effect.
-    let mut open: Vec<Option<(OpId, Option<crate::codec::resp::Value>)>> = std::vec![None; clients as usize];
+    let mut open: Vec<Option<(OpId, Option<crate::codec::resp::Value>)>> = vec![None; clients as usize];
     let mut now = 0;
     while history.operations().len() < operations || open.iter().any(Option::is_some) {
         now += rng.below(3);

@@ -10,7 +10,6 @@
 //! after A returned too, so it comes after A's old place, where B is now.
 
 use std::collections::BTreeMap;
-use std::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_128;
 

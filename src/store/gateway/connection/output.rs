@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_long_reply_is_not_copied_and_keeps_its_place() {
-        let long = |byte| Bytes::from(alloc::vec![byte; 2 * KEEP]);
+        let long = |byte| Bytes::from(vec![byte; 2 * KEEP]);
         let (mut output, first) = (Output::default(), long(1));
         let address = first.as_ptr();
         output.push(first.clone());

@@ -293,7 +293,6 @@ fn largest_of(bucket: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::string::String;
 
     #[test]
     fn buckets_follow_each_other_and_are_narrow() {

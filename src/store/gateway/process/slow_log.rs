@@ -208,15 +208,15 @@ mod tests {
 
     #[test]
     fn long_commands_are_cut_as_redis_cuts_them() {
-        let keys: Vec<_> = (0..40).map(|n| alloc::format!("k{n}")).collect();
-        let command = SlowCommand::new(&packed(&alloc::format!("mget {}", keys.join(" "))), 1);
+        let keys: Vec<_> = (0..40).map(|n| format!("k{n}")).collect();
+        let command = SlowCommand::new(&packed(&format!("mget {}", keys.join(" "))), 1);
         assert_eq!(command.words.len(), 32);
         assert_eq!(command.words[30], b"k29");
         assert_eq!(command.words[31], b"... (10 more arguments)");
-        let exact = SlowCommand::new(&packed(&alloc::format!("mget {}", keys[..31].join(" "))), 1);
+        let exact = SlowCommand::new(&packed(&format!("mget {}", keys[..31].join(" "))), 1);
         assert_eq!(exact.words[31], b"k30");
-        let long = SlowCommand::new(&packed(&alloc::format!("set k {}", "v".repeat(130))), 1);
-        assert_eq!(long.words[2], alloc::format!("{}... (2 more bytes)", "v".repeat(128)).into_bytes());
+        let long = SlowCommand::new(&packed(&format!("set k {}", "v".repeat(130))), 1);
+        assert_eq!(long.words[2], format!("{}... (2 more bytes)", "v".repeat(128)).into_bytes());
     }
 
     #[test]

@@ -1,8 +1,5 @@
 //! Logins, rights, and changes of users. `driver/tests/compare` holds the rules against redis-server.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-
 use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
 use crate::pubsub::{Delivery, Message, Scope, Topic};
@@ -223,7 +220,7 @@ fn each_user_names_its_own_sessions() {
             )
             .as_bytes(),
         );
-        h.requests.drain(..).map(|(_, _, request)| request).collect::<alloc::vec::Vec<Request>>()
+        h.requests.drain(..).map(|(_, _, request)| request).collect::<Vec<Request>>()
     });
     assert!(a.len() == 4 && a.iter().zip(&b).all(|(a, b)| a != b), "{a:?}");
 }

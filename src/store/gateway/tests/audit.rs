@@ -1,7 +1,5 @@
 //! Mistyped commands put no password into an audit line or a user's name.
 
-use alloc::format;
-
 use super::Harness;
 use crate::gateway::{Commands, UserFile};
 use crate::raft::Version;

@@ -131,7 +131,7 @@ fn nothing_blocks_in_a_transaction_and_a_wrong_timeout_is_an_error() {
 fn pipelined_pops_wait_until_their_replies_have_space() {
     let mut h = blocked("BLPOP a 0\r\n");
     h.answer(Outcome::Reply("+x\r\n".into()));
-    (0..800).for_each(|_| h.store_runs(&alloc::format!("RPUSH jobs {}", "j".repeat(100_000))));
+    (0..800).for_each(|_| h.store_runs(&format!("RPUSH jobs {}", "j".repeat(100_000))));
     h.store.raised(2);
     h.connection.settings.output_hard_limit = 64 << 20;
     h.output();

@@ -1,7 +1,5 @@
 //! What a connection can hold, alone and with all others.
 
-use alloc::{format, vec};
-
 use super::*;
 use crate::gateway::ClientMemory;
 

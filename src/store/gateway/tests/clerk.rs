@@ -1,9 +1,6 @@
 //! The clerk and the gateway speak the same language: whole calls over connections that break.
 
 use alloc::collections::BTreeMap;
-use alloc::string::ToString;
-use alloc::vec;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
@@ -127,7 +124,7 @@ fn each_write_of_a_clerk_runs_once_over_connections_that_break() {
         for round in 0..300 {
             if round < 40 {
                 let mut actions = Vec::new();
-                let arguments = ["APPEND".to_string(), "log".to_string(), alloc::format!("<{round}>")];
+                let arguments = ["APPEND".to_string(), "log".to_string(), format!("<{round}>")];
                 calls.push(world.clerk.call(
                     world.server.now.mono,
                     CallKind::Write,
@@ -145,6 +142,6 @@ fn each_write_of_a_clerk_runs_once_over_connections_that_break() {
         let mut fresh = Harness::new();
         core::mem::swap(&mut fresh.store, &mut world.server.store);
         let log = fresh.say("GET log\r\n");
-        assert!((0..40).all(|n| log.matches(&alloc::format!("<{n}>")).count() == 1), "seed {seed}: {log}");
+        assert!((0..40).all(|n| log.matches(&format!("<{n}>")).count() == 1), "seed {seed}: {log}");
     }
 }

@@ -1,8 +1,5 @@
 //! The words of control commands, as a Redis 7.0 in cluster mode and without a password says them.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::Harness;
@@ -14,7 +11,7 @@ use crate::replica::Saves;
 
 #[test]
 fn words_are_those_of_redis() {
-    let arity = |name: &str| alloc::format!("-ERR wrong number of arguments for '{name}' command\r\n");
+    let arity = |name: &str| format!("-ERR wrong number of arguments for '{name}' command\r\n");
     let cases: Vec<(&str, String)> = [
         ("foo", "-ERR unknown command 'foo', with args beginning with: \r\n"),
         ("foo a b", "-ERR unknown command 'foo', with args beginning with: 'a' 'b' \r\n"),
@@ -126,7 +123,7 @@ fn words_are_those_of_redis() {
     .collect();
     let mut h = Harness::new();
     for (command, words) in cases {
-        assert_eq!(h.say(alloc::format!("{command}\r\n")), words, "{command}");
+        assert_eq!(h.say(format!("{command}\r\n")), words, "{command}");
         assert!(!h.closed);
     }
 }
@@ -143,10 +140,9 @@ fn each_container_has_its_help() {
         ("SESSION", 9),
         ("SLOWLOG", 9),
     ] {
-        let help = h.say(alloc::format!("{container} HELP\r\n"));
-        let start = alloc::format!(
-            "*{lines}\r\n+{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n"
-        );
+        let help = h.say(format!("{container} HELP\r\n"));
+        let start =
+            format!("*{lines}\r\n+{container} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:\r\n");
         assert!(help.starts_with(&start) && help.ends_with("+HELP\r\n+    Prints this help.\r\n"), "{help}");
         assert_eq!(help.matches("\r\n").count(), lines + 1);
     }
@@ -157,13 +153,13 @@ fn hello_greets_in_the_protocol_asked_for() {
     let mut h = Harness::new();
     let fields = "$6\r\nserver\r\n$5\r\nredis\r\n$7\r\nversion\r\n$5\r\n7.4.0\r\n$5\r\nproto\r\n:3\r\n$2\r\nid\r\n:5\r\n$4\r\nmode\r\n\
         $7\r\ncluster\r\n$4\r\nrole\r\n$6\r\nmaster\r\n$7\r\nmodules\r\n*0\r\n";
-    assert_eq!(h.say("HELLO 3 AUTH default x SETNAME me\r\n"), alloc::format!("%7\r\n{fields}"));
+    assert_eq!(h.say("HELLO 3 AUTH default x SETNAME me\r\n"), format!("%7\r\n{fields}"));
     assert_eq!(h.say("CLIENT GETNAME\r\n"), "$2\r\nme\r\n");
     assert_eq!(
         h.say("HELLO 9\r\nCLIENT GETNAME\r\n"),
         "-NOPROTO unsupported protocol version\r\n$2\r\nme\r\n"
     );
-    assert_eq!(h.say("HELLO 2\r\n"), alloc::format!("*14\r\n{}", fields.replace(":3", ":2")));
+    assert_eq!(h.say("HELLO 2\r\n"), format!("*14\r\n{}", fields.replace(":3", ":2")));
     assert!(h.say("HELLO\r\n").starts_with("*14\r\n"));
 }
 
@@ -174,11 +170,11 @@ fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
     if let Some(raft) = &mut h.status.raft {
         raft.role = Role::Follower;
     }
-    let id = |n: u64| alloc::format!("{n:040x}");
-    let node = |n: u64| alloc::format!("*4\r\n$8\r\n10.0.0.{n}\r\n:710{n}\r\n$40\r\n{}\r\n*0\r\n", id(n));
+    let id = |n: u64| format!("{n:040x}");
+    let node = |n: u64| format!("*4\r\n$8\r\n10.0.0.{n}\r\n:710{n}\r\n$40\r\n{}\r\n*0\r\n", id(n));
     let slots = |order: &[u64]| {
         let nodes: String = order.iter().map(|&n| node(n)).collect();
-        alloc::format!("*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}", 2 + order.len())
+        format!("*1\r\n*{}\r\n:0\r\n:16383\r\n{nodes}", 2 + order.len())
     };
     // Counterexample: with a dead follower among them node-redis did not connect within 15 s.
     assert_eq!(h.say("CLUSTER SLOTS\r\n"), slots(&[1, 2]), "node 3 is not reached");
@@ -186,15 +182,15 @@ fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
     let metadata_is_a_map = h.say("CLUSTER SLOTS\r\n");
     assert!(metadata_is_a_map.ends_with("\r\n%0\r\n"), "{metadata_is_a_map}");
     h.say("HELLO 2\r\n");
-    assert_eq!(h.say("CLUSTER MYID\r\n"), alloc::format!("$40\r\n{}\r\n", id(2)));
+    assert_eq!(h.say("CLUSTER MYID\r\n"), format!("$40\r\n{}\r\n", id(2)));
     let nodes = h.say("CLUSTER NODES\r\n");
     let lines: Vec<&str> = nodes.split_once("\r\n").unwrap().1.lines().collect();
     assert_eq!(
         lines[..3],
         [
-            alloc::format!("{} 10.0.0.1:7101@7201 master - 0 0 7 connected 0-16383", id(1)),
-            alloc::format!("{} 10.0.0.2:7102@7202 myself,slave {} 0 0 7 connected", id(2), id(1)),
-            alloc::format!("{} 10.0.0.3:7103@7203 slave,fail {} 0 0 7 disconnected", id(3), id(1)),
+            format!("{} 10.0.0.1:7101@7201 master - 0 0 7 connected 0-16383", id(1)),
+            format!("{} 10.0.0.2:7102@7202 myself,slave {} 0 0 7 connected", id(2), id(1)),
+            format!("{} 10.0.0.3:7103@7203 slave,fail {} 0 0 7 disconnected", id(3), id(1)),
         ]
     );
     let info = h.say("CLUSTER INFO\r\n");
@@ -204,7 +200,7 @@ fn the_cluster_is_shown_as_redis_cluster_clients_know_it() {
         shards.contains("$4\r\nrole\r\n$6\r\nmaster\r\n")
             && shards.contains("$6\r\nhealth\r\n$4\r\nfail\r\n")
     );
-    assert!(h.say(alloc::format!("CLUSTER REPLICAS {}\r\n", id(1))).starts_with("*2\r\n"));
+    assert!(h.say(format!("CLUSTER REPLICAS {}\r\n", id(1))).starts_with("*2\r\n"));
 
     // Counterexample: while the election timeout runs, survivors sent clients to the port of a leader that had been killed;
     // redis-py used up its tries there.
@@ -263,7 +259,7 @@ fn writes_are_refused_after_a_missing_database_was_selected() {
 fn keys_are_listed_in_pieces_when_there_are_too_many_for_one_turn() {
     let mut h = Harness::new();
     for n in 0..31_000 {
-        h.store_runs(&alloc::format!("SET key:{n} v"));
+        h.store_runs(&format!("SET key:{n} v"));
     }
     h.feed(b"KEYS key:1234*\r\nKEYS *\r\n");
     h.settle();
@@ -306,7 +302,7 @@ fn info_has_what_clients_and_people_look_for() {
         "tcp_port:7101",
         "connected_clients:3",
         "loading:0",
-        &alloc::format!("log_memory:{}", 1234 + 42 * (size_of::<Entry>() - PACKED_HEADER)),
+        &format!("log_memory:{}", 1234 + 42 * (size_of::<Entry>() - PACKED_HEADER)),
         "rdb_bgsave_in_progress:0",
         "rdb_last_bgsave_status:ok",
         "role:master",
@@ -324,7 +320,7 @@ fn info_has_what_clients_and_people_look_for() {
         "log_syncs:11",
         "log_batches:9",
     ] {
-        assert!(info.contains(&alloc::format!("\r\n{line}\r\n")), "{line} is not in {info}");
+        assert!(info.contains(&format!("\r\n{line}\r\n")), "{line} is not in {info}");
     }
     let server = h.say("INFO server Clients\r\n");
     assert!(server.contains("# Server") && server.contains("# Clients") && !server.contains("# Memory"));
@@ -348,7 +344,7 @@ fn info_has_what_clients_and_people_look_for() {
     h.status.connected.remove(&NodeId(2));
     let info = h.say("INFO persistence quorate\r\n");
     for line in ["aof_last_write_status:err", "disk:full", "absent_members:2,3"] {
-        assert!(info.contains(&alloc::format!("\r\n{line}\r\n")), "{line} is not in {info}");
+        assert!(info.contains(&format!("\r\n{line}\r\n")), "{line} is not in {info}");
     }
     h.say("HELLO 3\r\n");
     assert!(h.say("INFO cluster\r\n").starts_with("=34\r\ntxt:# Cluster\r\n"));
@@ -364,10 +360,10 @@ fn slow_commands_are_listed_until_the_log_is_reset() {
     }
     let entry = |id: u64, spent: u64| {
         let words = "*2\r\n$3\r\nGET\r\n$3\r\nkey\r\n$0\r\n\r\n$0\r\n\r\n";
-        alloc::format!("*6\r\n:{id}\r\n:1700000000\r\n:{spent}\r\n{words}")
+        format!("*6\r\n:{id}\r\n:1700000000\r\n:{spent}\r\n{words}")
     };
-    assert_eq!(h.say("SLOWLOG GET 1\r\n"), alloc::format!("*1\r\n{}", entry(1, 25_000)));
-    let both = alloc::format!("*2\r\n{}{}", entry(1, 25_000), entry(0, 10_000));
+    assert_eq!(h.say("SLOWLOG GET 1\r\n"), format!("*1\r\n{}", entry(1, 25_000)));
+    let both = format!("*2\r\n{}{}", entry(1, 25_000), entry(0, 10_000));
     assert_eq!(h.say("slowlog get\r\nslowlog get -1\r\n"), both.repeat(2));
     assert_eq!(h.say("SLOWLOG LEN\r\nSLOWLOG RESET\r\nSLOWLOG LEN\r\n"), ":2\r\n+OK\r\n:0\r\n");
 }
@@ -389,7 +385,7 @@ fn commands_are_counted_from_their_parse_to_their_reply() {
         // What stands behind a command that waits is not parsed before that.
         "cmdstat_ping:calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0",
     ] {
-        assert!(text.contains(&alloc::format!("\r\n{line}\r\n")), "{line} is not in {text}");
+        assert!(text.contains(&format!("\r\n{line}\r\n")), "{line} is not in {text}");
     }
     assert!(!text.contains("nonsense"), "{text}");
     let text = h.say("INFO latencystats\r\n");
@@ -409,23 +405,23 @@ fn commands_are_described() {
         %3\r\n$5\r\nflags\r\n~2\r\n+RO\r\n+access\r\n$12\r\nbegin_search\r\n%2\r\n$4\r\ntype\r\n$5\r\nindex\r\n$4\r\nspec\r\n%1\r\n\
         $5\r\nindex\r\n:1\r\n$9\r\nfind_keys\r\n%2\r\n$4\r\ntype\r\n$5\r\nrange\r\n$4\r\nspec\r\n%3\r\n$7\r\nlastkey\r\n:0\r\n\
         $7\r\nkeystep\r\n:1\r\n$5\r\nlimit\r\n:0\r\n~0\r\n";
-    assert_eq!(h.say("COMMAND INFO foo GET\r\n"), alloc::format!("*2\r\n_\r\n{get}"));
+    assert_eq!(h.say("COMMAND INFO foo GET\r\n"), format!("*2\r\n_\r\n{get}"));
     let counted = h.say("COMMAND INFO msetex\r\n");
     assert!(counted.contains("+movablekeys\r\n:2\r\n:-1\r\n:2\r\n"), "{counted}");
     assert!(counted.contains("$6\r\nkeynum\r\n$4\r\nspec\r\n%3\r\n$9\r\nkeynumidx\r\n:0\r\n"), "{counted}");
     for verb in ["INFO", "DOCS"] {
-        let of = |names| h.say(alloc::format!("COMMAND {verb}{}\r\n", " get".repeat(names)));
+        let of = |names| h.say(format!("COMMAND {verb}{}\r\n", " get".repeat(names)));
         assert_eq!([1024, 1025].map(of).map(|said| said.starts_with('-')), [false, true], "{verb}");
     }
     let count = h.say("COMMAND COUNT\r\n");
     let count = count.trim_start_matches(':').trim_end();
-    assert!(h.say("COMMAND\r\n").starts_with(&alloc::format!("*{count}\r\n")));
+    assert!(h.say("COMMAND\r\n").starts_with(&format!("*{count}\r\n")));
     let names = h.say("COMMAND LIST\r\n");
     assert_eq!(
         names.lines().skip(2).step_by(2).filter(|name| !name.contains('|')).count(),
         count.parse().unwrap()
     );
-    assert!(h.say("COMMAND DOCS\r\n").starts_with(&alloc::format!("%{count}\r\n")));
+    assert!(h.say("COMMAND DOCS\r\n").starts_with(&format!("%{count}\r\n")));
     let docs = h.say("COMMAND DOCS ping\r\n");
     assert!(docs.starts_with("%1\r\n$4\r\nping\r\n%5\r\n$7\r\nsummary\r\n"), "{docs}");
     let docs = h.say("COMMAND DOCS slowlog\r\n");
@@ -476,9 +472,9 @@ fn sessions_are_opened_used_and_closed() {
         ("SESSION OPEN a b", "-ERR wrong number of arguments for 'session|open' command\r\n"),
         ("SESSION foo", "-ERR unknown subcommand 'foo'. Try SESSION HELP.\r\n"),
     ] {
-        assert_eq!(h.say(alloc::format!("{command}\r\n")), error, "{command}");
+        assert_eq!(h.say(format!("{command}\r\n")), error, "{command}");
     }
-    let long = alloc::format!("SESSION OPEN {}\r\n", "n".repeat(65));
+    let long = format!("SESSION OPEN {}\r\n", "n".repeat(65));
     assert_eq!(h.say(long), "-ERR a session's nonce has at most 64 bytes\r\n");
 }
 

@@ -1,10 +1,5 @@
 //! Order, barriers, refusals, limits, ends.
 
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::{Deadlines, Event, Settings};
@@ -44,7 +39,7 @@ fn replies_that_come_in_another_order_leave_in_order() {
     h.feed(b"INCR n\r\nINCR n\r\nINCR n\r\n");
     let numbers: Vec<u64> = h.requests.iter().map(|r| r.0).collect();
     for (at, expected) in [(2, ""), (0, ":0\r\n"), (1, ":1\r\n:2\r\n")] {
-        let outcome = Outcome::Reply(alloc::format!(":{at}\r\n").into());
+        let outcome = Outcome::Reply(format!(":{at}\r\n").into());
         h.step(Event::Reply { number: numbers[at], outcome });
         assert_eq!(h.text(), expected);
     }
@@ -156,7 +151,7 @@ fn every_outcome_has_its_words() {
     ];
     for (outcome, expected) in refused.into_iter().chain(session).chain(done) {
         h.feed(b"SET {foo}bar 1\r\n");
-        let shown = alloc::format!("{outcome:?}");
+        let shown = format!("{outcome:?}");
         h.answer(outcome);
         let output = h.text();
         assert!(output.starts_with(expected), "{shown}: {output}");
@@ -214,7 +209,7 @@ fn a_pipeline_has_a_limit_in_commands_and_in_bytes() {
     assert_eq!(h.waiting(), "WW");
     assert_eq!(h.say(""), ":1\r\n:2\r\n:3\r\n:4\r\n");
     let mut h = Harness::with(&Settings { max_command: 1000, ..apart() });
-    let set = alloc::format!("SET a {}\r\n", "x".repeat(600));
+    let set = format!("SET a {}\r\n", "x".repeat(600));
     h.feed(set.repeat(3).as_bytes());
     assert_eq!(h.waiting(), "WW");
     h.feed(&[b'x'; 20_000]);
@@ -224,7 +219,7 @@ fn a_pipeline_has_a_limit_in_commands_and_in_bytes() {
 #[test]
 fn above_the_soft_limit_no_more_is_taken_until_the_client_reads() {
     let mut h = Harness::with(&Settings { output_soft_limit: 100, ..Settings::default() });
-    let echo = alloc::format!("ECHO {}\r\n", "x".repeat(60));
+    let echo = format!("ECHO {}\r\n", "x".repeat(60));
     h.feed(echo.repeat(5).as_bytes());
     assert_eq!(h.connection.output().len(), 2 * 67);
     assert!(!h.connection.wants_input());
@@ -243,7 +238,7 @@ fn above_the_soft_limit_no_more_is_taken_until_the_client_reads() {
 fn what_a_browser_is_made_to_send_runs_nothing() {
     for request in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nhost: 127.0.0.1:7101\r\n"] {
         let mut h = Harness::new();
-        h.feed(alloc::format!("{request}\r\nSET a 1\r\n").as_bytes());
+        h.feed(format!("{request}\r\nSET a 1\r\n").as_bytes());
         assert!(h.closed && h.requests.is_empty(), "{request}");
     }
 }
@@ -252,7 +247,7 @@ fn what_a_browser_is_made_to_send_runs_nothing() {
 fn above_the_hard_limit_the_connection_is_closed_and_its_output_dropped() {
     let mut h = Harness::with(&Settings { output_hard_limit: 1000, ..apart() });
     h.feed(b"GET a\r\nGET a\r\n");
-    let value = alloc::format!("$900\r\n{}\r\n", "x".repeat(900));
+    let value = format!("$900\r\n{}\r\n", "x".repeat(900));
     h.answer(Outcome::Reply(value.clone().into()));
     assert!(!h.closed);
     h.answer(Outcome::Reply(value.into()));
@@ -265,7 +260,7 @@ fn replies_that_wait_for_an_earlier_one_count_too() {
     let mut h = Harness::with(&Settings { output_hard_limit: 1000, ..apart() });
     h.feed(b"GET a\r\nGET a\r\n");
     h.requests.pop_front();
-    h.answer(Outcome::Reply(alloc::format!("$1100\r\n{}\r\n", "x".repeat(1100)).into()));
+    h.answer(Outcome::Reply(format!("$1100\r\n{}\r\n", "x".repeat(1100)).into()));
     assert!(h.closed);
 }
 
@@ -326,11 +321,11 @@ fn by_default_silence_closes_nobody() {
 fn keys_and_values_have_limits() {
     let mut h = Harness::with(&Settings { max_key: 10, max_value: 100, ..Settings::default() });
     let (key, value) = ("k".repeat(11), "v".repeat(101));
-    assert!(h.say(alloc::format!("SET {key} v\r\n")).starts_with("-ERR key exceeds"));
-    assert!(h.say(alloc::format!("MGET a {key}\r\n")).starts_with("-ERR key exceeds"));
-    assert!(h.say(alloc::format!("SET k {value}\r\n")).starts_with("-ERR string exceeds"));
-    assert!(h.say(alloc::format!("ONCE 1 1 1 SET {key} v\r\n")).starts_with("-ERR key exceeds"));
-    assert_eq!(h.say(alloc::format!("SET {} {}\r\n", &key[1..], &value[1..])), "+OK\r\n");
+    assert!(h.say(format!("SET {key} v\r\n")).starts_with("-ERR key exceeds"));
+    assert!(h.say(format!("MGET a {key}\r\n")).starts_with("-ERR key exceeds"));
+    assert!(h.say(format!("SET k {value}\r\n")).starts_with("-ERR string exceeds"));
+    assert!(h.say(format!("ONCE 1 1 1 SET {key} v\r\n")).starts_with("-ERR key exceeds"));
+    assert_eq!(h.say(format!("SET {} {}\r\n", &key[1..], &value[1..])), "+OK\r\n");
 }
 
 #[test]
@@ -345,7 +340,7 @@ fn a_connection_answers_again_after_its_numbers_have_grown() {
     let mut h = Harness::new();
     let mut expected = vec![];
     for n in 1..=1000 {
-        expected.push(h.say("INCR n\r\n") == alloc::format!(":{n}\r\n"));
+        expected.push(h.say("INCR n\r\n") == format!(":{n}\r\n"));
     }
     assert!(expected.iter().all(|&ok| ok));
     assert_eq!(h.connection.commands_answered().to_string(), "1000");

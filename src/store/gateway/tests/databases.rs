@@ -1,8 +1,5 @@
 //! SELECT, and the database of each route to the node.
 
-use alloc::format;
-use alloc::string::String;
-
 use super::Harness;
 use crate::command::CommandInfo;
 use crate::gateway::{Commands, Connection, Event, Settings};

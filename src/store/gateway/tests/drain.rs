@@ -41,7 +41,7 @@ fn a_drain_cuts_neither_a_handshake_nor_a_transaction() {
     for (line, pause) in
         [("HELLO 2", 999), ("SELECT 1", 999), ("WATCH n", 2_000), ("GET n", 2_000), ("MULTI", 2_000)]
     {
-        assert!(!h.say(alloc::format!("{line}\r\n")).is_empty() && !after_ms(&mut h, pause).1, "{line}");
+        assert!(!h.say(format!("{line}\r\n")).is_empty() && !after_ms(&mut h, pause).1, "{line}");
     }
     assert_eq!(h.say("INCR n\r\nEXEC\r\n"), "");
     assert_eq!(after_ms(&mut h, 100), ("+QUEUED|*1|:1|".into(), true));

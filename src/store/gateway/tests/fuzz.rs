@@ -1,8 +1,5 @@
 //! Any division of the client's bytes and any timing of the node give the client the same bytes.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::{Event, Settings};

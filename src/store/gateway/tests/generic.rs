@@ -1,9 +1,5 @@
 //! SORT, OBJECT and MEMORY: keys that patterns name, and containers of commands for data.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::Harness;

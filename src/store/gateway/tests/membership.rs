@@ -1,9 +1,7 @@
 //! MEMBER and TRANSFER: what is asked of the node, and what is said of its answer.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec;
 
 use super::Harness;
 use crate::node::Roster;
@@ -15,8 +13,8 @@ use crate::replica::{Outcome, Refused, Request};
 fn member(id: u64) -> Member {
     Member {
         disk: DiskId(id.into()),
-        peer_address: alloc::format!("10.0.0.{id}:720{id}"),
-        client_address: alloc::format!("10.0.0.{id}:710{id}"),
+        peer_address: format!("10.0.0.{id}:720{id}"),
+        client_address: format!("10.0.0.{id}:710{id}"),
     }
 }
 
@@ -33,7 +31,7 @@ fn harness() -> Harness {
 /// The request that a line becomes.
 fn asked(line: &str) -> Request {
     let mut harness = harness();
-    harness.feed(alloc::format!("{line}\r\n").as_bytes());
+    harness.feed(format!("{line}\r\n").as_bytes());
     let (_, _, request) = harness.requests.pop_front().expect("it asks the node");
     request
 }
@@ -90,7 +88,7 @@ fn what_is_wrong_is_said_and_nothing_is_asked() {
         ("transfer x", "-ERR a node's id is a number from 1"),
     ] {
         let mut harness = harness();
-        harness.feed(alloc::format!("{line}\r\n").as_bytes());
+        harness.feed(format!("{line}\r\n").as_bytes());
         assert_eq!(harness.waiting(), "", "{line}");
         let text = harness.text();
         assert!(text.starts_with(error), "{line}: {text}");
@@ -99,7 +97,7 @@ fn what_is_wrong_is_said_and_nothing_is_asked() {
 
 #[test]
 fn an_address_that_is_too_long_is_refused_by_the_core() {
-    let long = alloc::format!("member add 5 {}:1 h:2", "h".repeat(300));
+    let long = format!("member add 5 {}:1 h:2", "h".repeat(300));
     let Request::Reconfigure(change) = asked(&long) else { panic!("it is a change") };
     let refused = change.apply(&harness().status.roster.configuration);
     assert!(matches!(refused, Err(ChangeRefused::Invalid(_))), "{refused:?}");
@@ -147,8 +145,8 @@ fn the_list_names_members_and_who_waits_to_be_one() {
 fn an_address_that_would_forge_a_line_or_a_field_is_refused() {
     for odd in [r"h:1\r\nother:1", "h master:1", r"h\x1b[2J:1", r"h\xc2\x85:1", "h,port=9:1", "h:1@2"] {
         for command in ["add 5", "move 2"] {
-            for addresses in [alloc::format!("\"{odd}\" h:2"), alloc::format!("h:2 \"{odd}\"")] {
-                let text = harness().say(alloc::format!("member {command} {addresses}\r\n"));
+            for addresses in [format!("\"{odd}\" h:2"), format!("h:2 \"{odd}\"")] {
+                let text = harness().say(format!("member {command} {addresses}\r\n"));
                 assert!(text.starts_with("-ERR an address is HOST:PORT"), "{command} {addresses}: {text}");
             }
         }
@@ -166,7 +164,7 @@ fn a_priority_needs_a_member_a_small_number_and_version_6() {
     ] {
         let mut harness = harness();
         harness.process.version = Version::new(version, 0);
-        harness.feed(alloc::format!("{line}\r\n").as_bytes());
+        harness.feed(format!("{line}\r\n").as_bytes());
         harness.settle();
         assert!(harness.text().starts_with(said), "{line}");
     }

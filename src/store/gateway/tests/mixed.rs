@@ -1,8 +1,5 @@
 //! Reads beside writes pass the log with them.
 
-use alloc::format;
-use alloc::string::String;
-
 use bytes::Bytes;
 
 use super::super::Event;
@@ -24,7 +21,7 @@ fn newest() -> Harness {
 
 /// The first word of each reply.
 fn codes(h: &mut Harness) -> String {
-    h.text().lines().filter_map(|line| line.split(' ').next()).collect::<alloc::vec::Vec<_>>().join(" ")
+    h.text().lines().filter_map(|line| line.split(' ').next()).collect::<Vec<_>>().join(" ")
 }
 
 #[test]

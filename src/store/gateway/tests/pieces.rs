@@ -21,7 +21,7 @@ fn pieces_keep_their_place_and_take_the_protocol_of_their_command() {
     let cases = [("2", "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n"), ("3", "%1\r\n$1\r\na\r\n,1.5\r\n")];
     for (protocol, expected) in cases {
         let mut h = Harness::with(&Settings { max_joined: 0, ..Settings::default() });
-        h.say(alloc::format!("HELLO {protocol}\r\n"));
+        h.say(format!("HELLO {protocol}\r\n"));
         h.feed(b"GET a\r\nGET b\r\nGET c\r\nGET d\r\nSET e 1\r\nPING\r\n");
         for outcome in [reply(":1\r\n"), piece(""), piece(""), reply(":4\r\n")] {
             h.answer(outcome);
@@ -32,7 +32,7 @@ fn pieces_keep_their_place_and_take_the_protocol_of_their_command() {
             h.answer(outcome);
         }
         h.settle();
-        assert_eq!(h.text(), alloc::format!(":1\r\n{expected}:3\r\n:4\r\n+OK\r\n+PONG\r\n"));
+        assert_eq!(h.text(), format!(":1\r\n{expected}:3\r\n:4\r\n+OK\r\n+PONG\r\n"));
     }
 }
 

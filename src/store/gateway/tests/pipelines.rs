@@ -1,9 +1,5 @@
 //! Short commands in a row are one request, and nobody can tell.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::{Event, Settings};

@@ -8,7 +8,7 @@ use crate::pubsub::{Delivery, Message, Scope, Topic};
 fn deliver(h: &mut Harness, seconds: u64, bytes: usize) -> bool {
     h.now.mono += seconds * 1_000_000;
     let topic = Topic::new(Scope::Channel, b"news");
-    let message = Message { channel: topic.clone(), payload: alloc::vec![0; bytes].into() };
+    let message = Message { channel: topic.clone(), payload: vec![0; bytes].into() };
     h.connection.deliver(h.now, &Push::new(Delivery::new(100, topic, message)))
 }
 
@@ -67,9 +67,9 @@ fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
 
     let (mut h, mut peer) = (Harness::new(), Harness::new());
     let mut is_answered =
-        |name: &str| h.say(alloc::format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}\r\n")).starts_with('*');
+        |name: &str| h.say(format!("SENTINEL GET-MASTER-ADDR-BY-NAME {name}\r\n")).starts_with('*');
     assert!(is_answered("prod") && !is_answered("'mymaster 1 1 10.6.6.6 1'"));
-    assert_eq!((0..100).filter(|n| is_answered(&alloc::format!("name{n}"))).count(), 63);
+    assert_eq!((0..100).filter(|n| is_answered(&format!("name{n}"))).count(), 63);
     assert!(is_answered("prod") && is_answered("mymaster"));
     let (mut vitals, mut reports) = (Vitals::default(), Reports::default());
     vitals.master_names = h.process.asked_master_names();

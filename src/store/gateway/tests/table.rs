@@ -1,9 +1,6 @@
 //! The rows of all commands: whether they agree with each other and with the manual, and the gate of levels.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 

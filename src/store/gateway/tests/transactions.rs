@@ -1,7 +1,5 @@
 //! MULTI, EXEC, DISCARD, WATCH.
 
-use alloc::string::String;
-
 use bytes::Bytes;
 
 use super::super::Settings;
@@ -17,7 +15,7 @@ fn commands_are_queued_and_sent_as_one_request() {
     h.settle();
     let queued = "+QUEUED\r\n".repeat(3);
     let text = h.text();
-    assert_eq!(text, alloc::format!("+OK\r\n{queued}*3\r\n+OK\r\n:2\r\n$1\r\n2\r\n$1\r\n2\r\n"));
+    assert_eq!(text, format!("+OK\r\n{queued}*3\r\n+OK\r\n:2\r\n$1\r\n2\r\n$1\r\n2\r\n"));
     h.feed(b"MULTI\r\nGET a\r\nTTL a\r\nEXEC\r\n");
     assert_eq!(h.waiting(), "R", "reads alone need no entry");
     h.settle();
@@ -37,7 +35,7 @@ fn exec_and_discard_want_a_multi_and_multis_do_not_nest() {
         "-EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command\r\n";
     assert_eq!(h.say("EXEC x\r\n"), abort);
     let said = h.say("MULTI\r\nSET a 2\r\nEXEC x\r\nEXEC\r\n");
-    assert_eq!(said, alloc::format!("+OK\r\n+QUEUED\r\n{abort}-ERR EXEC without MULTI\r\n"));
+    assert_eq!(said, format!("+OK\r\n+QUEUED\r\n{abort}-ERR EXEC without MULTI\r\n"));
     assert_eq!(h.say("MULTI\r\nSET a 2\r\nDISCARD\r\nGET a\r\n"), "+OK\r\n+QUEUED\r\n+OK\r\n$1\r\n1\r\n");
     assert_eq!(
         h.say("MULTI\r\nSET a 3\r\nRESET\r\nGET a\r\nEXEC\r\n"),
@@ -49,8 +47,8 @@ fn exec_and_discard_want_a_multi_and_multis_do_not_nest() {
 fn what_redis_refuses_when_it_is_queued_spoils_all_and_what_it_refuses_when_it_runs_spoils_itself() {
     let mut h = Harness::new();
     for bad in ["GET", "NONE a", "SESSION OPEN", "HELLO 3", "CLIENT LIST", "TRANSFER", "MEMBER LIST"] {
-        let said = h.say(alloc::format!("MULTI\r\nSET a 1\r\n{bad}\r\nEXEC\r\n"));
-        let lines: alloc::vec::Vec<&str> = said.lines().collect();
+        let said = h.say(format!("MULTI\r\nSET a 1\r\n{bad}\r\nEXEC\r\n"));
+        let lines: Vec<&str> = said.lines().collect();
         assert_eq!(&lines[..2], ["+OK", "+QUEUED"], "{bad}");
         assert!(lines[2].starts_with("-ERR "), "{bad}: {said}");
         assert_eq!(lines[3], "-EXECABORT Transaction discarded because of previous errors.", "{bad}");
@@ -86,7 +84,7 @@ fn commands_about_the_connection_are_answered_in_their_places() {
 #[test]
 fn what_is_answered_here_takes_no_more_than_a_bounded_reply() {
     let mut h = Harness::new();
-    let all = alloc::format!("MULTI\r\n{}SET a 1\r\nEXEC\r\n", "COMMAND DOCS\r\nGET a\r\n".repeat(1_000));
+    let all = format!("MULTI\r\n{}SET a 1\r\nEXEC\r\n", "COMMAND DOCS\r\nGET a\r\n".repeat(1_000));
     let said = h.say(all);
     let replies = said.split("QUEUED\r\n").last().unwrap();
     assert!(replies.starts_with("*2001\r\n") && replies.ends_with("$-1\r\n+OK\r\n"));
@@ -160,7 +158,7 @@ fn an_exec_does_not_run_behind_a_watch_of_its_pipeline_that_was_refused() {
         h.answer(outcome);
         assert_eq!(h.waiting(), "", "what it was to watch may have changed");
         let text = String::from_utf8(h.output().to_vec()).unwrap();
-        let lines: alloc::vec::Vec<&str> = text.lines().skip(1).collect();
+        let lines: Vec<&str> = text.lines().skip(1).collect();
         let refused = "-TRYAGAIN an earlier command of this pipeline was refused; this one was not done";
         assert_eq!(lines, ["+OK", "+QUEUED", refused, refused]);
         assert!(h.say("MULTI\r\nSET a 1\r\nEXEC\r\n").ends_with("*1\r\n+OK\r\n"), "who knows goes on");
@@ -236,8 +234,8 @@ fn where_clients_are_sent_on_a_command_is_when_it_is_queued() {
 #[test]
 fn a_transaction_and_a_watch_are_bounded() {
     let mut h = Harness::with(&Settings { max_command: 1 << 20, ..Settings::default() });
-    let set = alloc::format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$400000\r\n{}\r\n", "x".repeat(400_000));
-    let said = h.say(alloc::format!("MULTI\r\n{set}{set}{set}GET a\r\nEXEC\r\n"));
+    let set = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$400000\r\n{}\r\n", "x".repeat(400_000));
+    let said = h.say(format!("MULTI\r\n{set}{set}{set}GET a\r\nEXEC\r\n"));
     assert_eq!(said.matches("+QUEUED").count(), 3, "{said}");
     assert!(said.contains("-ERR transaction is too long") && said.ends_with("errors.\r\n"), "{said}");
     h.say("MULTI\r\n");
@@ -245,7 +243,7 @@ fn a_transaction_and_a_watch_are_bounded() {
     assert_eq!(said.matches("+QUEUED").count(), 16_384);
     assert!(h.say("EXEC\r\n").starts_with("-EXECABORT"));
     let keys = |from: usize, to: usize| {
-        (from..to).fold(String::from("WATCH"), |line, n| alloc::format!("{line} k{n}")) + "\r\n"
+        (from..to).fold(String::from("WATCH"), |line, n| format!("{line} k{n}")) + "\r\n"
     };
     assert_eq!(h.say(keys(0, 1_000)), "+OK\r\n");
     assert!(h.say(keys(1_000, 1_025)).starts_with("-ERR too many keys are watched"));
@@ -270,7 +268,7 @@ fn a_command_beyond_a_limit_fails_its_transaction() {
 #[test]
 fn a_transaction_behind_a_watch_of_too_many_keys_does_not_run_unguarded() {
     let mut h = Harness::new();
-    let reply = h.say(alloc::format!("WATCH{}\r\nMULTI\r\nINCR n\r\nEXEC\r\n", " k".repeat(1_025)));
+    let reply = h.say(format!("WATCH{}\r\nMULTI\r\nINCR n\r\nEXEC\r\n", " k".repeat(1_025)));
     assert!(reply.ends_with("this one was not done\r\n"), "{reply}");
     assert_eq!(h.say("INCR n\r\n"), ":1\r\n");
 }

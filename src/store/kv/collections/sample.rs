@@ -175,8 +175,6 @@ impl Read for Sample {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::string::String;
 
     use super::*;
     use crate::kv::store::DbIndex;

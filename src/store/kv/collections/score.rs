@@ -55,7 +55,6 @@ impl Argument<'_> for Score {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::String;
 
     use super::*;
 

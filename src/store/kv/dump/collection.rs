@@ -187,7 +187,6 @@ impl Piece<'_> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::String;
 
     use super::*;
 

@@ -303,7 +303,6 @@ fn parse_exponent(text: &[u8]) -> Option<i32> {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use alloc::string::{String, ToString};
 
     fn text(number: &str) -> Option<String> {
         let number = Extended::parse(number.as_bytes())?;
@@ -421,7 +420,7 @@ mod tests {
             };
             let (head, mark) = if is_hexadecimal { ("0x", 'p') } else { ("", 'e') };
             let sign = if rng.chance(1, 2) { "-" } else { "" };
-            let text = alloc::format!("{sign}{head}{whole}.{fraction}{mark}{exponent}");
+            let text = format!("{sign}{head}{whole}.{fraction}{mark}{exponent}");
             let other: Other = text.parse().unwrap();
             let Some(number) = Extended::parse(text.as_bytes()) else {
                 assert!(!other.is_finite() || other.is_zero(), "{n}: {text}");
@@ -512,7 +511,7 @@ mod tests {
         for _ in 0..5_000 {
             // Below a thousand the format has more than the digits need.
             let digits = rng.next_u64() % 100_000_000_000_000_000;
-            let number = alloc::format!("{}.{digits:017}", rng.below(4));
+            let number = format!("{}.{digits:017}", rng.below(4));
             let expected = number.trim_end_matches('0').trim_end_matches('.');
             assert_eq!(text(&number).as_deref(), Some(expected));
         }
@@ -540,7 +539,7 @@ mod tests {
     fn bytes_come_back_and_what_no_x87_writes_is_refused() {
         let mut rng = Rng::new(8);
         for _ in 0..300 {
-            let number = alloc::format!("{}e{}", rng.next_u64() as i64, rng.below(9_800) as i64 - 4_950);
+            let number = format!("{}e{}", rng.next_u64() as i64, rng.below(9_800) as i64 - 4_950);
             if let Some(number) = Extended::parse(number.as_bytes()) {
                 assert_eq!(Extended::from_bytes(number.to_bytes()), Some(number));
             }

@@ -231,7 +231,6 @@ impl<'a> Packer<'a> {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use alloc::vec::Vec;
 
     #[test]
     fn numbers_come_back() {
@@ -248,7 +247,7 @@ mod tests {
 
     #[test]
     fn a_varint_of_more_than_64_bits_is_refused() {
-        let mut long = alloc::vec![0xff; 9];
+        let mut long = vec![0xff; 9];
         long.push(2);
         assert_eq!(Unpacker(&long).varint(), None);
         assert_eq!(Unpacker(&[0xff; 11]).varint(), None);
@@ -269,7 +268,7 @@ mod tests {
     #[test]
     fn room_is_exact() {
         for len in [0, 1, 127, 128, 16_383, 16_384] {
-            let bytes = alloc::vec![7; len];
+            let bytes = vec![7; len];
             assert_eq!(
                 Packer::new(&mut BytesMut::new(), 1, 0).bytes(&bytes).finish().len(),
                 1 + Packer::room(&bytes)

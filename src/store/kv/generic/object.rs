@@ -249,8 +249,6 @@ fn usage(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::string::String;
 
     use super::*;
     use crate::kv::tests::{Client, packed};

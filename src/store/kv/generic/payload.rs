@@ -229,7 +229,6 @@ fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream) {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::String;
 
     use crate::kv::tests::Client;
 

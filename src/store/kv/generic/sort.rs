@@ -208,8 +208,6 @@ fn sort(may_store: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
-    use alloc::string::String;
 
     use crate::command::Call;
     use crate::kv::tests::{Client, packed};

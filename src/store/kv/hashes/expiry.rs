@@ -255,7 +255,6 @@ fn httl(unit: TimeUnit, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use crate::kv::hashes::tests::client;
     use crate::replica::StateMachine;

@@ -173,7 +173,6 @@ impl Read for HLen {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use crate::kv::hashes::tests::client;
 

@@ -115,8 +115,6 @@ fn all(part: Part, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeSet;
-    use alloc::format;
-    use alloc::string::String;
 
     use crate::kv::collections::sample::{self, NO_MAGNITUDE};
     use crate::kv::collections::{Draw, check_work};

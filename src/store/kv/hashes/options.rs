@@ -274,7 +274,6 @@ fn split<'a>(
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use crate::kv::hashes::tests::client;
     use crate::replica::StateMachine;

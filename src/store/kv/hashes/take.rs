@@ -162,7 +162,7 @@ mod tests {
     fn the_key_goes_with_its_last_field() {
         for remove in ["hdel h", "hgetdel h fields 2", "hgetex h ex 0 fields 2", "hgetex h pxat 0 fields 2"] {
             let mut client = client();
-            let mut events = |names| client.events_of(&alloc::format!("{remove} {names}"));
+            let mut events = |names| client.events_of(&format!("{remove} {names}"));
             assert!(events("x y").is_empty());
             assert_eq!(events("a x"), ["hdel h"]);
             assert_eq!(events("b b"), ["hdel h", "del h"]);

@@ -2,10 +2,6 @@
 
 mod model;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, transaction};
 use crate::replica::{Context, MemoryLimit, StateMachine};
@@ -92,7 +88,7 @@ fn a_transaction_reads_many_fields_of_a_large_hash_but_not_many_long_values() {
     client.say(&format!("hset many{}", (0..1_000).map(|n| format!(" {n} {n:1>999}")).collect::<String>()));
     client.say(&format!("hset long 7 {}", "x".repeat(1 << 20)));
     for (key, begins) in [("many", "*1000\r\n$999"), ("long", "-ERR the transaction is too much work")] {
-        let calls = alloc::vec![Call::Read(packed(&format!("hget {key} 7"))); 1_000];
+        let calls = vec![Call::Read(packed(&format!("hget {key} 7"))); 1_000];
         let (Call::Read(all) | Call::Write(all)) = transaction(&[], &calls);
         let mut out = Vec::new();
         client.store.query(Context::at(9, client.ms), &all, &mut out);

@@ -176,7 +176,6 @@ impl Write for Merge {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use crate::kv::tests::Client;
 

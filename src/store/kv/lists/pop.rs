@@ -251,7 +251,6 @@ fn lmpop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use crate::kv::lists::tests::{SYNTAX, WRONG_TYPE, client};
     use crate::kv::tests::packed;

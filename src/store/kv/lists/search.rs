@@ -286,7 +286,6 @@ fn lpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use super::*;
     use crate::kv::lists::tests::{NOT_INTEGER, SYNTAX, WRONG_TYPE, client, elements};

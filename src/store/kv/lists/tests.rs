@@ -1,9 +1,6 @@
 //! Lists against a plain model, and what the tests of the families share.
 
 use alloc::collections::VecDeque;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-use alloc::{format, vec};
 
 use crate::kv::tests::Client;
 use crate::replica::StateMachine;

@@ -333,7 +333,6 @@ fn sintercard(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use super::*;
     use crate::kv::sets::tests::{WRONGTYPE, add_all};

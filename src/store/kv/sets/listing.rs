@@ -52,7 +52,6 @@ impl Lists for SMembers {
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeSet;
-    use alloc::format;
 
     use crate::kv::sets::tests::{WRONGTYPE, add_all, strings};
     use crate::kv::tests::Client;

@@ -105,7 +105,6 @@ fn spop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 mod tests {
     use crate::kv::collections::{check_work, sample::NO_MAGNITUDE};
     use alloc::collections::BTreeSet;
-    use alloc::format;
 
     use super::*;
     use crate::kv::sets::tests::WRONGTYPE;

@@ -1,9 +1,6 @@
 //! Random commands against a plain model, and against a store that comes from a snapshot.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
-use alloc::{format, vec};
 use core::ops::Range;
 
 use crate::kv::tests::Client;

@@ -297,7 +297,6 @@ fn zrangestore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use super::super::tests::{WRONGTYPE, client, in_resp2};
     use super::*;

@@ -29,12 +29,9 @@ pub(super) const FAMILY: Family = Family {
 #[cfg(test)]
 mod tests {
     use alloc::collections::BTreeSet;
-    use alloc::format;
-    use alloc::string::String;
 
     use super::super::tests::{WRONGTYPE, client, fill, in_resp2, is_too_much_work};
     use crate::kv::collections::sample::NO_MAGNITUDE;
-    use alloc::vec::Vec;
 
     /// The strings in a reply.
     fn strings(reply: &str) -> Vec<String> {

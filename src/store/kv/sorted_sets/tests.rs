@@ -2,9 +2,6 @@
 
 mod model;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::kv::collections::check_work;

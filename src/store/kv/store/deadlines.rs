@@ -124,7 +124,6 @@ impl Deadlines {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec;
 
     #[test]
     fn the_first_deadline_depends_on_what_unix_time_is() {

@@ -352,7 +352,7 @@ mod tests {
     #[test]
     fn parts_come_back_whatever_the_lengths() {
         for (key, value) in [(0, 0), (0, 5), (5, 0), (16, 100), (300, 1), (10, 5000), (MAX_KEY, MAX_VALUE)] {
-            let (key, value) = (alloc::vec![b'k'; key], alloc::vec![b'v'; value]);
+            let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
             let record = Record::new(meta(7), 0, &key, &value, &mut Vec::new());
             assert_eq!((record.key(), record.payload(), record.meta()), (&key[..], &value[..], meta(7)));
             let again = Record::from_bytes(&record.pieces().concat()).unwrap();
@@ -367,20 +367,20 @@ mod tests {
         assert!(Record::from_bytes(&good[..good.len() - 1]).is_none());
         assert!(Record::from_bytes(&good[..HEADER - 1]).is_none());
         assert!(Record::from_bytes(&[]).is_none());
-        let long_key = Record::new(meta(1), 0, &alloc::vec![0; MAX_KEY + 1], b"", &mut Vec::new());
+        let long_key = Record::new(meta(1), 0, &vec![0; MAX_KEY + 1], b"", &mut Vec::new());
         assert!(Record::from_bytes(&long_key.pieces().concat()).is_none());
-        let long_value = Record::new(meta(1), 0, b"", &alloc::vec![0; MAX_VALUE + 1], &mut Vec::new());
+        let long_value = Record::new(meta(1), 0, b"", &vec![0; MAX_VALUE + 1], &mut Vec::new());
         assert!(Record::from_bytes(&long_value.pieces().concat()).is_none());
     }
 
     #[test]
     fn a_shared_record_is_never_changed_in_place() {
         for len in [10, 5000] {
-            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &vec![b'a'; len], &mut Vec::new());
             let shared = record.clone();
-            record.set_payload(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
+            record.set_payload(meta(2), &vec![b'b'; len], &mut Vec::new());
             record.append(meta(3), b"c", &mut Vec::new());
-            assert_eq!((shared.payload(), shared.meta()), (&alloc::vec![b'a'; len][..], meta(1)));
+            assert_eq!((shared.payload(), shared.meta()), (&vec![b'a'; len][..], meta(1)));
             assert_eq!((record.payload().len(), record.meta()), (len + 1, meta(3)));
         }
     }
@@ -388,9 +388,9 @@ mod tests {
     #[test]
     fn a_value_of_the_same_length_stays_where_it_is() {
         for len in [1, 10, 5000] {
-            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &vec![b'a'; len], &mut Vec::new());
             let place = record.front().as_ptr();
-            record.set_payload(meta(2), &alloc::vec![b'b'; len], &mut Vec::new());
+            record.set_payload(meta(2), &vec![b'b'; len], &mut Vec::new());
             assert_eq!(record.front().as_ptr(), place);
             assert_eq!((record.key(), record.meta()), (&b"k"[..], meta(2)));
         }
@@ -412,13 +412,13 @@ mod tests {
     #[test]
     fn a_cached_digest_is_that_of_the_bytes_until_they_change() {
         let changes: [fn(&mut Record); 4] = [
-            |record| record.set_payload(meta(2), &alloc::vec![b'b'; 5000], &mut Vec::new()),
+            |record| record.set_payload(meta(2), &vec![b'b'; 5000], &mut Vec::new()),
             |record| record.set_meta(meta(2)),
             |record| record.append(meta(2), b"tail", &mut Vec::new()),
             |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
         ];
         for change in changes {
-            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; 5000], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &vec![b'a'; 5000], &mut Vec::new());
             assert_eq!(record.cached_digest(), None);
             record.cache_digest(7);
             let shared = record.clone();
@@ -437,7 +437,7 @@ mod tests {
     #[test]
     fn a_digest_from_somewhere_on_is_what_an_append_changes() {
         for len in [0, 1, 4000, 4075, 4076, 4096, 10_000, 12_267] {
-            let mut record = Record::new(meta(1), 0, b"k", &alloc::vec![b'a'; len], &mut Vec::new());
+            let mut record = Record::new(meta(1), 0, b"k", &vec![b'a'; len], &mut Vec::new());
             let (whole, from) = (record.block_digest(5, 6, ALL), record.len());
             let before = record.block_digest(5, 6, from..usize::MAX);
             record.append(meta(2), b"tail", &mut Vec::new());
@@ -472,8 +472,7 @@ mod tests {
             |record| record.patch(meta(2), 9, b"part", &mut Vec::new()),
             |record| record.patch(meta(2), 100_000, b"part", &mut Vec::new()),
         ];
-        let bulk =
-            |value: &[u8]| [alloc::format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
+        let bulk = |value: &[u8]| [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat();
         for change in changes {
             let mut record = Record::new(meta(1), 0, b"k", &[b'a'; 9_999], &mut Vec::new());
             let before = record.shared_reply().unwrap();

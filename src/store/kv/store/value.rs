@@ -216,7 +216,6 @@ impl<'a> Entry<'a> {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::ToString;
 
     use super::*;
 

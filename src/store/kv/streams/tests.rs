@@ -2,10 +2,6 @@
 
 mod model;
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::read::{LastIds, ReadGroup, ReadStreams, block_ms};
@@ -184,7 +180,7 @@ fn a_long_stream_is_read_in_parts_and_dropped_elsewhere() {
 #[test]
 fn no_reply_of_a_write_is_too_long_to_relay() {
     let mut client = client(0);
-    let add = |len| [&words("xadd s * f")[..], &[alloc::vec![b'v'; len].into()]].concat();
+    let add = |len| [&words("xadd s * f")[..], &[vec![b'v'; len].into()]].concat();
     assert_eq!(client.run(&add(MAX_VALUE - 32)), b"-ERR Elements are too large to be stored\r\n");
     (0..3).for_each(|_| assert_eq!(client.run(&add(MAX_VALUE - 33))[0], b'$'));
     let lines = ["xreadgroup group g a streams s >"; 3].into_iter();

@@ -374,7 +374,6 @@ fn access(args: &[Bytes]) -> KeyAccess {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use super::*;
     use crate::kv::tests::{Client, packed};

@@ -144,7 +144,6 @@ fn bitop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use alloc::format;
 
     use super::*;
     use crate::kv::tests::{Client, packed};

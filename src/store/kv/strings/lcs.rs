@@ -287,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_table_takes_what_the_longest_value_takes_and_no_more() {
-        let value = alloc::vec![b'x'; MAX_VALUE];
+        let value = vec![b'x'; MAX_VALUE];
         let cells = MAX_VALUE / 4;
         assert!(Table::new(&[], &value[..cells - 1]).is_some());
         assert!(Table::new(&[], &value[..cells]).is_none());

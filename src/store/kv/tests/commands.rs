@@ -79,7 +79,7 @@ fn an_unknown_command_shows_the_beginning_of_its_arguments_on_one_line() {
         Bytes::from("b".repeat(50)),
         Bytes::from("c"),
     ];
-    let expected = alloc::format!(
+    let expected = format!(
         "-ERR unknown command '{}', with args beginning with: '{}' '{}' \r\n",
         "n".repeat(128),
         "a".repeat(120),
@@ -87,7 +87,7 @@ fn an_unknown_command_shows_the_beginning_of_its_arguments_on_one_line() {
     );
     assert_eq!(client.run(&long), expected.as_bytes());
     assert_eq!(parse(&[]), Err(CommandError::Empty));
-    assert_eq!(alloc::format!("{}", parse(&unknown).unwrap_err()).lines().count(), 1);
+    assert_eq!(format!("{}", parse(&unknown).unwrap_err()).lines().count(), 1);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn a_store_and_a_log_at_the_newest_version_know_collections() {
     replay.apply(&formed.entries).unwrap();
     let Ok(Call::Write(command)) = parse(&["HSET", "k", "f", "v"].map(Into::into)) else { panic!() };
     for mut store in [KvStore::newest(7), replay.state().fork_state().unwrap()] {
-        let mut reply = alloc::vec::Vec::new();
+        let mut reply = Vec::new();
         store.apply(Context::at(3, 0), &command, &mut reply);
         assert_eq!(reply, b":1\r\n");
     }

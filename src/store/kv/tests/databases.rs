@@ -1,7 +1,5 @@
 //! Commands with a prefix, and the commands that name a database.
 
-use alloc::format;
-
 use super::*;
 use crate::kv::{CommandInfo, Prefix, may_join, pipeline, transaction, versions};
 use crate::replica::MemoryLimit;

@@ -3,7 +3,6 @@
 use super::*;
 use crate::kv::pipeline;
 use crate::replica::{RestoreError, Restorer};
-use alloc::format;
 
 /// A client of a store that tells dates apart, at log time 1,000,000.
 fn raised() -> Client {

@@ -5,22 +5,22 @@ use crate::replica::Restorer;
 use crate::rng::Rng;
 
 fn random_command(rng: &mut Rng) -> String {
-    let key = |rng: &mut Rng| alloc::format!("k{}", rng.below(40));
+    let key = |rng: &mut Rng| format!("k{}", rng.below(40));
     let (one, other, ms) = (key(rng), key(rng), 1 + rng.below(300));
     match rng.below(14) {
-        0 => alloc::format!("set {one} v"),
-        1 | 2 => alloc::format!("set {one} v px {ms}"),
-        3 => alloc::format!("set {one} w keepttl"),
-        4 => alloc::format!("pexpire {one} {ms}"),
-        5 => alloc::format!("persist {one}"),
-        6 => alloc::format!("del {one} {other}"),
-        7 => alloc::format!("append {one} x"),
-        8 => alloc::format!("getex {one} px {ms}"),
-        9 => alloc::format!("msetex 2 {one} a {other} b px {ms}"),
-        10 => alloc::format!("getdel {one}"),
-        11 => alloc::format!("incr n:{one}"),
-        12 => alloc::format!("delex {one} ifne w"),
-        _ => alloc::format!("pexpireat {one} {}", 999_000 + ms * 10),
+        0 => format!("set {one} v"),
+        1 | 2 => format!("set {one} v px {ms}"),
+        3 => format!("set {one} w keepttl"),
+        4 => format!("pexpire {one} {ms}"),
+        5 => format!("persist {one}"),
+        6 => format!("del {one} {other}"),
+        7 => format!("append {one} x"),
+        8 => format!("getex {one} px {ms}"),
+        9 => format!("msetex 2 {one} a {other} b px {ms}"),
+        10 => format!("getdel {one}"),
+        11 => format!("incr n:{one}"),
+        12 => format!("delex {one} ifne w"),
+        _ => format!("pexpireat {one} {}", 999_000 + ms * 10),
     }
 }
 
@@ -51,7 +51,7 @@ fn the_index_of_deadlines_is_that_of_the_records_whatever_happens() {
 fn dead_keys_are_taken_out_in_pieces_and_are_dead_before_that() {
     let mut client = Client::new();
     for n in 0..100 {
-        client.say(&alloc::format!("set k{n} v px {}", 10 + n % 3));
+        client.say(&format!("set k{n} v px {}", 10 + n % 3));
     }
     client.say("set stays v");
     assert_eq!(client.store.next_deadline(), Some(1_000_010));
@@ -82,7 +82,7 @@ fn a_key_that_is_written_after_its_death_is_a_new_one() {
 fn deadlines_survive_a_snapshot() {
     let mut client = Client::new();
     for n in 0..200 {
-        client.say(&alloc::format!("set k{n} v px {}", 1 + n));
+        client.say(&format!("set k{n} v px {}", 1 + n));
     }
     client.tick(50, 7);
     let mut restorer = KvStore::restorer();

@@ -18,7 +18,7 @@ fn random_key(store: &KvStore, draw: u64) -> Vec<u8> {
 fn a_random_key_is_any_and_the_same_for_the_same_number() {
     for keys in [1, 2, 50, 600] {
         let mut client = Client::new();
-        (0..keys).for_each(|n| drop(client.say(&alloc::format!("set k{n} v"))));
+        (0..keys).for_each(|n| drop(client.say(&format!("set k{n} v"))));
         let mut seen: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
         for draw in 0..keys * 30 {
             let key = random_key(&client.store, draw);
@@ -44,14 +44,14 @@ fn only_a_random_key_needs_a_number() {
 fn keys_are_listed_whole_or_not_at_all() {
     let mut client = Client::new();
     for n in 0..MAX_LISTED_KEYS {
-        client.put(alloc::format!("key:{n}").as_bytes(), b"v", 0);
+        client.put(format!("key:{n}").as_bytes(), b"v", 0);
     }
     let all = client.say("keys *");
     assert!(all.starts_with("*30000|"));
     let distinct: BTreeSet<&str> = all.split('|').filter(|part| part.starts_with("key:")).collect();
     assert_eq!(distinct.len(), MAX_LISTED_KEYS);
     assert_eq!(client.say("keys key:29999"), "*1|$9|key:29999|");
-    let expensive = alloc::format!("keys *[{}]", "x".repeat(200));
+    let expensive = format!("keys *[{}]", "x".repeat(200));
     assert_eq!(client.say(&expensive), "-ERR KEYS pattern is too expensive: use SCAN|");
     client.put(b"one more", b"v", 0);
     let text = "-ERR KEYS looks at no more than 30000 keys, and there are 30001: use SCAN|";
@@ -63,7 +63,7 @@ fn keys_reply_is_bounded() {
     let mut client = Client::new();
     let mut last = Vec::new();
     for n in 0..256_u16 {
-        let mut key = alloc::vec![b'k'; crate::kv::MAX_KEY];
+        let mut key = vec![b'k'; crate::kv::MAX_KEY];
         key[..2].copy_from_slice(&n.to_le_bytes());
         last.clone_from(&key);
         client.put(&key, b"v", 0);
@@ -134,17 +134,16 @@ fn a_patched_value_is_what_an_array_would_be_and_its_digest_is_kept() {
                 let part: Vec<u8> = (0..1 + rng.below(1_500)).map(|_| rng.next_u64() as u8).collect();
                 expected.resize(expected.len().max(at + part.len()), 0);
                 expected[at..at + part.len()].copy_from_slice(&part);
-                let args =
-                    ["setrange", "k", &alloc::format!("{at}")].map(|word| Bytes::from(String::from(word)));
+                let args = ["setrange", "k", &format!("{at}")].map(|word| Bytes::from(String::from(word)));
                 let args: Vec<_> = args.into_iter().chain([Bytes::from(part)]).collect();
-                assert_eq!(client.run(&args), alloc::format!(":{}\r\n", expected.len()).as_bytes());
+                assert_eq!(client.run(&args), format!(":{}\r\n", expected.len()).as_bytes());
             } else {
                 expected.resize(expected.len().max(at + 1), 0);
                 let (bit, mask) = (rng.below(2) as u8, 1 << rng.below(8));
                 let was = u8::from(expected[at] & mask != 0);
                 expected[at] = expected[at] & !mask | (bit * mask);
                 let offset = 8 * at as u32 + 7 - mask.trailing_zeros();
-                assert_eq!(client.say(&alloc::format!("setbit k {offset} {bit}")), alloc::format!(":{was}|"));
+                assert_eq!(client.say(&format!("setbit k {offset} {bit}")), format!(":{was}|"));
             }
             assert_eq!(client.db().string(b"k"), Ok(Some(&expected[..])), "{round}");
             assert_eq!(client.store.digest(), client.store.digest_from_scratch(), "{round}");
@@ -156,7 +155,7 @@ fn a_patched_value_is_what_an_array_would_be_and_its_digest_is_kept() {
 fn a_value_is_made_no_longer_than_its_limit() {
     let mut client = Client::new();
     let longest = MAX_VALUE - 1;
-    assert_eq!(client.say(&alloc::format!("setrange k {longest} x")), ":8388608|");
+    assert_eq!(client.say(&format!("setrange k {longest} x")), ":8388608|");
     let digest = client.store.digest();
     for line in
         ["setrange k 8388608 x", "setrange k 8388607 xy", "setbit k 67108864 1", "setrange k 4294967295 x"]

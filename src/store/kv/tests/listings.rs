@@ -1,8 +1,5 @@
 //! Long listings: their views, and where they have to be written at once.
 
-use alloc::boxed::Box;
-use alloc::format;
-
 use super::*;
 use crate::codec::resp::{downgrade_piece, is_whole_reply};
 use crate::kv::prefix::Prefix;
@@ -129,7 +126,7 @@ fn a_long_listing_ends_a_pipeline_and_is_the_only_reply_when_it_is_first() {
 #[test]
 fn a_listing_above_16_mib_is_refused_unwritten_where_it_cannot_come_in_pieces() {
     let mut client = Client::at_level(1);
-    let element = Bytes::from(alloc::vec![b'x'; MAX_REPLY / 16]);
+    let element = Bytes::from(vec![b'x'; MAX_REPLY / 16]);
     (0..17).for_each(|_| _ = client.run(&["rpush".into(), "l".into(), element.clone()]));
     let (query, error) =
         (packed("lrange l 0 -1"), "-ERR reply exceeds maximum allowed size, which is 16 MiB");
@@ -148,7 +145,7 @@ fn a_listing_above_16_mib_is_refused_unwritten_where_it_cannot_come_in_pieces() 
 fn no_pop_removes_more_than_a_reply_can_hold() {
     for (add, pop) in [("rpush k", "lpop k 3"), ("sadd k", "spop k 3"), ("zadd k 0", "zpopmin k 3")] {
         let mut client = Client::at_level(1);
-        ["a", "b", "c"].iter().for_each(|it| _ = client.say(&alloc::format!("{add} {}", it.repeat(6 << 20))));
+        ["a", "b", "c"].iter().for_each(|it| _ = client.say(&format!("{add} {}", it.repeat(6 << 20))));
         let digest = client.store.digest();
         assert!(client.say(pop).ends_with("pop fewer elements|"), "{pop}");
         assert_eq!(client.store.digest(), digest);

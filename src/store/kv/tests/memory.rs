@@ -1,7 +1,5 @@
 //! `maxmemory`, and the counters.
 
-use alloc::format;
-
 use super::*;
 use crate::kv::{pipeline, transaction};
 use crate::replica::{Demand, Evictor, MemoryLimit, Restorer};

@@ -1,8 +1,5 @@
 //! Pipelines: several commands as one do what each does by itself.
 
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::{Bytes, BytesMut};
 
 use super::super::encoding::Packer;
@@ -71,11 +68,11 @@ fn commands_do_together_what_they_do_one_by_one() {
         let context = Context::at(index, index * 10);
         let lines: Vec<String> = (0..1 + rng.below(80))
             .map(|_| match (rng.below(5), rng.below(40)) {
-                (0, key) => alloc::format!("set k{key} {}", rng.below(100)),
-                (1, key) => alloc::format!("set k{key} {} px {}", rng.below(100), 1 + rng.below(60)),
-                (2, key) => alloc::format!("set k{key} word xx"),
-                (3, key) => alloc::format!("setnx k{key} 7"),
-                (_, key) => alloc::format!("incr k{key}"),
+                (0, key) => format!("set k{key} {}", rng.below(100)),
+                (1, key) => format!("set k{key} {} px {}", rng.below(100), 1 + rng.below(60)),
+                (2, key) => format!("set k{key} word xx"),
+                (3, key) => format!("setnx k{key} 7"),
+                (_, key) => format!("incr k{key}"),
             })
             .collect();
         let lines: Vec<&str> = lines.iter().map(String::as_str).collect();
@@ -88,7 +85,7 @@ fn commands_do_together_what_they_do_one_by_one() {
         assert_eq!(apply(&mut other, context, &join(&lines)), each);
         assert_eq!((one.digest(), one.size()), (other.digest(), other.size()));
         replies += lines.len();
-        let reads: Vec<String> = (0..40).map(|key| alloc::format!("get k{key}")).collect();
+        let reads: Vec<String> = (0..40).map(|key| format!("get k{key}")).collect();
         let reads: Vec<&str> = reads.iter().map(String::as_str).collect();
         let each: String = reads.iter().map(|line| query(&one, &packed(line))).collect();
         assert_eq!(query(&other, &join(&reads)), each);
@@ -100,7 +97,7 @@ fn commands_do_together_what_they_do_one_by_one() {
 fn the_dead_are_taken_out_before_each_command_as_before_an_entry() {
     let mut client = Client::new();
     for n in 0..30 {
-        client.say(&alloc::format!("set k{n} v px 5"));
+        client.say(&format!("set k{n} v px 5"));
     }
     client.ms += 5;
     let context = client.context();
@@ -137,7 +134,7 @@ fn a_command_that_may_not_join_is_refused_and_those_beside_it_run() {
         );
     }
     for op in [WRITES, READS] {
-        assert_eq!(malformed(&[op]), alloc::format!("-ERR malformed arguments of the opcode {op:#04x}|"));
+        assert_eq!(malformed(&[op]), format!("-ERR malformed arguments of the opcode {op:#04x}|"));
     }
     let cut = join(&["set k v", "set k w"]);
     let before = client.store.digest();
@@ -161,7 +158,7 @@ fn what_has_too_many_commands_is_no_pipeline() {
 fn a_transaction_holds_no_pipeline() {
     for (op, inner) in [(0x40, join(&["incr n"])), (0xc0, join(&["get n"]))] {
         let exec = Packer::new(&mut BytesMut::new(), op, 0).varint(0).bytes(&inner).finish();
-        assert_eq!(malformed(&exec), alloc::format!("-ERR malformed arguments of the opcode {op:#04x}|"));
+        assert_eq!(malformed(&exec), format!("-ERR malformed arguments of the opcode {op:#04x}|"));
     }
 }
 
@@ -169,7 +166,7 @@ fn a_transaction_holds_no_pipeline() {
 fn reads_are_answered_until_it_is_enough_and_the_others_are_left() {
     let mut client = Client::new();
     for key in ["a", "b", "c"] {
-        client.run(&[Bytes::from_static(b"set"), key.into(), alloc::vec![b'x'; 600 << 10].into()]);
+        client.run(&[Bytes::from_static(b"set"), key.into(), vec![b'x'; 600 << 10].into()]);
     }
     let mut rest = Some(join(&["get a", "get nothing", "get b", "get c", "ttl a"]));
     let mut told = Vec::new();
@@ -201,9 +198,9 @@ fn long_values() -> [KvStore; 2] {
     store.raised(1);
     let many = "element ".repeat(20_000);
     let long = "x".repeat(3 << 20);
-    for line in [alloc::format!("set long {}", &long[..700_000]), alloc::format!("rpush many {many}last")]
+    for line in [format!("set long {}", &long[..700_000]), format!("rpush many {many}last")]
         .into_iter()
-        .chain((0..4).map(|_| alloc::format!("rpush heavy {long}")))
+        .chain((0..4).map(|_| format!("rpush heavy {long}")))
     {
         apply(&mut store, Context::at(1, 1), &packed(&line));
     }

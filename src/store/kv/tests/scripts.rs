@@ -1,9 +1,5 @@
 //! What cluster version 5 adds to the store: the order by slot, draws by rank, texts of scripts, and forks.
 
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
-
 use bytes::Bytes;
 
 use crate::kv::store::DbIndex;

@@ -8,7 +8,7 @@ use crate::rng::Rng;
 fn filled(keys: u64) -> Client {
     let mut client = Client::new();
     for n in 0..keys {
-        client.say(&alloc::format!("set key:{n} {}", "v".repeat((n * 37 % 500) as usize + 1)));
+        client.say(&format!("set key:{n} {}", "v".repeat((n * 37 % 500) as usize + 1)));
     }
     client
 }
@@ -50,7 +50,7 @@ fn a_restored_state_goes_on_like_the_original() {
     let mut copy = Client { store: restore([&all[..]]).unwrap(), index: client.index, ms: client.ms };
     for n in 0..3_000 {
         let line = ["append key:{} x", "del key:{}", "incr new:{}", "get key:{}"][n % 4]
-            .replace("{}", &alloc::format!("{n}"));
+            .replace("{}", &format!("{n}"));
         assert_eq!(client.say(&line), copy.say(&line), "{line}");
     }
     assert_eq!(client.store.digest(), copy.store.digest());
@@ -63,7 +63,7 @@ fn an_empty_state_and_a_long_value_come_back() {
     let all = read_all(empty.store.view(), 100);
     assert_eq!(restore([&all[..]]).unwrap().digest(), 0);
     let mut client = Client::new();
-    client.run(&[Bytes::from("set"), Bytes::new(), Bytes::from(alloc::vec![b'x'; MAX_VALUE])]);
+    client.run(&[Bytes::from("set"), Bytes::new(), Bytes::from(vec![b'x'; MAX_VALUE])]);
     let all = read_all(client.store.view(), 64 << 10);
     let store = restore(all.chunks(100_000)).unwrap();
     assert_eq!((store.len(), store.digest()), (1, client.store.digest()));
@@ -74,7 +74,7 @@ fn keys_whose_hashes_collide_come_back_from_any_piece() {
     let mut client = Client::new();
     client.store.hasher.mask = 7;
     for n in 0..300 {
-        client.say(&alloc::format!("set key:{n} {n}"));
+        client.say(&format!("set key:{n} {n}"));
     }
     let all = read_all(client.store.view(), 1_000_000);
     for target in [1, 50, 333] {
@@ -97,9 +97,9 @@ fn a_view_shows_its_moment_while_commands_go_on() {
         more = view.read(700, &mut all);
         for _ in 0..20 {
             n += 1;
-            client.say(&alloc::format!("append key:{} more", n % 1_000));
-            client.say(&alloc::format!("del key:{}", n * 7 % 1_000));
-            client.say(&alloc::format!("set new:{n} x"));
+            client.say(&format!("append key:{} more", n % 1_000));
+            client.say(&format!("del key:{}", n * 7 % 1_000));
+            client.say(&format!("set new:{n} x"));
         }
     }
     assert_eq!(all, expected);

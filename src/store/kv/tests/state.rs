@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 fn word(rng: &mut Rng) -> Bytes {
     let long = rng.chance(1, 200);
     let len = if long { rng.below(9_000) } else { rng.below(12) } as usize;
-    Bytes::from(alloc::vec![b'a' + rng.below(26) as u8; len])
+    Bytes::from(vec![b'a' + rng.below(26) as u8; len])
 }
 
 fn random_command(rng: &mut Rng, keys: u64) -> Vec<Bytes> {
@@ -22,13 +22,13 @@ fn random_command(rng: &mut Rng, keys: u64) -> Vec<Bytes> {
     let name = names[rng.below(names.len() as u64) as usize];
     // Mostly not, so that there are keys.
     let name = if name == "flushall" && rng.chance(24, 25) { "get" } else { name };
-    let mut args = alloc::vec![Bytes::from_static(name.as_bytes())];
-    let key = |rng: &mut Rng| Bytes::from(alloc::format!("k{}", rng.below(keys)));
-    let offset = |rng: &mut Rng| Bytes::from(alloc::format!("{}", rng.below(4) * rng.below(4_000)));
-    let number = |rng: &mut Rng| Bytes::from(alloc::format!("{}", rng.next_u64() as i64 >> rng.below(64)));
+    let mut args = vec![Bytes::from_static(name.as_bytes())];
+    let key = |rng: &mut Rng| Bytes::from(format!("k{}", rng.below(keys)));
+    let offset = |rng: &mut Rng| Bytes::from(format!("{}", rng.below(4) * rng.below(4_000)));
+    let number = |rng: &mut Rng| Bytes::from(format!("{}", rng.next_u64() as i64 >> rng.below(64)));
     match name {
         "dbsize" | "randomkey" | "flushall" => {}
-        "keys" => args.push(Bytes::from(alloc::format!("k{}*", rng.below(10)))),
+        "keys" => args.push(Bytes::from(format!("k{}*", rng.below(10)))),
         "setrange" => args.extend([key(rng), offset(rng), word(rng)]),
         "setbit" => {
             args.extend([key(rng), offset(rng), Bytes::from_static([b"0", b"1"][rng.below(2) as usize])])
@@ -41,7 +41,7 @@ fn random_command(rng: &mut Rng, keys: u64) -> Vec<Bytes> {
                 args.push(Bytes::from_static(b"replace"));
             }
         }
-        "scan" => args.push(Bytes::from(alloc::format!("{}", rng.next_u64() >> 11))),
+        "scan" => args.push(Bytes::from(format!("{}", rng.next_u64() >> 11))),
         "set" | "setnx" | "getset" | "append" => {
             args.push(key(rng));
             args.push(if rng.chance(1, 3) { number(rng) } else { word(rng) });
@@ -110,11 +110,7 @@ fn the_digest_tells_states_apart() {
 fn the_digest_of_a_long_value_is_kept_too() {
     let mut client = Client::new();
     for len in [4_070, 20, 9_000, 1, 4_096, 0, 12_288, 3] {
-        client.run(&[
-            Bytes::from_static(b"append"),
-            Bytes::from_static(b"k"),
-            Bytes::from(alloc::vec![b'x'; len]),
-        ]);
+        client.run(&[Bytes::from_static(b"append"), Bytes::from_static(b"k"), Bytes::from(vec![b'x'; len])]);
         assert_eq!(client.store.digest(), client.store.digest_from_scratch(), "{len}");
     }
     client.say("set k short");
@@ -145,7 +141,7 @@ fn arbitrary_bytes_get_one_reply_and_do_the_same_everywhere() {
             // Noise, noise behind a known opcode, and a good command with a few bytes changed.
             0 => (0..rng.below(40)).map(|_| rng.next_u64() as u8).collect(),
             1 => {
-                let mut bytes = alloc::vec![opcodes[rng.below(opcodes.len() as u64) as usize]];
+                let mut bytes = vec![opcodes[rng.below(opcodes.len() as u64) as usize]];
                 bytes.extend((0..rng.below(20)).map(|_| rng.below(6) as u8));
                 bytes
             }
@@ -196,7 +192,7 @@ fn a_command_that_breaks_off_changes_nothing() {
 #[test]
 fn limits_hold_at_the_byte() {
     let mut client = Client::new();
-    let of = |len: usize| Bytes::from(alloc::vec![b'x'; len]);
+    let of = |len: usize| Bytes::from(vec![b'x'; len]);
     let set = Bytes::from_static(b"set");
     assert_eq!(client.run(&[set.clone(), of(MAX_KEY), of(MAX_VALUE)]), b"+OK\r\n");
     let long_key = b"-ERR key exceeds maximum allowed size (65536 bytes)\r\n";
@@ -229,7 +225,7 @@ fn scan_all(
 ) -> BTreeMap<String, usize> {
     let (mut found, mut cursor) = (BTreeMap::new(), String::from("0"));
     for _ in 0..100_000 {
-        let reply = client.say(&alloc::format!("scan {cursor} {options}"));
+        let reply = client.say(&format!("scan {cursor} {options}"));
         let parts: Vec<&str> = reply.split('|').collect();
         cursor = String::from(parts[2]);
         for key in parts[4..].iter().skip(1).step_by(2) {
@@ -248,15 +244,15 @@ fn a_scan_returns_each_key_that_stays_exactly_once() {
     for count in [1, 3, 10, 1_000_000] {
         let mut client = Client::new();
         for n in 0..2_000 {
-            client.say(&alloc::format!("set stays:{n} v"));
+            client.say(&format!("set stays:{n} v"));
         }
         let mut n = 0;
-        let options = alloc::format!("count {count}");
+        let options = format!("count {count}");
         let found = scan_all(&mut client, &options, |client| {
             for _ in 0..3 {
                 n += 1;
-                client.say(&alloc::format!("set comes:{n} v"));
-                client.say(&alloc::format!("del comes:{}", n / 2));
+                client.say(&format!("set comes:{n} v"));
+                client.say(&format!("del comes:{}", n / 2));
             }
         });
         assert_eq!(found.keys().filter(|key| key.starts_with("stays")).count(), 2_000);
@@ -269,7 +265,7 @@ fn a_scan_goes_on_after_a_snapshot_and_on_another_node() {
     use crate::replica::Restorer;
     let mut client = Client::new();
     for n in 0..500 {
-        client.say(&alloc::format!("set k{n} v"));
+        client.say(&format!("set k{n} v"));
     }
     let found = scan_all(&mut client, "count 7", |client| {
         let mut restorer = KvStore::restorer();
@@ -286,18 +282,14 @@ fn keys_whose_hashes_collide_are_scanned_and_kept() {
         let mut client = Client::new();
         client.store.hasher.mask = mask;
         for n in 0..300 {
-            client.say(&alloc::format!("set k{n} {n}"));
+            client.say(&format!("set k{n} {n}"));
         }
-        assert!(
-            (0..300).all(|n| client
-                .say(&alloc::format!("getrange k{n} 0 -1"))
-                .ends_with(&alloc::format!("|{n}|")))
-        );
+        assert!((0..300).all(|n| client.say(&format!("getrange k{n} 0 -1")).ends_with(&format!("|{n}|"))));
         let found = scan_all(&mut client, "count 1", |_| {});
         assert_eq!((found.len(), found.values().sum::<usize>()), (300, 300));
         assert_eq!(client.store.digest(), client.store.digest_from_scratch());
         for n in 0..300 {
-            assert_eq!(client.say(&alloc::format!("del k{n}")), ":1|");
+            assert_eq!(client.say(&format!("del k{n}")), ":1|");
         }
         assert_eq!((client.store.len(), client.store.digest()), (0, 0));
     }
@@ -309,10 +301,10 @@ fn a_cursor_survives_the_ends_of_the_hashes() {
     client.say("set a 1");
     // Below, at and above the greatest cursor, and what a floating-point number can hold.
     for cursor in [(1_u64 << 53) - 1, 1 << 53, u64::MAX - 1, u64::MAX] {
-        assert_eq!(client.say(&alloc::format!("scan {cursor}")), "*2|$1|0|*0|", "{cursor}");
+        assert_eq!(client.say(&format!("scan {cursor}")), "*2|$1|0|*0|", "{cursor}");
     }
     for n in 0..1_000 {
-        client.say(&alloc::format!("set k{n} 1"));
+        client.say(&format!("set k{n} 1"));
     }
     for _ in 0..50 {
         let reply = client.say("scan 0 count 5");
@@ -325,7 +317,7 @@ fn a_cursor_survives_the_ends_of_the_hashes() {
 fn a_scan_is_bounded_in_keys_bytes_and_steps() {
     let mut client = Client::new();
     for n in 0..12_000 {
-        client.say(&alloc::format!("set k{n} v"));
+        client.say(&format!("set k{n} v"));
     }
     let reply = client.say("scan 0 count 9223372036854775807");
     let keys = reply.split('|').nth(3).unwrap();
@@ -333,7 +325,7 @@ fn a_scan_is_bounded_in_keys_bytes_and_steps() {
 
     let mut client = Client::new();
     for n in 0..40_u8 {
-        let key = Bytes::from(alloc::vec![b'a' + n; MAX_KEY]);
+        let key = Bytes::from(vec![b'a' + n; MAX_KEY]);
         client.run(&[Bytes::from("set"), key, Bytes::new()]);
     }
     let reply = client.run(&words("scan 0 count 40"));
@@ -341,15 +333,15 @@ fn a_scan_is_bounded_in_keys_bytes_and_steps() {
 
     // A key that needs few steps, then one that needs too many: the scan stops before it, and then says so.
     let mut client = Client::new();
-    client.run(&[Bytes::from("set"), Bytes::from(alloc::vec![b'a'; MAX_KEY]), Bytes::new()]);
+    client.run(&[Bytes::from("set"), Bytes::from(vec![b'a'; MAX_KEY]), Bytes::new()]);
     for n in 0..100 {
-        client.say(&alloc::format!("set k{n} v"));
+        client.say(&format!("set k{n} v"));
     }
-    let pattern = alloc::format!("*{}b", "a".repeat(200));
-    let reply = client.say(&alloc::format!("scan 0 count 1000 match {pattern}"));
+    let pattern = format!("*{}b", "a".repeat(200));
+    let reply = client.say(&format!("scan 0 count 1000 match {pattern}"));
     assert!(reply.starts_with("*2|") && !reply.starts_with("*2|$1|0|"), "{reply}");
     let cursor = String::from(reply.split('|').nth(2).unwrap());
-    let reply = client.say(&alloc::format!("scan {cursor} count 1000 match {pattern}"));
+    let reply = client.say(&format!("scan {cursor} count 1000 match {pattern}"));
     assert_eq!(reply, "-ERR MATCH pattern is too expensive for a key|");
 }
 
@@ -359,23 +351,22 @@ fn keys_of_one_cursor_come_together_or_not_at_all() {
     client.store.hasher.mask = 1 << 63;
     let half = |client: &Client, key: &[u8]| client.store.hasher.place(key) >> 63;
     // A key that fits and one that is too expensive, in this order and with one hash; and others before them.
-    let expensive = alloc::vec![b'c'; MAX_KEY];
+    let expensive = vec![b'c'; MAX_KEY];
     let hard = half(&client, &expensive);
     let fits: Vec<u8> = (b'A'..=b'Z')
         .map(|first| [&[first][..], &[b'c'; 200], b"d"].concat())
         .find(|key| half(&client, key) == hard)
         .unwrap();
-    let others =
-        (0..100).map(|n| alloc::format!("k{n}").into_bytes()).filter(|key| half(&client, key) < hard);
+    let others = (0..100).map(|n| format!("k{n}").into_bytes()).filter(|key| half(&client, key) < hard);
     let others: Vec<_> = others.collect();
     assert_eq!((hard, others.is_empty()), (1, false), "another seed is needed");
     for key in others.into_iter().chain([fits, expensive]) {
         client.run(&[Bytes::from("set"), Bytes::from(key), Bytes::new()]);
     }
-    let pattern = alloc::format!("*{}d", "c".repeat(200));
-    let reply = client.say(&alloc::format!("scan 0 count 1000 match {pattern}"));
-    assert_eq!(reply, alloc::format!("*2|$16|{}|*0|", 1_u64 << 52));
-    let reply = client.say(&alloc::format!("scan {} count 1000 match {pattern}", 1_u64 << 52));
+    let pattern = format!("*{}d", "c".repeat(200));
+    let reply = client.say(&format!("scan 0 count 1000 match {pattern}"));
+    assert_eq!(reply, format!("*2|$16|{}|*0|", 1_u64 << 52));
+    let reply = client.say(&format!("scan {} count 1000 match {pattern}", 1_u64 << 52));
     assert_eq!(reply, "-ERR MATCH pattern is too expensive for a key|");
 }
 

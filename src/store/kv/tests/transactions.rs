@@ -139,7 +139,7 @@ fn a_transaction_holds_no_transaction_and_nothing_that_cannot_be_read() {
 #[test]
 fn replies_that_grow_too_long_say_that_the_command_ran() {
     let mut client = Client::new();
-    let value = Bytes::from(alloc::vec![b'x'; MAX_VALUE]);
+    let value = Bytes::from(vec![b'x'; MAX_VALUE]);
     for key in ["a", "b", "c"] {
         client.run(&[Bytes::from("set"), Bytes::from(key), value.clone()]);
     }
@@ -158,8 +158,8 @@ fn replies_that_grow_too_long_say_that_the_command_ran() {
 fn with_backlog(level: u64) -> Client {
     let (mut client, job) = (Client::at_level(level), "j".repeat(100_000));
     for _ in 0..200 {
-        client.say(&alloc::format!("rpush jobs {job}"));
-        client.say(&alloc::format!("xadd stream * job {job}"));
+        client.say(&format!("rpush jobs {job}"));
+        client.say(&format!("xadd stream * job {job}"));
     }
     client.check(&[("setrange long 8388607 x", ":8388608|")]);
     client
@@ -208,7 +208,7 @@ fn entries_of_level_1_replay_with_their_limits_midway() {
 /// Counterexample: a queue was empty at WATCH and at EXEC, and its job was taken twice.
 #[test]
 fn a_watch_ends_if_its_key_came_and_went() {
-    let many = (0..300).fold(String::from("mset"), |line, n| line + &alloc::format!(" {n} v"));
+    let many = (0..300).fold(String::from("mset"), |line, n| line + &format!(" {n} v"));
     for (lines, ends) in [
         (&["zadd q 1 job", "zrem q job"][..], true),
         (&["set q 1", "rename q other"], true),
@@ -239,13 +239,10 @@ fn a_watch_ends_if_its_key_came_and_went() {
 #[test]
 fn other_keys_hardly_ever_end_a_watch_and_never_hide_its_end() {
     let mut client = Client::at_level(2);
-    let watches: Vec<_> = (0..1_000).map(|n| watch(&client, &alloc::format!("q{n}"))).collect();
+    let watches: Vec<_> = (0..1_000).map(|n| watch(&client, &format!("q{n}"))).collect();
     let churn = |client: &mut Client, name: &str, count: usize| {
         for n in 0..count {
-            client.check(&[
-                (&alloc::format!("incr {name}{n}"), ":1|"),
-                (&alloc::format!("del {name}{n}"), ":1|"),
-            ]);
+            client.check(&[(&format!("incr {name}{n}"), ":1|"), (&format!("del {name}{n}"), ":1|")]);
         }
         watches.iter().filter(|watched| exec(client, watched, &[]) == "_|").count()
     };

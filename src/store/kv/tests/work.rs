@@ -35,7 +35,7 @@ fn a_transaction_that_is_too_much_does_nothing_whether_it_writes_or_reads() {
     let mut client = Client::new();
     client.say("setrange long 8388607 x");
     let digest = client.store.digest();
-    let copies: Vec<String> = (0..40).map(|n| alloc::format!("copy long copy{n}")).collect();
+    let copies: Vec<String> = (0..40).map(|n| format!("copy long copy{n}")).collect();
     let copies = calls(core::iter::once("set small v").chain(copies.iter().map(String::as_str)));
     assert_eq!(exec(&mut client, &copies), REFUSED);
     assert_eq!(client.store.digest(), digest, "not the first of them, either");
@@ -53,7 +53,7 @@ fn a_transaction_that_is_too_much_does_nothing_whether_it_writes_or_reads() {
 fn the_limit_of_a_transaction_is_where_it_is_said_to_be() {
     let mut client = Client::new();
     let value = "x".repeat(1_000);
-    client.say(&alloc::format!("mset a {value} b {value}"));
+    client.say(&format!("mset a {value} b {value}"));
     client.say("setrange long 8388607 x");
     for (line, refused) in [("lcs a b len", 25), ("copy long other replace", 6)] {
         let all = calls(core::iter::repeat_n(line, refused));
@@ -77,7 +77,7 @@ fn what_a_transaction_makes_long_itself_counts_for_what_follows() {
         assert!(client.store.is_empty());
     }
     let value = "x".repeat(1 << 20);
-    let appends: Vec<String> = (0..9).map(|_| alloc::format!("append long {value}")).collect();
+    let appends: Vec<String> = (0..9).map(|_| format!("append long {value}")).collect();
     let all = appends.iter().map(String::as_str).chain(core::iter::repeat_n("bitcount long", 40));
     assert_eq!(exec(&mut Client::new(), &calls(all)), REFUSED);
 }
@@ -88,11 +88,11 @@ fn numbers_and_keys_that_a_transaction_makes_count_for_what_follows() {
     let numbers = ["incrbyfloat a 1e1400", "incrbyfloat b 1e1400"];
     let all = numbers.into_iter().chain(core::iter::repeat_n("lcs a b len", 1_000));
     assert_eq!(exec(&mut Client::new(), &calls(all)), REFUSED);
-    let pairs: String = (0..15_000).map(|n| alloc::format!(" key{n} v")).collect();
-    let mset = alloc::format!("mset{pairs}");
+    let pairs: String = (0..15_000).map(|n| format!(" key{n} v")).collect();
+    let mset = format!("mset{pairs}");
     let all = core::iter::once(mset.as_str()).chain(core::iter::repeat_n("keys none", 1_000));
     assert_eq!(exec(&mut Client::new(), &calls(all)), REFUSED);
-    let counters: Vec<String> = (0..10_000).map(|n| alloc::format!("incr key{n}")).collect();
+    let counters: Vec<String> = (0..10_000).map(|n| format!("incr key{n}")).collect();
     let all = counters.iter().map(String::as_str).chain(core::iter::repeat_n("keys none", 1_000));
     assert_eq!(exec(&mut Client::new(), &calls(all)), REFUSED);
 }
@@ -103,7 +103,7 @@ fn as_many_ordinary_commands_as_a_transaction_may_have_are_not_too_much() {
     let lines = ["set a b", "get a", "incr n", "append s xyz", "del gone", "exists a", "expire a 100"];
     let all = calls(lines.into_iter().cycle().take(16_384));
     assert!(exec(&mut client, &all).starts_with("*16384\r\n"));
-    client.say(&alloc::format!("set a {}", "x".repeat(8_000)));
+    client.say(&format!("set a {}", "x".repeat(8_000)));
     let reads = calls(core::iter::repeat_n("get a", 1_000));
     assert!(exec(&mut client, &reads).starts_with("*1000\r\n$8000\r\n"));
 }
@@ -113,7 +113,7 @@ fn work_is_counted_by_what_a_command_looks_at() {
     let mut client = Client::new();
     assert!(work(&client, "lcs a b") < 10_000 && work(&client, "bitcount a") < 10_000);
     let value = "x".repeat(1_000);
-    client.say(&alloc::format!("mset a {value} b {value}"));
+    client.say(&format!("mset a {value} b {value}"));
     assert!((1_000_000..MOST).contains(&work(&client, "lcs a b")));
     client.say("setrange long 8388607 x");
     for line in ["bitcount long", "bitpos long 1", "copy long c", "setbit long 1 1", "getex long ex 5"] {
@@ -121,7 +121,7 @@ fn work_is_counted_by_what_a_command_looks_at() {
     }
     assert!((1_000_000..MOST).contains(&work(&client, "scan 0 count 1000000")));
     for n in 0..2_000 {
-        client.say(&alloc::format!("set k{n} v"));
+        client.say(&format!("set k{n} v"));
     }
     assert!((200_000..2_000_000).contains(&work(&client, "keys *")));
     // What commands of every day are is known without a look at the data.
@@ -143,21 +143,21 @@ fn work_is_counted_by_what_a_command_looks_at() {
 #[test]
 fn a_command_has_so_many_keys_and_no_more() {
     for (name, words_of_key) in [("del", 1), ("exists", 1), ("mget", 1), ("mset", 2), ("msetnx", 2)] {
-        let line = |keys: usize| words(&alloc::format!("{name}{}", " k".repeat(keys * words_of_key)));
+        let line = |keys: usize| words(&format!("{name}{}", " k".repeat(keys * words_of_key)));
         assert!(parse(&line(MAX_KEYS)).is_ok());
         assert_eq!(parse(&line(MAX_KEYS + 1)), Err(CommandError::TooManyKeys), "{name}");
     }
     let many = MAX_KEYS + 1;
-    let line = alloc::format!("msetex {many}{}", " k v".repeat(many));
+    let line = format!("msetex {many}{}", " k v".repeat(many));
     let error = parse(&words(&line)).unwrap_err();
-    assert_eq!(alloc::format!("{error}"), "ERR too many keys: at most 16384 in one command");
+    assert_eq!(format!("{error}"), "ERR too many keys: at most 16384 in one command");
 }
 
 /// A rate limiter trims a few members of a set of any size.
 #[test]
 fn a_range_of_a_sorted_set_costs_by_its_members() {
     let mut client = Client::at_level(1);
-    client.say(&(0..2_000).fold(String::from("zadd z"), |line, n| line + &alloc::format!(" {n} {n}")));
+    client.say(&(0..2_000).fold(String::from("zadd z"), |line, n| line + &format!(" {n} {n}")));
     let mut repeated = |line| exec(&mut client, &calls(core::iter::repeat_n(line, 1_000)));
     assert_eq!(repeated("zremrangebyscore z 0 900"), REFUSED);
     assert!(repeated("zremrangebyscore z 0 2").starts_with("*1000\r\n:3\r\n:0"));
@@ -167,8 +167,8 @@ fn a_range_of_a_sorted_set_costs_by_its_members() {
 #[test]
 fn a_transaction_stops_reading_one_long_element_among_short_ones() {
     let mut client = Client::at_level(1);
-    let fields = (0..2_000).fold(String::from("hset h"), |line, n| line + &alloc::format!(" {n} v"));
-    client.say(&alloc::format!("{fields} long {}", "v".repeat(8 << 20)));
+    let fields = (0..2_000).fold(String::from("hset h"), |line, n| line + &format!(" {n} v"));
+    client.say(&format!("{fields} long {}", "v".repeat(8 << 20)));
     let reply = exec(&mut client, &calls(core::iter::repeat_n("hget h long", 1_000).chain(["del h"])));
     assert_eq!(reply.matches("divide the transaction").count(), 1_000 - 32);
     assert!(reply.ends_with(":1\r\n"));

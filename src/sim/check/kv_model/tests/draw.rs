@@ -1,8 +1,5 @@
 //! Random commands, most of them right.
 
-use std::string::{String, ToString};
-use std::vec::Vec;
-
 use bytes::Bytes;
 
 use super::super::KvOp;
@@ -137,9 +134,9 @@ fn word(letter: &str, rng: &mut Rng, now: i64) -> Bytes {
     let is_odd = letters.contains(&letter) && rng.chance(1, 40);
     let letter = if is_odd { letters[rng.below(letters.len() as u64) as usize] } else { letter };
     let text: String = match letter {
-        "K" => std::format!("k{}", rng.below(5)),
-        "N" => std::format!("n{}", rng.below(3)),
-        "F" => std::format!("f{}", rng.below(3)),
+        "K" => format!("k{}", rng.below(5)),
+        "N" => format!("n{}", rng.below(3)),
+        "F" => format!("f{}", rng.below(3)),
         "V" => return value(rng),
         "I" => match rng.below(12) {
             0 => (i64::MIN + rng.below(2) as i64).to_string(),
@@ -209,16 +206,14 @@ fn float(rng: &mut Rng) -> String {
         0 => ["", ".", "x", "1.5x", " 1", "1 ", "1e", "--1", "nan", "-inf", "Infinity"]
             [rng.below(11) as usize]
             .into(),
-        1 => std::format!("{sign}{}e{}", rng.below(1000), rng.below(20) as i64 - 10),
-        2 => std::format!("{sign}.{}", rng.below(1000)),
-        3 => std::format!("{sign}{}.", rng.below(1000)),
-        4 => std::format!("{sign}{}", rng.next_u64()),
-        5 => std::format!("{sign}{}.{:017}", rng.below(100), rng.below(100_000_000_000_000_000)),
-        6 | 7 => std::format!("{sign}{}.{}", rng.below(1_000_000), rng.below(1_000_000)),
-        _ => std::format!(
-            "{sign}{}.{}",
-            rng.below(100),
-            ["5", "25", "75", "125", "1", "2"][rng.below(6) as usize]
-        ),
+        1 => format!("{sign}{}e{}", rng.below(1000), rng.below(20) as i64 - 10),
+        2 => format!("{sign}.{}", rng.below(1000)),
+        3 => format!("{sign}{}.", rng.below(1000)),
+        4 => format!("{sign}{}", rng.next_u64()),
+        5 => format!("{sign}{}.{:017}", rng.below(100), rng.below(100_000_000_000_000_000)),
+        6 | 7 => format!("{sign}{}.{}", rng.below(1_000_000), rng.below(1_000_000)),
+        _ => {
+            format!("{sign}{}.{}", rng.below(100), ["5", "25", "75", "125", "1", "2"][rng.below(6) as usize])
+        }
     }
 }

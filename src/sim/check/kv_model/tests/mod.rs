@@ -3,8 +3,6 @@
 mod draw;
 mod time;
 
-use std::string::String;
-
 use super::*;
 use crate::kv::{COMMANDS, KvStore, MAX_VALUE, parse};
 use crate::replica::StateMachine;
@@ -114,19 +112,19 @@ fn the_store_answers_what_the_model_admits() {
 
 #[test]
 fn limits_are_the_stores() {
-    let of = |len: usize| Bytes::from(std::vec![b'x'; len]);
+    let of = |len: usize| Bytes::from(vec![b'x'; len]);
     let (mut model, mut store) = (KvModel::default(), KvStore::empty(1));
     let word = |name: &'static str| Bytes::from_static(name.as_bytes());
-    let get = || std::vec![word("get"), of(crate::kv::MAX_KEY)];
-    let commands = std::vec![get(), get(), get(), words("dbsize")];
+    let get = || vec![word("get"), of(crate::kv::MAX_KEY)];
+    let commands = vec![get(), get(), get(), words("dbsize")];
     for op in [
-        std::vec![word("set"), of(crate::kv::MAX_KEY), of(MAX_VALUE)],
-        std::vec![word("set"), of(crate::kv::MAX_KEY + 1), of(1)],
-        std::vec![word("set"), of(1), of(MAX_VALUE + 1)],
-        std::vec![word("append"), of(crate::kv::MAX_KEY), of(1)],
-        std::vec![word("mget"), of(crate::kv::MAX_KEY), of(1)],
-        std::vec![word("mget"), of(crate::kv::MAX_KEY), of(crate::kv::MAX_KEY)],
-        std::vec![word("getrange"), of(crate::kv::MAX_KEY + 1), word("x"), word("0")],
+        vec![word("set"), of(crate::kv::MAX_KEY), of(MAX_VALUE)],
+        vec![word("set"), of(crate::kv::MAX_KEY + 1), of(1)],
+        vec![word("set"), of(1), of(MAX_VALUE + 1)],
+        vec![word("append"), of(crate::kv::MAX_KEY), of(1)],
+        vec![word("mget"), of(crate::kv::MAX_KEY), of(1)],
+        vec![word("mget"), of(crate::kv::MAX_KEY), of(crate::kv::MAX_KEY)],
+        vec![word("getrange"), of(crate::kv::MAX_KEY + 1), word("x"), word("0")],
     ] {
         let lengths: Vec<_> = op.iter().map(Bytes::len).collect();
         let op = op.into();
@@ -171,8 +169,8 @@ fn a_command_of_several_keys_says_to_each_what_it_surely_means() {
                 .iter()
                 .map(|word| String::from_utf8_lossy(word).into_owned())
                 .collect();
-            let reply = part.reply.map_or(String::from("?"), |reply| std::format!("{reply:?}"));
-            std::format!("{} = {reply}", words.join(" "))
+            let reply = part.reply.map_or(String::from("?"), |reply| format!("{reply:?}"));
+            format!("{} = {reply}", words.join(" "))
         };
         let reply = value(reply);
         KvModel::parts(&words(call).into(), Some(&reply)).into_iter().map(of).collect::<Vec<_>>()
@@ -198,7 +196,7 @@ fn keys_that_decide_about_each_other_are_looked_at_together() {
         let said = |part: Part<KvOp, Value>| {
             let keys: Vec<_> =
                 part.keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
-            std::format!(
+            format!(
                 "{} of {}{}",
                 part.op.words().is_some(),
                 keys.join(" "),
@@ -216,7 +214,7 @@ fn keys_that_decide_about_each_other_are_looked_at_together() {
     assert_eq!(command("getex a persist"), ["true of a"]);
     assert_eq!(command("flushall"), ["true of "]);
     let exec = |lines: &[&str], reply| {
-        let watched = std::vec![(Bytes::from_static(b"w"), 7)];
+        let watched = vec![(Bytes::from_static(b"w"), 7)];
         parts(KvOp::Transaction { watched, commands: lines.iter().map(|line| words(line)).collect() }, reply)
     };
     assert_eq!(exec(&["set a 1", "dbsize", "get b"], Some("*3|+OK|:1|_|")), ["false of a b"]);
@@ -254,15 +252,15 @@ fn an_iteration_of_scan_that_misses_a_key_is_found() {
     assert_eq!(missed(&without_b.replace("> scan 5", "> scan 7"), log), None, "not the call of the cursor");
     let matched = |pattern: &str| {
         without_b
-            .replace("scan 0", &std::format!("scan 0 match {pattern}"))
-            .replace("scan 5", &std::format!("scan 5 match {pattern}"))
+            .replace("scan 0", &format!("scan 0 match {pattern}"))
+            .replace("scan 5", &format!("scan 5 match {pattern}"))
     };
     assert_eq!(missed(&matched("[a-z]"), log), Some(super::super::Rule::Scan));
     assert_eq!(missed(&matched("a*"), log), None);
     // As long as DEL may come before the last call, whose key it takes may be missed; and one that comes in between.
     let late = script.replace("1 > del c\n        1 < :1|\n", "").replace("> scan 5", "> scan 5\n 1 > del c");
     assert_eq!(missed(&late, log), None);
-    let later = std::format!("{}\n 1 > del c", script.replace("1 > del c\n        1 < :1|\n", ""));
+    let later = format!("{}\n 1 > del c", script.replace("1 > del c\n        1 < :1|\n", ""));
     assert_eq!(missed(&later, log), Some(super::super::Rule::Scan));
     let new = script.replace("> del c", "> set d 1").replace("< :1|", "< +OK|");
     assert_eq!(missed(&new.replace("*1|$1|b|", "*2|$1|b|$1|c|"), "set a 1\nset b 1\nset c 1\nset d 1"), None);

@@ -137,8 +137,8 @@ fn a_transaction_is_done_if_what_it_watches_is_unchanged() {
     };
     let versions = |keys: &str| KvOp::Versions(words(keys));
     let exec = |key: &'static str, version| KvOp::Transaction {
-        watched: std::vec![(Bytes::from_static(key.as_bytes()), version)],
-        commands: std::vec![words("get k"), words("incr k"), words("append k x")],
+        watched: vec![(Bytes::from_static(key.as_bytes()), version)],
+        commands: vec![words("get k"), words("incr k"), words("append k x")],
     };
     say(0, words("set k v").into()); // Index 1.
     assert_eq!(say(0, versions("k none")), value("*2|:1|:0|"));
@@ -164,8 +164,7 @@ fn a_transaction_is_done_if_what_it_watches_is_unchanged() {
     assert_eq!(say(9, versions("k")), value("*1|:16|"));
     assert_eq!(say(1, versions("k")), value("*1|:0|"), "dead");
     assert_eq!(say(0, exec("k", 16)), Value::Null);
-    let refused =
-        KvOp::Transaction { watched: Vec::new(), commands: std::vec![words("set k 1"), words("get")] };
+    let refused = KvOp::Transaction { watched: Vec::new(), commands: vec![words("set k 1"), words("get")] };
     assert_eq!(say(0, refused), value("-EXECABORT Transaction discarded because of previous errors.|"));
     assert_eq!(say(0, versions("k")), value("*1|:0|"), "nothing was done");
 }
@@ -177,9 +176,9 @@ fn lcs_of_either_protocol_is_the_same() {
     let op = words("lcs a b idx withmatchlen").into();
     let expected = model.step(NOWHERE, &op);
     let matches = "*2|*3|*2|:4|:7|*2|:5|:8|:4|*3|*2|:2|:3|*2|:0|:1|:2|";
-    assert!(KvModel::admits(&op, &expected, &value(&std::format!("%2|$7|matches|{matches}$3|len|:6|"))));
-    assert!(KvModel::admits(&op, &expected, &value(&std::format!("*4|$7|matches|{matches}$3|len|:6|"))));
-    assert!(!KvModel::admits(&op, &expected, &value(&std::format!("*4|$7|matches|{matches}$3|len|:5|"))));
+    assert!(KvModel::admits(&op, &expected, &value(&format!("%2|$7|matches|{matches}$3|len|:6|"))));
+    assert!(KvModel::admits(&op, &expected, &value(&format!("*4|$7|matches|{matches}$3|len|:6|"))));
+    assert!(!KvModel::admits(&op, &expected, &value(&format!("*4|$7|matches|{matches}$3|len|:5|"))));
 }
 
 /// Sums that Redis 7.0 prints.

@@ -1,9 +1,6 @@
 //! Random commands against a `BTreeMap`, and against a store that was restored from a snapshot.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::{String, ToString};
-use alloc::vec::Vec;
 
 use crate::kv::tests::Client;
 use crate::replica::StateMachine;

@@ -1,9 +1,6 @@
 //! Random commands against a plain model, and against a store that is restored half-way.
 
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
-use alloc::vec::Vec;
 
 use crate::kv::tests::Client;
 use crate::replica::StateMachine;

@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn the_longest_element_comes_back_and_a_cut_one_is_malformed() {
-        let long = alloc::vec![7; MAX_VALUE];
+        let long = vec![7; MAX_VALUE];
         let element = Element { name: &long, value: &long, score: 0.5 };
         let bytes = packed(element);
         assert!(Elements(&bytes).eq([element]) && bytes.len() <= MAX_ELEMENT);

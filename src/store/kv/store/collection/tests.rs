@@ -1,8 +1,6 @@
 //! The editors against plain models, with colliding hashes, long elements and restored copies.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
-use alloc::vec::Vec;
 
 use super::order::LEAF;
 use super::*;

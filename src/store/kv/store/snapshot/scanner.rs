@@ -291,9 +291,6 @@ impl Pass {
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::String;
-    use alloc::vec::Vec;
-    use alloc::{format, vec};
 
     use bytes::Bytes;
 

@@ -66,7 +66,7 @@ fn assert_same(tree: &Tree, model: &Model) {
 }
 
 fn key(n: u64) -> Vec<u8> {
-    alloc::format!("key:{n}").into_bytes()
+    format!("key:{n}").into_bytes()
 }
 
 /// Random insertions, changes, removals and pictures, in waves that grow and shrink, against a `BTreeMap`.
@@ -235,7 +235,7 @@ fn building_refuses_what_is_out_of_order_or_there_twice() {
     assert!(!builder.push(5, record(b"a", b"")));
     assert!(!builder.push(4, record(b"z", b"")));
     for n in 0..200_u64 {
-        assert!(builder.push(5, record(&alloc::format!("c{n:03}").into_bytes(), b"")));
+        assert!(builder.push(5, record(&format!("c{n:03}").into_bytes(), b"")));
     }
     assert!(builder.push(6, record(b"a", b"")));
     assert!(!builder.push(5, record(b"z", b"")));

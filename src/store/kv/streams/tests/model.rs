@@ -1,9 +1,6 @@
 //! A stream with groups against a plain model, beside a store that is replaced by its own snapshot.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::String;
-use alloc::vec::Vec;
-use alloc::{format, vec};
 
 use crate::kv::tests::Client;
 use crate::replica::StateMachine;
