@@ -102,7 +102,7 @@ pub use machine::words;
 
 #[doc(hidden)]
 pub use pipeline::pipelined;
-pub(crate) use pipeline::{hides_entries, is_pop, join};
+pub(crate) use pipeline::{hides_entries, is_pop, join, removes_items};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 #[doc(hidden)]

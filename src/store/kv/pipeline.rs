@@ -52,6 +52,13 @@ pub(crate) fn is_pop(packed: &[u8]) -> bool {
     lists::is_pop(Prefix::strip(packed).1)
 }
 
+/// Whether [`is_pop`] or [`hides_entries`] may hold for a command. Most need only this one check.
+#[inline(always)]
+pub(crate) fn removes_items(packed: &[u8]) -> bool {
+    let (_, command) = Prefix::strip(packed);
+    lists::is_pop(command) || streams::adds(command) || streams::may_remove_newest(command, 0)
+}
+
 /// Whether `next` may remove entries that `earlier` commands add to a stream. It then begins another log entry,
 /// because blocked readers see only the states between two.
 #[inline]

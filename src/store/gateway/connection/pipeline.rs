@@ -71,7 +71,7 @@ pub(crate) struct Batch {
     commands: Vec<Bytes>,
     bytes: usize,
     /// Whether it is a write with reads or pops. Its commands are adjacent then, so that one long reply can answer all.
-    may_be_long: bool,
+    pub(super) may_be_long: bool,
     /// How many reads stand at its start and follow no pending write.
     leading: usize,
 }
@@ -86,6 +86,14 @@ impl Batch {
     /// Whether the command `number` can be added without exceeding `most` bytes.
     #[inline(always)]
     pub(super) fn admits(&self, number: u64, data: &NodeRequest, most: usize) -> bool {
+        let hides =
+            matches!(&data.request, Request::Write(command) if kv::hides_entries(&self.commands, command));
+        !hides && self.has_room(number, data, most)
+    }
+
+    /// The same for a command that [removes](removes_items) nothing.
+    #[inline(always)]
+    pub(super) fn has_room(&self, number: u64, data: &NodeRequest, most: usize) -> bool {
         let Some((mode, command)) = Mode::of(&data.request) else { return false };
         let len = match mode {
             Mode::Write => MAX_WRITES,
@@ -96,7 +104,6 @@ impl Batch {
             || (self.mode == mode
                 && self.commands.len() < len
                 && self.bytes + LENGTH + command.len() <= most
-                && !kv::hides_entries(&self.commands, command)
                 && (number.wrapping_sub(self.first) == self.commands.len() as u64 || !may_be_long()))
     }
 
@@ -121,7 +128,7 @@ impl Batch {
         if self.is_empty() {
             (self.mode, self.first, self.bytes, self.may_be_long, self.leading) = (mode, number, 1, false, 0);
         }
-        self.may_be_long |= data.kind == Kind::LoggedRead || pops(data);
+        self.may_be_long |= data.kind == Kind::LoggedRead;
         self.bytes += LENGTH + command.len();
         self.commands.push(command.clone());
     }
@@ -181,6 +188,12 @@ pub(super) fn may_join(data: &NodeRequest, joining: Option<&Joining>) -> bool {
     let is_short = |command: &Bytes| command.len() <= SHORT && (joining.may_join)(command);
     matches!(data.continuation, Continuation::Pass)
         && Mode::of(&data.request).is_some_and(|(_, command)| is_short(command))
+}
+
+/// Whether a request that can be joined may take items from a list or a stream.
+#[inline(always)]
+pub(super) fn removes_items(data: &NodeRequest) -> bool {
+    matches!(&data.request, Request::Write(command) if kv::removes_items(command))
 }
 
 /// Whether a request that can be joined pops an element. That is lost if the connection has no space for it.

@@ -277,8 +277,8 @@ impl Connection {
         if self.has_to_wait(data.kind) {
             self.mix(&mut data, joins, step);
         } else if joins
-            && !pipeline::pops(&data)
-            && step.out.batch.admits(self.queue.next(), &data, self.settings.max_joined)
+            && !pipeline::removes_items(&data)
+            && step.out.batch.has_room(self.queue.next(), &data, self.settings.max_joined)
         {
             return self.collect(&data, step);
         }
@@ -370,7 +370,9 @@ impl Connection {
     /// the end of the step.
     pub(super) fn start(&mut self, mut data: NodeRequest, joins: bool, step: &mut Step<'_>) {
         if joins {
-            return self.collect(&data, step);
+            self.collect(&data, step);
+            step.out.batch.may_be_long |= pipeline::pops(&data);
+            return;
         }
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if !matches!(data.continuation, Continuation::Pass) {
