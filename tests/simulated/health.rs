@@ -63,9 +63,6 @@ fn a_node_lacks_the_users_of_its_cluster_until_it_is_added() {
     let members = sim.committed_configuration().unwrap().clone();
     let member = sim.enrol(id, &members, false).unwrap();
     let (lacked, logins) = later(sim);
-    let config = &sim.machine(id).config;
-    let own = config.founders[&id].clone();
-    let member = Member { disk: config.fresh_disk, peer_address: own.peer, client_address: own.client };
     let change = Change::one(MemberChange::AddLearner { id, member });
     sim.request(sim.leader().unwrap(), Request::Reconfigure(change));
     let (lacks, new_logins) = later(sim);

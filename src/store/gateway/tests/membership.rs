@@ -132,7 +132,7 @@ fn the_first_word_of_an_error_says_whether_to_ask_again() {
 fn the_list_names_members_and_who_waits_to_be_one() {
     let mut harness = harness();
     let text = harness.say("member list\r\n");
-    let roles: vec::Vec<&str> =
+    let roles: Vec<&str> =
         text.split("$4\r\nrole\r\n").skip(1).filter_map(|rest| rest.split("\r\n").nth(1)).collect();
     assert_eq!(roles, ["voter", "voter", "voter", "learner", "applicant"]);
     assert!(text.contains("0000000000000000000000000000005d"), "{text}");
