@@ -1,4 +1,4 @@
-# Rules for Prometheus, with one job per cluster. src/docs/operations.md has causes and cures.
+# Rules for Prometheus, with one job per cluster. src/docs/running/operations.md has causes and cures.
 groups:
   - name: quorate
     rules:

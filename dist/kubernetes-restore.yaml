@@ -1,4 +1,4 @@
-# Makes the first node of a new cluster from a backup of kubernetes.yaml. src/docs/operations.md has the steps.
+# Makes the first node of a new cluster from a backup of kubernetes.yaml. src/docs/running/operations.md has the steps.
 apiVersion: batch/v1
 kind: Job
 metadata: {name: q-restore, namespace: prod}

@@ -1,10 +1,10 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
 # - the image quorate:0.1.5 of dist/Dockerfile, in a registry that the cluster reaches;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
-#   (src/docs/security.md);
-# - the Secret q-users with the file users.acl (src/docs/users.md), and backup-password for its line
+#   (src/docs/running/security.md);
+# - the Secret q-users with the file users.acl (src/docs/running/users.md), and backup-password for its line
 #   `user backup on #HASH +snapshot +info +cluster|nodes`.
-# After the first start, set maxmemory to 1gb: src/docs/operations.md has the command.
+# After the first start, set maxmemory to 1gb: src/docs/running/operations.md has the command.
 apiVersion: v1
 kind: Service
 metadata: {name: q, namespace: prod}

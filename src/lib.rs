@@ -10,7 +10,7 @@ pub use quorate_core::{budget, client, codec, node, pubsub, raft, replica, rng, 
 #[doc(inline)]
 pub use quorate_store::{app, command, gateway, kv, script};
 
-#[cfg(any(doc, test))]
+#[cfg(doc)]
 pub mod docs;
 #[cfg(feature = "sim")]
 pub mod sim;

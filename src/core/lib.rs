@@ -1,4 +1,46 @@
-//! Raft as a pure state machine.
+//! Raft as a pure state machine, `step(now, event) -> actions`. It needs an allocator, and no thread, lock,
+//! clock, file or socket.
+//!
+//! | you want | take | test it with |
+//! | --- | --- | --- |
+//! | consensus, and nothing else | [`raft::Raft`] | [`raft::testing`] |
+//! | also a state machine, sessions and snapshots | [`replica::Replica`] | [`replica::testing`] |
+//! | also files, handshakes and forwarding | [`node::Node`] | [`storage::testing`] |
+//!
+//! The crate `quorate` has these modules under the same names, and adds a store for Redis clients, a simulator
+//! and the manual.
+//!
+//! # The core in twenty lines
+//!
+//! A cluster of one node, in memory:
+//!
+//! ```rust
+//! use quorate_core::raft::{Action, Config, Configuration, DiskId, Event, Member, NodeId, Raft, Recovered};
+//! use quorate_core::time::Now;
+//!
+//! let member = Member { disk: DiskId(1), peer_address: "a:1".into(), client_address: "a:2".into() };
+//! let founders = Configuration::of_voters([(NodeId(1), member)].into());
+//! let recovered = Recovered::formed(DiskId(1), &founders);
+//! let mut now = Now::new(0, 0);
+//! let mut raft = Raft::new(Config::new(NodeId(1), 42), recovered, now).expect("a valid config");
+//!
+//! let (mut applied, mut events) = (Vec::new(), vec![Event::Wake]);
+//! while !applied.contains(&"hello".into()) {
+//!     for action in raft.step(now, events.pop().unwrap_or(Event::Wake)) {
+//!         match action {
+//!             // A real driver writes and syncs first, and sleeps until then.
+//!             Action::Persist(write) => events.push(Event::Persisted { id: write.id }),
+//!             Action::WakeAt(time) => now.mono = now.mono.max(time),
+//!             Action::RoleChanged(_) => events.push(Event::Propose { proposal: 7, data: "hello".into() }),
+//!             Action::Apply(entries) => applied.extend(entries.iter().map(|entry| entry.data.clone())),
+//!             // Messages to peers, snapshots, refusals, faults.
+//!             other => println!("{other:?}"),
+//!         }
+//!     }
+//! }
+//! ```
+//!
+//! The example `bare_core` is the same with three processes, TCP, files and snapshots.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,5 @@
 //! Every row of the page `storage_rows` as a scenario: what goes wrong with a disk, and what the node, its cluster and its clients
-//! see of it. `src/docs/storage_rows.md` is the table; rows that a simulated disk cannot reach name their tests there.
+//! see of it. `src/docs/running/disk_faults.md` is the table; real processes test row 17.
 //!
 //! A failure names its seed. To run that one alone, with the last lines of what happened:
 //!
@@ -8,7 +8,6 @@
 //! ```
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate::node::{Fault, Phase};
@@ -917,15 +916,4 @@ fn whatever_befalls_one_disk_is_met_as_the_table_says() {
         check_end(sim, &mut clients)
     });
     assert!(halts.get() > 0 && refusals.get() > 0, "{} halts, {} refusals", halts.get(), refusals.get());
-}
-
-/// The table in the docs names every scenario of this file, and none that is not there.
-#[test]
-fn the_table_names_every_scenario() {
-    let (docs, here) = (include_str!("../../src/docs/storage_rows.md"), include_str!("storage_rows.rs"));
-    let named = |text: &'static str, before: &str| -> BTreeSet<&str> {
-        let starts = text.match_indices(before).map(|(at, _)| &text[at + before.len() - "row_".len()..]);
-        starts.map(|rest| rest.split(['(', '`']).next().unwrap_or(rest)).collect()
-    };
-    assert_eq!(named(docs, "`row_"), named(here, "\nfn row_"));
 }

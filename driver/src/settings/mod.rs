@@ -350,6 +350,9 @@ mod tests {
             format!("| `{}` | {default} | {changes} | {} |\n", row.name, row.help.split(". ").next().unwrap())
         };
         let table: String = ROWS.iter().map(line).collect();
-        assert!(include_str!("../../../src/docs/settings.md").contains(&table), "it should have:\n{table}");
+        assert!(
+            include_str!("../../../src/docs/running/settings.md").contains(&table),
+            "it should have:\n{table}"
+        );
     }
 }

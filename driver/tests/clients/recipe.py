@@ -8,7 +8,7 @@ from cluster import ROOT
 
 
 def blocks(language: str, name: str = "security") -> list[str]:
-    page = Path(ROOT, f"src/docs/{name}.md").read_text()
+    page = next(Path(ROOT).glob(f"src/docs/*/{name}.md")).read_text()
     return re.findall(rf"^```{language}\n(.*?)^```", page, re.S | re.M)
 
 

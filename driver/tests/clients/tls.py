@@ -72,7 +72,7 @@ def network(directory: str) -> None:
         run("ip", "-n", space, "-batch", "-", text="\n".join(lines), check=True)
 
     def status(space: str, address: str, *more: str) -> str:
-        tool = [BINARY, "status", "--timeout-ms=9000", f"--tls-ca-cert-file={directory}/client-ca.crt"]
+        tool = [BINARY, "status", "--timeout-ms=9000", f"--tls-ca-cert-file={directory}/server-ca.crt"]
         return run("ip", "netns", "exec", space, *tool, "--connect", address, *more).stdout
 
     def move(address: str) -> None:
@@ -120,7 +120,7 @@ def client(name: str, directory: str) -> None:
         config.write_text("tls-mode = 'accept'")
         with Cluster(3, *flags, f"--redirect={redirect}") as nodes:
             follower = nodes.leader() % 3 + 1
-            line = [*CLIENTS[name], mode, f"rediss://127.0.0.1:{nodes.client[follower]}", f"{directory}/client-ca.crt"]
+            line = [*CLIENTS[name], mode, f"rediss://127.0.0.1:{nodes.client[follower]}", f"{directory}/server-ca.crt"]
             for auth, files, is_served in ("no", [], True), ("yes", own, True), ("yes", [], False):
                 require(nodes, config, auth)
                 value = os.urandom(100_000).hex()

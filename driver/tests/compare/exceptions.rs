@@ -1,4 +1,4 @@
-//! The differences that are meant: each is a row of `src/docs/redis_compatibility.md`, and says here exactly which pairs of
+//! The differences that are meant: each is a row of `src/docs/using/redis_compatibility.md`, and says here exactly which pairs of
 //! replies it covers.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use super::wire::{elements, integer, is_null, text};
 /// A difference that the page explains.
 #[derive(Debug)]
 pub(crate) struct Exception {
-    /// Its name in the page.
+    /// The words with which the page begins to explain it.
     pub(crate) name: &'static str,
     /// Where it is met.
     pub(crate) kind: Kind,
@@ -39,36 +39,36 @@ pub(crate) fn all_exceptions() -> impl Iterator<Item = &'static Exception> {
 }
 
 const EXCEPTIONS: &[Exception] = &[
-    mixed("hello-fields", hello_fields),
-    mixed("hello-refused-sets-no-name", hello_refused),
-    mixed("client-id-number", client_id_number),
-    mixed("client-info-fields", client_info_fields),
-    mixed("client-list-lines", client_list_lines),
-    mixed("client-setinfo", client_setinfo),
-    mixed("info-text", info_text),
-    mixed("command-count", command_count),
-    mixed("command-all", command_all),
-    mixed("command-list", command_list),
-    mixed("command-docs-text", command_docs_text),
-    mixed("command-info-details", command_info_details),
-    mixed("command-info-others", command_info_others),
-    mixed("command-docs-others", command_docs_others),
-    mixed("command-getkeys-others", command_getkeys_others),
-    mixed("config-get-names", config_get_names),
-    mixed("scan-from-anywhere", scan_from_anywhere),
-    mixed("bitcount-of-nothing", bitcount_of_nothing),
-    mixed("bitpos-of-nothing", bitpos_of_nothing),
-    mixed("getex-of-nothing", getex_of_nothing),
-    cluster("cluster-countkeysinslot", cluster_count_keys),
-    cluster("cluster-info-fields", cluster_info_fields),
-    cluster("cluster-myid", cluster_myid),
-    cluster("cluster-nodes-line", cluster_nodes_line),
-    cluster("cluster-shards-node", cluster_shards_node),
-    cluster("cluster-slots-node", cluster_slots_node),
-    bytes("nul-in-a-line", nul_in_a_line),
-    bytes("million-arguments", million_arguments),
-    bytes("long-bulk", long_bulk),
-    bytes("http-is-answered-before", http),
+    mixed("`HELLO` has other values", hello_fields),
+    mixed("`HELLO … SETNAME` sets no", hello_refused),
+    mixed("`CLIENT ID` returns other", client_id_number),
+    mixed("`CLIENT INFO` has `lib-name`", client_info_fields),
+    mixed("The same holds for each line", client_list_lines),
+    mixed("`CLIENT SETINFO` exists,", client_setinfo),
+    mixed("`INFO` has sections and fields", info_text),
+    mixed("`COMMAND COUNT` is larger,", command_count),
+    mixed("`COMMAND` and `COMMAND INFO`", command_all),
+    mixed("So does `COMMAND LIST`.", command_list),
+    mixed("`COMMAND DOCS` has other", command_docs_text),
+    mixed("`COMMAND INFO` has no tips,", command_info_details),
+    mixed("`COMMAND INFO` returns null", command_info_others),
+    mixed("`COMMAND DOCS` leaves such", command_docs_others),
+    mixed("`COMMAND GETKEYS` of such", command_getkeys_others),
+    mixed("`CONFIG GET` knows fewer", config_get_names),
+    mixed("`SCAN` with a cursor that", scan_from_anywhere),
+    mixed("`BITCOUNT` with a wrong range", bitcount_of_nothing),
+    mixed("So does `BITPOS`. Redis returns", bitpos_of_nothing),
+    mixed("So does `GETEX` with a wrong", getex_of_nothing),
+    cluster("`CLUSTER COUNTKEYSINSLOT` fails,", cluster_count_keys),
+    cluster("`CLUSTER INFO` has other", cluster_info_fields),
+    cluster("`CLUSTER MYID` is the number", cluster_myid),
+    cluster("`CLUSTER NODES` has other", cluster_nodes_line),
+    cluster("`CLUSTER SHARDS` has other", cluster_shards_node),
+    cluster("`CLUSTER SLOTS` has other", cluster_slots_node),
+    bytes("A NUL byte in an inline command", nul_in_a_line),
+    bytes("An array of more than 1,048,576", million_arguments),
+    bytes("An argument of 8 to 16 MiB", long_bulk),
+    bytes("Both servers close a connection", http),
 ];
 
 /// Commands of Redis that are asked for, and are none here.

@@ -1,5 +1,5 @@
 //! Random commands to a real redis-server and to Quorate: the same replies, byte for byte, but for the differences that
-//! `src/docs/redis_compatibility.md` lists.
+//! `src/docs/using/redis_compatibility.md` lists.
 //!
 //! `cargo test` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` compares so many, prints how often
 //! each command and each option was done, and fails where that is too seldom; `QUORATE_SEED` gives it other commands.
@@ -43,7 +43,7 @@ use verdicts::{answer, draw};
 use wire::{Wire, elements, shown, text};
 
 /// What lists the differences.
-const PAGE: &str = include_str!("../../../src/docs/redis_compatibility.md");
+const PAGE: &str = include_str!("../../../src/docs/using/redis_compatibility.md");
 
 /// Commands of one episode.
 const EPISODE: usize = 400;
@@ -152,10 +152,13 @@ fn redis_differs_in_nothing_from_redis() {
 
 #[test]
 fn the_page_and_the_exceptions_name_the_same_differences() {
-    let named = |line: &'static str| Some(line.strip_prefix("* **")?.split_once("**:")?.0);
-    let page: Vec<_> = PAGE.lines().filter_map(named).collect();
-    let names: Vec<_> = all_exceptions().map(|exception| exception.name).collect();
-    assert_eq!(page, names);
+    let (_, page) = PAGE.split_once("\n## Replies\n").unwrap();
+    let (page, _) = page.split_once("\n## Commands that are not there").unwrap();
+    let mut items = page.split("\n* ").skip(1);
+    for exception in all_exceptions() {
+        assert!(items.next().is_some_and(|item| item.starts_with(exception.name)), "{}", exception.name);
+    }
+    assert_eq!(items.next(), None);
 }
 
 #[test]

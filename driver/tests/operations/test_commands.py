@@ -34,14 +34,14 @@ def test_address_and_tls_come_from_variables_a_file_or_the_settings_of_a_node(tm
     # The CA that counts is the second one, and the first lacks its last newline.
     (tmp_path / "other").mkdir()
     certificates(tmp_path / "other")
-    both = [(tmp_path / it / "client-ca.crt").read_text().strip() for it in ("other", ".")]
-    (tmp_path / "client-ca.crt").write_text("".join(both))
+    both = [(tmp_path / it / "server-ca.crt").read_text().strip() for it in ("other", ".")]
+    (tmp_path / "server-ca.crt").write_text("".join(both))
     nodes = Nodes(1, f"--config={settings}")
     settings.write_text(f'id = 1\ncluster = "1={nodes.address(1)}"\n{files}')
     with nodes:
         at = f"127.0.0.1:{nodes.client[1]}"
         quorate("put", "k", "v", "--config", settings)
-        own.write_text('tls-ca-cert-file = "client-ca.crt"\ntls-cert-file = "app.crt"\ntls-key-file = "missing"')
+        own.write_text('tls-ca-cert-file = "server-ca.crt"\ntls-cert-file = "app.crt"\ntls-key-file = "missing"')
         variables = {"QUORATE_CONNECT": at, "QUORATE_CLIENT_TLS_KEY_FILE": f"{tmp_path}/app.key"}
         assert quorate("get", "k", "--config", own, **variables) == "v\n"
         assert "gone cannot be read" in quorate("health", "--config", own, "--tls-key-file=gone", code=2, **variables)

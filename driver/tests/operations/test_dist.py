@@ -42,7 +42,7 @@ def test_prometheus_takes_the_metrics_the_rules_and_the_dashboard(tmp_path):
 
     rules = yaml.safe_load((DIST / "alerts.yaml").read_text())["groups"][0]["rules"]
     assert {rule["alert"] for rule in rules} == set(
-        re.findall(r"`(Quorate\w+)`", Path(ROOT, "src/docs/operations.md").read_text())
+        re.findall(r"`(Quorate\w+)`", Path(ROOT, "src/docs/running/operations.md").read_text())
     )
     flags = [f"--{name}={file}" for name, file in certificates(tmp_path).items() if name.startswith("peer")]
     with Nodes(3, *flags) as nodes:

@@ -131,7 +131,7 @@ def test_http_answers_beside_silent_connections_and_with_tls(tmp_path):
                 raw.sendall(f"{line} HTTP/1.0\r\n\r\n".encode())
                 response = raw.makefile().read()
             assert response.startswith(f"HTTP/1.1 {status}") and response.endswith("\n\n") == (status == 200)
-        context = ssl.create_default_context(cafile=tmp_path / "client-ca.crt")
+        context = ssl.create_default_context(cafile=tmp_path / "server-ca.crt")
         secure = http.client.HTTPSConnection("127.0.0.1", nodes.http[1], context=context)
         secure.request("GET", "/readyz")
         assert secure.getresponse().status == 200

@@ -71,5 +71,5 @@ def test_other_kinds_of_keys_work_and_an_expiring_certificate_is_named(kind, tmp
     script = blocks("sh")[0].replace("ec -pkeyopt ec_paramgen_curve:P-256", kind).replace("-days 365 ", "-days 13 ")
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True, capture_output=True)
     with Nodes(1, f"--tls-cert-file={tmp_path}/server.crt", f"--tls-key-file={tmp_path}/server.key") as nodes:
-        nodes.run("put", "k", "v", f"--tls-ca-cert-file={tmp_path}/client-ca.crt")
+        nodes.run("put", "k", "v", f"--tls-ca-cert-file={tmp_path}/server-ca.crt")
         until(lambda: "warning: --tls-cert-file: expires at " in nodes.whole_log(1))

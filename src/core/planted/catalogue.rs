@@ -118,7 +118,7 @@ pub(super) const ALL: &[Bug] = &[
     bug("awaited-reply-is-acknowledged", Clerk, "a write acknowledges all numbers below its own, also those whose replies are awaited: their outcomes are lost", "sessions"),
 ];
 
-/// Guards of the traps of `docs/raft.md` whose own tests fail without them. The simulator is not asked to find these: most of them
+/// Guards of the traps of `docs/internals/raft.md` whose own tests fail without them. The simulator is not asked to find these: most of them
 /// cost time and not safety, or something else stands behind them.
 #[rustfmt::skip]
 pub(super) const GUARDS: &[Bug] = &[

@@ -84,8 +84,22 @@ impl Usage {
 /// A deterministic state machine: the same commands in the same order lead to the same state and
 /// the same replies on every node. It must not read a clock or draw random numbers.
 ///
-/// For a small state, `App` is shorter. The simulator
-/// checks whether the rules are kept.
+/// Five methods are required: [`empty`](Self::empty), [`apply`](Self::apply), [`query`](Self::query),
+/// [`view`](Self::view) and [`restorer`](Self::restorer). Implement others only for these purposes:
+///
+/// | purpose | methods |
+/// | --- | --- |
+/// | find nodes that differ | `digest` |
+/// | upgrades | `LEVEL`, `raised`, `understands`, `cluster_raised` |
+/// | deadlines | `next_deadline`, `expire`, `LOG_TIME`, `correct_unix_time`, `prolongs` |
+/// | short steps with much data | `work`, `prefetch`, `take_garbage` |
+/// | long replies | `query_or_share`, `query_in_pieces`, `apply_in_pieces` |
+/// | reports, and a limit of memory | `size`, `usage`, `words`, `limit_memory`, `evictor` |
+/// | scripts | `is_script`, `fork_state` |
+/// | messages, and caches in clients | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
+/// | commands that block | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
+///
+/// For a small state, `quorate::app::App` is shorter. `quorate::sim::check_machine` tests the rules.
 ///
 /// ```
 /// use quorate_core::replica::{Context, RestoreError, StateMachine, Whole};

@@ -11,14 +11,14 @@ const fn named(name: &'static str, covers: Covers) -> Exception {
 
 /// All of them, in the page's order.
 pub(crate) const EXCEPTIONS: &[Exception] = &[
-    named("score-digits", score_digits),
-    named("order-of-elements", order_of_elements),
-    named("zrank-withscore", zrank_withscore),
-    named("arguments-before-type", arguments_before_type),
-    named("object-encoding", object_encoding),
-    named("object-idletime", object_idletime),
-    named("object-refcount", object_refcount),
-    named("memory-usage", memory_usage),
+    named("A score has the fewest digits", score_digits),
+    named("A large hash or set has another", order_of_elements),
+    named("`ZRANK` and `ZREVRANK` have", zrank_withscore),
+    named("`BITCOUNT`, `BITPOS`, `GETEX`", arguments_before_type),
+    named("`OBJECT ENCODING` gives the", object_encoding),
+    named("`OBJECT IDLETIME` fails:", object_idletime),
+    named("`OBJECT REFCOUNT` is always", object_refcount),
+    named("`MEMORY USAGE` gives the", memory_usage),
 ];
 
 /// Redis 7.0 writes 17 digits. Ours are the fewest that give the same number, and a zero may have the other sign.

@@ -1,4 +1,4 @@
-//! Tests of the tests: each trap of `docs/raft.md` with its guard taken out of the code. Its test has to fail.
+//! Tests of the tests: each trap of `docs/internals/raft.md` with its guard taken out of the code. Its test has to fail.
 
 use super::{
     disk_health as a, leases as l, log_time as c, membership as m, restarts as r, slow_disks as s, traps as t,

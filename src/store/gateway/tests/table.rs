@@ -55,7 +55,7 @@ fn the_manual_lists_the_commands_of_the_table() {
         let names = rows.chain(command.subcommands()).map(|row| row.name.replace('|', " ").to_uppercase());
         table.entry(command.group.name()).or_default().extend(names.filter(|name| !name.ends_with(" HELP")));
     }
-    let page = std::fs::read_to_string("../docs/redis_compatibility.md").unwrap();
+    let page = std::fs::read_to_string("../docs/using/redis_compatibility.md").unwrap();
     let (_, section) = page.split_once("\n## Commands\n").unwrap();
     let (section, _) = section.split_once("\n## ").unwrap();
     let listed = section.split("\n* ").skip(1).map(|item| {

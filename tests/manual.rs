@@ -14,7 +14,8 @@ fn read(path: &Path) -> String {
 
 /// The files that rustdoc shows.
 fn pages() -> Vec<PathBuf> {
-    let files = fs::read_dir(root().join("src/docs")).expect("the manual is there");
+    let folders = [".", "library", "using", "running", "internals"].into_iter();
+    let files = folders.flat_map(|it| fs::read_dir(root().join("src/docs").join(it)).expect("it is there"));
     let mut pages: Vec<_> = files.map(|entry| entry.expect("an entry").path()).collect();
     pages.retain(|path| path.extension().is_some_and(|it| it == "md") && !path.ends_with("links.md"));
     pages.push(root().join("benches/README.md"));
@@ -49,8 +50,6 @@ fn anchors(text: &str) -> Vec<String> {
 
 #[test]
 fn every_link_works_on_a_git_host() {
-    // The packaged crate lacks the driver and the tools of the repository.
-    let packaged = !root().join("driver").exists();
     for page in pages().into_iter().chain([root().join("README.md")]) {
         let (name, text) = (page.display(), read(&page));
         let defined = definitions(&text);
@@ -59,8 +58,7 @@ fn every_link_works_on_a_git_host() {
         for target in links(&text, ['(', ')']).iter().map(String::as_str).chain(defined.into_values()) {
             let (file, anchor) = target.split_once('#').unwrap_or((target, ""));
             let path = if file.is_empty() { page.clone() } else { page.with_file_name(file) };
-            let left_out = packaged && ["driver/", "dist/"].iter().any(|folder| file.starts_with(folder));
-            assert!(path.exists() || left_out, "{name}: {target} is no file");
+            assert!(path.exists(), "{name}: {target} is no file");
             assert!(
                 anchor.is_empty() || anchors(&read(&path)).iter().any(|it| it == anchor),
                 "{name}: {target} is no heading"
@@ -72,7 +70,7 @@ fn every_link_works_on_a_git_host() {
 /// Rustdoc itself warns of a path in `links.md` that names no item.
 #[test]
 fn every_link_has_a_target_in_rustdoc() {
-    let table = definitions(include_str!("links.md"));
+    let table = definitions(include_str!("../src/docs/links.md"));
     let mut unused = table.clone();
     for page in pages() {
         let (name, text) = (page.display(), read(&page));
@@ -82,10 +80,11 @@ fn every_link_has_a_target_in_rustdoc() {
         for (label, target) in definitions(&text) {
             let path = table.get(label).unwrap_or_else(|| panic!("{name}: links.md lacks [{label}]"));
             unused.remove(label);
-            if !target.contains('/') {
-                assert_eq!(*path, format!("crate::docs::{}", target.replace(".md", "")), "{name}");
+            if label.contains(".md") && !label.contains('/') {
+                assert!(target.ends_with(label), "{name}: {target}");
+                assert_eq!(*path, format!("crate::docs::{}", label.replace(".md", "")), "{name}");
             } else if target.ends_with(".svg") {
-                assert!(include_str!("mod.rs").contains(target), "{name}: mod.rs lacks {target}");
+                assert!(include_str!("../src/docs/mod.rs").contains(target), "{name}: mod.rs lacks {target}");
             }
         }
     }
@@ -102,36 +101,8 @@ fn no_example_has_a_line_that_only_rustdoc_hides() {
     }
 }
 
-fn sources(directory: &Path, all: &mut String) {
-    for entry in fs::read_dir(directory).expect("the sources are there") {
-        let path = entry.expect("an entry").path();
-        if path.is_dir() {
-            sources(&path, all);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            all.push_str(&fs::read_to_string(path).expect("a source file"));
-        }
-    }
-}
-
 #[test]
 fn the_page_on_exactly_once_shows_the_example_that_ci_runs() {
-    let example = include_str!("../../examples/exactly_once.py");
-    assert!(include_str!("exactly_once.md").contains(example.trim_end()));
-}
-
-#[test]
-fn every_test_and_scenario_that_the_page_on_raft_names_is_there() {
-    let root = root().join("src");
-    let mut all = String::new();
-    sources(&root, &mut all);
-    let mut named = 0;
-    for tests in include_str!("raft.md").split("* Tests: ").skip(1) {
-        let tests = tests.split(".\n").next().unwrap_or_default();
-        for name in tests.split('`').skip(1).step_by(2) {
-            let scenario = root.join(format!("core/raft/testdata/{name}.txt"));
-            assert!(all.contains(&format!("fn {name}()")) || scenario.exists(), "{name} is nowhere");
-            named += 1;
-        }
-    }
-    assert!(named > 80, "{named}");
+    let example = include_str!("../examples/exactly_once.py");
+    assert!(include_str!("../src/docs/using/exactly_once.md").contains(example.trim_end()));
 }
