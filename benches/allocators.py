@@ -10,6 +10,7 @@ import contextlib
 import time
 from collections import defaultdict
 
+import data_types
 import measure
 from data_types import ratio
 from measure import Cluster, bench, command, load, port_of
@@ -23,8 +24,7 @@ LOADS: dict[str, dict[str, object]] = {
 
 
 def resident(node: Cluster) -> int:
-    with open(f"/proc/{node.processes[1].pid}/status") as status:
-        return next(int(line.split()[1]) for line in status if line.startswith("VmRSS")) << 10
+    return data_types.resident(node.processes[1].pid)
 
 
 def memory(binary: str) -> list[int]:

@@ -53,7 +53,7 @@ def valkey(binary: str, *flags: str) -> Iterator[tuple[int, int]]:
 
 def run_parts(
     parser: argparse.ArgumentParser, parts: Mapping[str, Callable[[argparse.Namespace], Result]], with_valkey: set[str]
-) -> None:
+) -> dict[str, Any]:
     """Runs the parts that the command line names, and prints their tables."""
     parser.add_argument("parts", nargs="+", choices=parts)
     parser.add_argument("--valkey", metavar="BINARY", default="valkey-server", help="(valkey-server)")
@@ -65,6 +65,7 @@ def run_parts(
         table, figures[part] = parts[part](options)
         print(f"{table}\n", flush=True)
     measure.report(options, measure.machine(), figures)
+    return figures
 
 
 def ratio(ours: list[float], theirs: list[float]) -> str:

@@ -12,7 +12,6 @@ import argparse
 import contextlib
 import os
 import selectors
-import shutil
 import socket
 import statistics
 import sys
@@ -22,7 +21,7 @@ from collections.abc import Generator, Iterator
 from typing import Any
 
 import measure
-from data_types import Result, ratio, valkey
+from data_types import Result, ratio, run_parts, valkey
 from measure import Cluster, Spread, command, port_of, say, wait
 from servers import settle
 
@@ -204,19 +203,10 @@ PARTS = {"jobs": jobs, "wake": wake, "idle": idle}
 def main() -> None:
     queues = ["bullmq", "sidekiq", "stream"]
     parser = measure.arguments(__doc__, 6)
-    parser.add_argument("parts", nargs="+", choices=PARTS)
-    parser.add_argument("--valkey", metavar="BINARY", default="valkey-server", help="(valkey-server)")
     parser.add_argument("--queues", nargs="+", choices=queues, default=queues, help="jobs: only these")
     parser.add_argument("--jobs", type=int, default=10_000, help="jobs: in each cell, at least 16 (10000)")
     parser.add_argument("--pushes", type=int, default=100, help="wake: of each kind in each cell (100)")
-    options = measure.parsed(parser)
-    if options.parts != ["idle"] and not shutil.which(options.valkey):
-        parser.error(f"{options.valkey} is not there: see benches/README.md, or give --valkey BINARY")
-    figures = {}
-    for part in options.parts:
-        table, figures[part] = PARTS[part](options)
-        print(f"{table}\n", flush=True)
-    measure.report(options, measure.machine(), figures)
+    figures = run_parts(parser, PARTS, with_valkey={"jobs", "wake"})
     sys.exit(any(figures.get("idle", {}).values()))
 
 
