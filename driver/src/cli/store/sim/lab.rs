@@ -142,7 +142,7 @@ mod tests {
         let named: Vec<String> = catalogue().iter().filter_map(over_sockets).collect();
         assert!(!named.is_empty());
         for name in named {
-            assert!(source.contains(&format!("fn {name}()")), "there is no test {name}");
+            assert!(source.contains(&format!(" {name}:")), "there is no test {name}");
         }
     }
 
