@@ -42,11 +42,17 @@ impl Run {
         self.fail_over()?;
         self.restore()?;
         self.judge()?;
-        self.fill_beside_hot_keys(policy)
+        for _ in 0..5 {
+            if self.fill_beside_hot_keys(policy)? {
+                return Ok(());
+            }
+        }
+        Err(self.violation("liveness: no leader of a calm cluster outlasts the filling of a cache".into()))
     }
 
-    /// No write is refused, the size stays at the limit, and keys that are read at a follower stay too.
-    fn fill_beside_hot_keys(&mut self, policy: &str) -> Checked<()> {
+    /// No write is refused, the size stays at the limit, and keys that are read at a follower stay too. A new leader
+    /// knows no earlier reads, so `false` says that the trial has to be repeated.
+    fn fill_beside_hot_keys(&mut self, policy: &str) -> Checked<bool> {
         let (leader, mut others) = (self.until("a leader", |run| Ok(run.cluster.leader()))?, self.members());
         others.retain(|node| *node != leader);
         let follower = others.pop().unwrap_or(leader);
@@ -64,8 +70,9 @@ impl Run {
         }
         let usage = self.cluster.replica(leader).map(|it| it.usage()).unwrap_or_default();
         let is_ranked = policy.ends_with("lru") || policy.ends_with("lfu");
+        let has_stayed = self.cluster.leader() == Some(leader);
         if usage.bytes.is_none_or(|bytes| bytes.abs_diff(LIMIT) > 1_000)
-            || (is_ranked && found != Value::Integer(8))
+            || (is_ranked && has_stayed && found != Value::Integer(8))
         {
             return Err(self.violation(format!(
                 "cache: {policy} keeps {:?} bytes, and {found:?} of 8 hot keys",
@@ -73,6 +80,6 @@ impl Run {
             )));
         }
         self.tally.add_many("keys evicted", usage.evicted);
-        Ok(())
+        Ok(has_stayed)
     }
 }
