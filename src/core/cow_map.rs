@@ -241,7 +241,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 mem::swap(&mut right[0].0, bound);
                 left.append(right);
             }
-            _ => return debug_assert!(false, "all leaves are at one height"),
+            _ => return test_assert!(false, "all leaves are at one height"),
         }
         children.remove(at);
     }

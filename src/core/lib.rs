@@ -49,6 +49,16 @@ extern crate alloc;
 extern crate std;
 
 #[doc(hidden)]
+pub const ASSERTS: bool = cfg!(any(debug_assertions, test, feature = "assertions"));
+
+/// A `debug_assert!` that also holds in our tests, whose profile saves the costly debug checks of `std`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! test_assert {
+    ($($argument:tt)*) => { if $crate::ASSERTS { assert!($($argument)*) } };
+}
+
+#[doc(hidden)]
 #[macro_use]
 pub mod planted;
 

@@ -6,7 +6,7 @@
 #![forbid(unsafe_code)]
 
 extern crate alloc;
-#[macro_use(planted)]
+#[macro_use(planted, test_assert)]
 extern crate quorate_core;
 
 use quorate_core::{budget, checksum, codec, cow_map, glob, node, pubsub, raft, replica, rng, time};

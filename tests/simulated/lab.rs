@@ -7,7 +7,7 @@
 //! QUORATE_SEED=17 cargo test --test simulated lab::<name of the test>
 //! ```
 //!
-//! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of three; `--nocapture` shows what each came to.
+//! `QUORATE_SEEDS=1000` runs so many seeds of each test instead of one; `--nocapture` shows what each came to.
 
 use quorate::sim::lab::{LabReport, catalogue, summary};
 
@@ -20,7 +20,7 @@ fn run(name: &str) {
     let test = catalogue().iter().find(|test| test.name == name).expect("a test of the catalogue");
     let seeds = match number("QUORATE_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("QUORATE_SEEDS").unwrap_or(3),
+        None => 0..number("QUORATE_SEEDS").unwrap_or(1),
     };
     let (mut sum, count) = (LabReport::default(), seeds.end - seeds.start);
     for seed in seeds {

@@ -276,7 +276,7 @@ impl Log {
 
     /// Appends an entry. Its index must follow the last one.
     pub(super) fn push(&mut self, entry: Entry) {
-        debug_assert_eq!(entry.id.index, self.last.index + 1);
+        test_assert!(entry.id.index == self.last.index + 1);
         if self.tail.len() == MAX_TAIL {
             self.seal_tail();
         }
@@ -292,7 +292,7 @@ impl Log {
     pub(super) fn extend(&mut self, run: Entries) {
         self.seal_tail();
         let next = self.last.index + 1;
-        debug_assert!(run.first().is_none_or(|first| first.id.index <= next));
+        test_assert!(run.first().is_none_or(|first| first.id.index <= next));
         let news = part(&run, next, LogIndex::MAX);
         let Some(last) = news.last() else { return };
         let bytes = total_len(news);

@@ -108,7 +108,7 @@ impl Configuration {
         let mut out = Vec::new();
         // This cannot fail: a `Vec` accepts all bytes, and every field has a CBOR form.
         let written = ciborium::into_writer(self, &mut out);
-        debug_assert!(written.is_ok());
+        test_assert!(written.is_ok());
         out.into()
     }
 

@@ -70,7 +70,7 @@ impl Sealer {
 
     fn put(mut self, field: &[u8]) -> Self {
         let end = self.at + field.len();
-        debug_assert!(end <= CHECKED, "a block's fields fit it");
+        test_assert!(end <= CHECKED, "a block's fields fit it");
         if let Some(space) = self.bytes.get_mut(self.at..end) {
             space.copy_from_slice(field);
         }

@@ -343,7 +343,7 @@ impl<S: StateMachine> Cluster<S> {
 
     /// Advances time. Nothing may happen before `at`.
     pub fn pass_to(&mut self, at: Micros) {
-        debug_assert!(self.queue.next_at().is_none_or(|next| next >= at));
+        assert!(self.queue.next_at().is_none_or(|next| next >= at));
         self.now = self.now.max(at);
     }
 

@@ -229,7 +229,7 @@ impl Transaction<'_> {
             };
             let too_long = || (out.len() - start > MAX_REPLY).then_some(REPLIES_TOO_LONG);
             if let Some(limit) = done.err().and_then(Refused::limit).or_else(too_long) {
-                debug_assert!(checkpoint.is_some() || !has_written, "a bounded command has met a limit");
+                test_assert!(checkpoint.is_some() || !has_written, "a bounded command has met a limit");
                 checkpoint.into_iter().for_each(|it| store.roll_back(it));
                 out.truncate(start);
                 return reply::error(out, discarded(limit).as_bytes());

@@ -302,7 +302,7 @@ impl Node {
                 left.bounds.extend(right.bounds);
                 left.children.extend(right.children);
             }
-            _ => debug_assert!(false, "the children of a node are all of one height"),
+            _ => test_assert!(false, "the children of a node are all of one height"),
         }
     }
 
