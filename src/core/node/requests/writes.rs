@@ -68,7 +68,7 @@ pub(super) struct Writes {
     route: Option<Route>,
     /// When that route was lost, and when another one was found.
     lost_at: Option<Micros>,
-    replaced_at: Option<Micros>,
+    replaced_at: Option<(Route, Micros)>,
     strays: BTreeMap<Tag, Stray>,
     /// Those that were sent and will never run, by their last tags.
     undone: BTreeMap<Tag, Asked>,
@@ -251,7 +251,7 @@ impl<S: StateMachine> Node<S> {
             self.send_marker(link, out);
         }
         if self.requests.writes.route != Some(route) {
-            self.set_strays_aside(out);
+            self.set_strays_aside(route, out);
         }
         let writes = &mut self.requests.writes;
         let must_wait = if writes.route == Some(route) {
