@@ -24,6 +24,10 @@ impl Run {
             self.check_service()?;
             self.until("all links", |run| Ok(run.is_connected().then_some(())))?;
             self.pass(300 * MS)?;
+            self.until("the latest users", |run| {
+                let changed = |node| run.cluster.replica(node).map(|it| it.catalog().changed());
+                Ok(run.members().windows(2).all(|two| changed(two[0]) == changed(two[1])).then_some(()))
+            })?;
             let (leader, mut others, from) = (self.cluster.leader(), self.voters(), self.cluster.now());
             others.retain(|voter| Some(*voter) != leader);
             let Some(leader) = leader.filter(|_| others.len() >= 2) else { break };

@@ -23,12 +23,13 @@ impl<S: StateMachine> Node<S> {
     /// Sets the open writes aside if all are blocked, and have kept a new route waiting for an election timeout.
     /// Usually they are undone sooner, and then keep their places before later waiters.
     pub(super) fn set_strays_aside(&mut self, new: Route, out: &mut Actions<S>) {
-// A leader that has restarted has a new link too, but takes no write.
-let is_led = self.replica().is_some_and(|it| it.raft().hears_leader(self.now.mono));
-let (now, patience, writes) = (self.now.mono, self.patience(), &mut self.requests.writes);
-writes.replaced_at.take_if(|(by, _)| *by != new || !is_led);
+        // A leader that has restarted has a new link too, but takes no write.
+        let is_led = self.replica().is_some_and(|it| it.raft().hears_leader(self.now.mono));
+        let (now, patience, writes) = (self.now.mono, self.patience(), &mut self.requests.writes);
+        writes.replaced_at.take_if(|(by, _)| *by != new || !is_led);
         let Some(route) = writes.traced().filter(|_| !planted!("waiter-holds-back-its-node")) else { return };
-        let due = writes.replaced_at.get_or_insert((new, now)).1.saturating_add(self.config.raft.election_timeout);
+        let due =
+            writes.replaced_at.get_or_insert((new, now)).1.saturating_add(self.config.raft.election_timeout);
         if due > now {
             return self.requests.wake_by(due);
         }
@@ -36,7 +37,7 @@ writes.replaced_at.take_if(|(by, _)| *by != new || !is_led);
             return;
         }
         let deadline = writes.lost_at.unwrap_or(now).saturating_add(self.config.request_timeout);
-let deadline = deadline.max(now.saturating_add(patience));
+        let deadline = deadline.max(now.saturating_add(patience));
         let marker = writes.marker.map(|(tag, _)| tag);
         for (tag, asked) in writes.close_all(|_, _| true) {
             writes.strays.insert(tag, Stray { asked: Asked { deadline, ..asked }, route, marker });
