@@ -33,6 +33,8 @@ const PANICS: u8 = 6;
 const IS_WRONG_ONCE: u8 = 7;
 
 std::thread_local! {
+    /// As a parameter of the type, each would compile a whole node again.
+    static MISTAKE: Cell<u8> = const { Cell::new(NONE) };
     /// A clock that is later whenever somebody looks, as clocks are.
     static CLOCK: Cell<u64> = const { Cell::new(1_700_000_000_000) };
     static WAS_WRONG: Cell<bool> = const { Cell::new(false) };
@@ -42,7 +44,7 @@ std::thread_local! {
 ///
 /// A command is `item count` (arrivals), `item` (hold one) or nothing (what is held).
 #[derive(Debug, Clone, Default)]
-struct Stock<const MISTAKE: u8> {
+struct Stock {
     goods: BTreeMap<u8, u64>,
     /// Until when each is held.
     holds: BTreeMap<(u64, u8), u64>,
@@ -50,7 +52,7 @@ struct Stock<const MISTAKE: u8> {
     order: HashMap<u8, u64>,
 }
 
-impl<const MISTAKE: u8> Stock<MISTAKE> {
+impl Stock {
     fn bytes(&self) -> Vec<u8> {
         let mut out = self.digest.to_le_bytes().to_vec();
         out.extend((self.goods.len() as u64).to_le_bytes());
@@ -58,7 +60,7 @@ impl<const MISTAKE: u8> Stock<MISTAKE> {
             out.push(*item);
             out.extend(count.to_le_bytes());
         }
-        for ((until, item), count) in self.holds.iter().filter(|_| MISTAKE != LEAVES_HOLDS_OUT) {
+        for ((until, item), count) in self.holds.iter().filter(|_| MISTAKE.get() != LEAVES_HOLDS_OUT) {
             out.extend(until.to_le_bytes());
             out.push(*item);
             out.extend(count.to_le_bytes());
@@ -67,7 +69,7 @@ impl<const MISTAKE: u8> Stock<MISTAKE> {
     }
 }
 
-impl<const MISTAKE: u8> TryFrom<Vec<u8>> for Stock<MISTAKE> {
+impl TryFrom<Vec<u8>> for Stock {
     type Error = RestoreError;
 
     fn try_from(bytes: Vec<u8>) -> Result<Self, RestoreError> {
@@ -92,7 +94,7 @@ impl<const MISTAKE: u8> TryFrom<Vec<u8>> for Stock<MISTAKE> {
     }
 }
 
-impl<const MISTAKE: u8> StateMachine for Stock<MISTAKE> {
+impl StateMachine for Stock {
     type View = Vec<u8>;
     type Restorer = Whole<Self>;
 
@@ -101,11 +103,11 @@ impl<const MISTAKE: u8> StateMachine for Stock<MISTAKE> {
     }
 
     fn apply(&mut self, at: Context, command: &[u8], out: &mut Vec<u8>) {
-        let now = match MISTAKE {
+        let now = match MISTAKE.get() {
             READS_A_CLOCK => CLOCK.replace(CLOCK.get() + 7),
             _ => at.unix_ms,
         };
-        if MISTAKE == IS_WRONG_ONCE && !WAS_WRONG.replace(true) {
+        if MISTAKE.get() == IS_WRONG_ONCE && !WAS_WRONG.replace(true) {
             out.push(b'!');
         }
         match command {
@@ -122,10 +124,10 @@ impl<const MISTAKE: u8> StateMachine for Stock<MISTAKE> {
                 }
                 out.push(is_there.into());
             }
-            _ if MISTAKE == PANICS => panic!("{}", command[1]),
+            _ if MISTAKE.get() == PANICS => panic!("{}", command[1]),
             _ => out.push(b'?'),
         }
-        if MISTAKE == HAS_A_HASH_ORDER {
+        if MISTAKE.get() == HAS_A_HASH_ORDER {
             self.order = self.goods.clone().into_iter().collect();
             out.extend(self.order.keys().next());
         }
@@ -145,7 +147,8 @@ impl<const MISTAKE: u8> StateMachine for Stock<MISTAKE> {
 
     fn expire(&mut self, at: Context, most: usize) {
         for _ in 0..most {
-            let due = self.next_deadline().filter(|until| *until <= at.unix_ms && MISTAKE != NEVER_EXPIRES);
+            let due =
+                self.next_deadline().filter(|until| *until <= at.unix_ms && MISTAKE.get() != NEVER_EXPIRES);
             let Some(((_, item), count)) = due.and_then(|_| self.holds.pop_first()) else { return };
             *self.goods.entry(item).or_default() += count;
         }
@@ -160,7 +163,7 @@ impl<const MISTAKE: u8> StateMachine for Stock<MISTAKE> {
     }
 
     fn digest(&self) -> u128 {
-        match MISTAKE {
+        match MISTAKE.get() {
             // As slow as the state is large; the test does not wait for a large one.
             HASHES_EVERYTHING => (0..500).fold(0, |_, _| xxhash_rust::xxh3::xxh3_128(&self.bytes())),
             _ => self.digest,
@@ -179,7 +182,7 @@ fn ask(rng: &mut Rng) -> Request {
 
 #[test]
 fn a_state_machine_that_keeps_the_rules_passes() {
-    check_machine::<Stock<NONE>>(ask);
+    check_machine::<Stock>(ask);
     check_machine::<crate::kv::KvStore>(lines::<crate::kv::KvStore>(|rng| {
         let key = rng.below(500);
         match rng.below(6) {
@@ -195,28 +198,26 @@ fn a_state_machine_that_keeps_the_rules_passes() {
 
 #[test]
 fn mistakes_of_a_state_machine_are_found_and_the_cure_is_said() {
-    for (check, expected) in [
-        (check_machine::<Stock<READS_A_CLOCK>> as fn(fn(&mut Rng) -> Request), "use no clock but Context"),
-        (check_machine::<Stock<LEAVES_HOLDS_OUT>>, "The view leaves something out"),
-        (check_machine::<Stock<NEVER_EXPIRES>>, "next_deadline() stays at"),
-        (check_machine::<Stock<HAS_A_HASH_ORDER>>, "no order of a HashMap"),
-        (check_machine::<Stock<HASHES_EVERYTHING>>, "instead of hashing the whole state"),
-        (check_machine::<Stock<PANICS>>, "reply with an error instead"),
+    for (mistake, expected) in [
+        (READS_A_CLOCK, "use no clock but Context"),
+        (LEAVES_HOLDS_OUT, "The view leaves something out"),
+        (NEVER_EXPIRES, "next_deadline() stays at"),
+        (HAS_A_HASH_ORDER, "no order of a HashMap"),
+        (HASHES_EVERYTHING, "instead of hashing the whole state"),
+        (PANICS, "reply with an error instead"),
     ] {
-        let text = said(|| check(ask));
+        MISTAKE.set(mistake);
+        let text = said(|| check_machine::<Stock>(ask));
         assert!(text.contains(expected), "{expected}: {text}");
     }
 }
 
 #[test]
 fn a_hunt_tells_the_story_of_a_mistake_and_how_to_repeat_it() {
-    hunt(2, || requests::<Stock<NONE>>(ask));
-    let hunted = [
-        said(|| hunt(20, || requests::<Stock<READS_A_CLOCK>>(ask))),
-        said(|| hunt(20, || requests::<Stock<HAS_A_HASH_ORDER>>(ask))),
-        said(|| hunt(20, || requests::<Stock<LEAVES_HOLDS_OUT>>(ask))),
-    ];
-    for text in hunted {
+    hunt(2, || requests::<Stock>(ask));
+    for mistake in [READS_A_CLOCK, HAS_A_HASH_ORDER, LEAVES_HOLDS_OUT] {
+        MISTAKE.set(mistake);
+        let text = said(|| hunt(20, || requests::<Stock>(ask)));
         for expected in ["VIOLATION", "to repeat it: QUORATE_SEED=", "Run check_machine"] {
             assert!(text.contains(expected), "{expected}: {text}");
         }
@@ -225,7 +226,8 @@ fn a_hunt_tells_the_story_of_a_mistake_and_how_to_repeat_it() {
 
 #[test]
 fn a_hunt_says_so_if_a_mistake_does_not_come_again() {
-    let text = said(|| hunt(1, || requests::<Stock<IS_WRONG_ONCE>>(ask)));
+    MISTAKE.set(IS_WRONG_ONCE);
+    let text = said(|| hunt(1, || requests::<Stock>(ask)));
     for expected in ["VIOLATION", "wrong reply", "did not fail again", "QUORATE_SEED=1"] {
         assert!(text.contains(expected), "{expected}: {text}");
     }

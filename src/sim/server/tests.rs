@@ -31,10 +31,10 @@ fn each_rule_of_scripts_is_needed() {
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
         ("fork-keeps-an-aborted-script", "model", 0),
-        ("fork-outlives-its-log", "model", 2),
+        ("fork-outlives-its-log", "model", 33),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 29),
+        ("effects-need-no-space", "space", 54),
         ("only-requests-count-as-uncommitted", "order", 240),
     ]);
 }
@@ -46,9 +46,9 @@ fn each_rule_of_failovers_is_needed() {
         ("waiting-write-outlives-its-term", "exactly once", 8),
         ("write-is-sent-again-before-the-new-term", "exactly once", 0),
         ("write-is-sent-again-without-a-marker", "exactly once", 19),
-        ("overtaken-write-is-taken", "exactly once", 368),
+        ("overtaken-write-is-taken", "exactly once", 394),
         ("later-writes-do-not-wait", "order", 0),
-        ("covered-write-is-sent-again", "exactly once", 36),
+        ("covered-write-is-sent-again", "exactly once", 56),
     ]);
 }
 
@@ -58,7 +58,7 @@ fn each_rule_of_blocking_commands_is_needed() {
         ("timeout-does-not-await-the-leader", "jobs", 0),
         ("blocked-command-outlives-its-term", "jobs", 2),
         ("closed-link-is-served", "jobs", 0),
-        ("silent-node-is-served", "jobs", 0),
+        ("silent-node-is-served", "jobs", 1),
         ("change-wakes-nobody", "liveness", 0),
         ("blocked-command-overlooks-the-log", "commits", 0),
     ] {
@@ -89,19 +89,19 @@ fn each_rule_of_users_and_subscribers_is_needed() {
         ("subscription-begins-at-own-commit", "messages", 2),
         ("namesake-inherits-logins", "rights", 9),
         ("owner-has-16-bits", "sessions", 1),
-        ("own-refusal-leaves-a-gap", "writes", 1),
+        ("own-refusal-leaves-a-gap", "writes", 2),
     ]);
 }
 
 #[test]
 fn each_rule_of_pauses_and_second_lives_is_needed() {
     are_found(&[
-        ("latest-heartbeat-tells-the-time", "lifetimes", 15),
-        ("amendment-of-another-cluster-is-awaited", "liveness", 22),
-        ("idle-mark-lacks-the-commit", "backup", 7),
-        ("refused-witness-is-not-heard", "set back", 10),
-        ("outgrown-promise-is-kept", "set back", 9),
-        ("sole-voter-stops-its-witnesses", "halted", 15),
+        ("latest-heartbeat-tells-the-time", "lifetimes", 16),
+        ("amendment-of-another-cluster-is-awaited", "liveness", 24),
+        ("idle-mark-lacks-the-commit", "backup", 8),
+        ("refused-witness-is-not-heard", "set back", 15),
+        ("outgrown-promise-is-kept", "set back", 17),
+        ("sole-voter-stops-its-witnesses", "halted", 23),
     ]);
 }
 
