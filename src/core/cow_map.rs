@@ -60,7 +60,7 @@ impl<K, V> CowMap<K, V> {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 

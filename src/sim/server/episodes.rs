@@ -281,13 +281,7 @@ impl Run {
     /// Starts the members that are down. Each member must then answer a linearizable read.
     pub(super) fn check_service(&mut self) -> Checked<()> {
         self.members().into_iter().try_for_each(|node| self.cluster.start(node))?;
-        self.members().into_iter().try_for_each(|node| {
-            self.until(&format!("GET count at {node:?}"), |run| {
-                let serves = run.ask(node, "GET count")?.is_some_and(|reply| reply.error_code().is_none());
-                // A removal from the last storm may be committed only now.
-                Ok((serves || !run.members().contains(&node)).then_some(()))
-            })
-        })
+        self.members().into_iter().try_for_each(|node| self.insist(node, "GET count").map(drop))
     }
 
     pub(super) fn members(&self) -> Vec<NodeId> {

@@ -7,7 +7,7 @@
 //! 0x46 · rules · command    either of them, for a user with these ACL rules
 //! ```
 //!
-//! The highest bit is set in those that only read. The first form may have a [`Prefix`], for its database.
+//! The highest bit is set in those that only read. The first form may have a `Prefix`, for its database.
 
 use alloc::vec::Vec;
 
