@@ -89,7 +89,9 @@ impl<S: StateMachine> Node<S> {
                 self.give_up_founding(out);
                 if (self.was_member_before(index) || self.is_removal_confirmed()) && self.leader.is_none() {
                     let since = *self.standing.removed_since.get_or_insert(self.now.mono);
-                    if self.now.mono.saturating_sub(since) >= 2 * self.config.raft.election_timeout {
+                    if self.now.mono.saturating_sub(since) >= 2 * self.config.raft.election_timeout
+                        && !self.is_accepted_by_more()
+                    {
                         self.fault = Some(self.removal_fault());
                     }
                 }
@@ -105,6 +107,14 @@ impl<S: StateMachine> Node<S> {
         if fenced {
             self.fault = Some(Fault::Fenced(text));
         }
+    }
+
+    /// Whether more peers accept this node than call it a stranger. The latter may not know yet that it was added again.
+    fn is_accepted_by_more(&self) -> bool {
+        planted!("lagging-peer-halts-a-member" => return false);
+        let unknown_to = &self.standing.unknown_to;
+        let accepts = |peer: &NodeId| self.links.link_of(*peer).is_some() && !unknown_to.contains(peer);
+        self.links.peers().filter(accepts).count() > unknown_to.len()
     }
 
     /// Whether this node has seen its removal in the log, and most peers confirm it. Then it was

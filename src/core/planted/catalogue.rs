@@ -223,4 +223,5 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("waiter-holds-back-its-node", Node, "all writes of a follower that cannot apply the log wait for an idle pop of the last term", "waiters"),
     bug("covered-marker-is-awaited", Node, "a snapshot hides the marker, and writes wait for their timeout", "liveness"),
     bug("busy-follower-forwards-its-reads", Node, "a follower that is slowed by heavy reads sends them to the leader", "silence"),
+    bug("lagging-peer-halts-a-member", Node, "one peer that calls a node a stranger outweighs all that accept it", "liveness"),
 ];

@@ -259,6 +259,26 @@ fn a_leader_has_time_to_tell_a_node_that_it_was_added_again() {
     assert!(matches!(world.machines[&node].halted, Some(Fault::Fenced(_))));
 }
 
+#[test]
+fn one_lagging_peer_does_not_halt_a_member_that_others_accept() {
+    let test = || {
+        let mut world = World::running(5);
+        let leader = world.leader();
+        let [node, peer] = [0, 1].map(|n| (leader + n) % 5 + 1);
+        world.crash(leader);
+        (1..=5).for_each(|id| world.machine(id).disk_stalls = true);
+        for _ in 0..3 {
+            world.run_for(2_000_000);
+            let stranger = PeerMessage::Refuse { text: "stranger".into(), severity: Severity::Stranger(100) };
+            world.inject(node, world.link(node, peer), &stranger);
+            world.run_for(1_000);
+            assert_eq!(world.machines[&node].halted, None);
+        }
+    };
+    test();
+    crate::planted::assert_fails("lagging-peer-halts-a-member", test);
+}
+
 /// Node 1 is set back to before it added node 2 with its present disk. It outgrows its promises and
 /// is restarted, so it cannot tell. Node 2 greets it before it has committed its log again, and later.
 fn a_forgotten_member_keeps_running(had_another_disk: bool) {
