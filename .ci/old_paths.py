@@ -24,60 +24,9 @@ HEAD = f"""\
 //! writes this file from rustdoc's JSON of {", ".join(RELEASES)}.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
-"""
-
-MACROS = """\
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
 
-use quorate::app::App;
-use quorate::kv::{KvRestorer as R, KvStore as S, KvView as V};
-
-#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
-struct A;
-
-impl App for A {
-    const COMMANDS: &'static [quorate::app::Command<Self>] = &[];
-}
-
-/// Takes a struct apart and puts it together again. A new field breaks this.
-macro_rules! literal {
-    ($name:ident $(<$of:ty>)?: $($fields:tt)?) => {
-        const _: fn($name $(<$of>)?) = |$name $($fields)?| drop::<$name $(<$of>)?>($name $($fields)?);
-    };
-}
-
-/// The same for each variant of an enum. A new variant breaks this too, unless the enum is open (`; _`).
-macro_rules! variants {
-    ($name:ident $(<$of:ty>)?: $($variant:ident $(($($at:ident),*))? $({$($field:ident),*})?),* $(; $rest:pat)?) => {
-        const _: fn($name $(<$of>)?) = |value| drop::<$name $(<$of>)?>(match value {
-            $($name::$variant $(($($at),*))? $({$($field),*})? => $name::$variant $(($($at),*))? $({$($field),*})?,)*
-            $($rest => return,)?
-        });
-    };
-}
-
-/// Reads the public fields of a struct that users cannot write.
-macro_rules! fields {
-    ($type:ty: $($field:tt),*) => {
-        const _: fn(&$type) = |value| { $(let _ = &value.$field;)* };
-    };
-}
-
-/// Names methods and associated constants.
-macro_rules! members {
-    ($type:ty: $($member:ident),*) => {
-        const _: fn() = || { $(let _ = <$type>::$member;)* };
-    };
-}
-
-/// Names the methods and constants of a trait, and then its types.
-macro_rules! trait_items {
-    ($trait:path: $($member:ident),*; $($type:ident),*) => {
-        const _: () = {
-            fn of<T: $trait>($(_: &T::$type),*) { $(let _ = T::$member;)* }
-        };
-    };
-}
+#[macro_use]
 """
 
 # Of the simulator only what a test of one's own state machine uses is stable.
@@ -214,7 +163,7 @@ def test(crate_name: str, releases: list[Crate]) -> str:
                 checked.add(item["id"])
                 for call, names in crate.checks(name, item):
                     checks[module][call] += names
-    text = HEAD + MACROS
+    text = HEAD + ("" if crate_name == "quorate" else '#[path = "../../tests/released/mod.rs"]\n') + "mod released;\n"
     for module, exported in sorted(imports.items()):
         path = f"{crate_name}::{module}".removesuffix("::")
         text += f"\nmod {module.replace('::', '_') or 'root'} {{\n    use {path}::{{{', '.join(exported)}}};\n"
@@ -224,7 +173,7 @@ def test(crate_name: str, releases: list[Crate]) -> str:
             if names or "@" not in call
         ]
         if any("<" in call for call in calls):
-            text += "    use super::{A, R, S, V};\n"
+            text += "    use super::released::{A, R, S, V};\n"
         text += "".join(map(wrapped, calls)) + "}\n"
     return text
 

@@ -4,62 +4,15 @@
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
 
-use quorate::app::App;
-use quorate::kv::{KvRestorer as R, KvStore as S, KvView as V};
-
-#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
-struct A;
-
-impl App for A {
-    const COMMANDS: &'static [quorate::app::Command<Self>] = &[];
-}
-
-/// Takes a struct apart and puts it together again. A new field breaks this.
-macro_rules! literal {
-    ($name:ident $(<$of:ty>)?: $($fields:tt)?) => {
-        const _: fn($name $(<$of>)?) = |$name $($fields)?| drop::<$name $(<$of>)?>($name $($fields)?);
-    };
-}
-
-/// The same for each variant of an enum. A new variant breaks this too, unless the enum is open (`; _`).
-macro_rules! variants {
-    ($name:ident $(<$of:ty>)?: $($variant:ident $(($($at:ident),*))? $({$($field:ident),*})?),* $(; $rest:pat)?) => {
-        const _: fn($name $(<$of>)?) = |value| drop::<$name $(<$of>)?>(match value {
-            $($name::$variant $(($($at),*))? $({$($field),*})? => $name::$variant $(($($at),*))? $({$($field),*})?,)*
-            $($rest => return,)?
-        });
-    };
-}
-
-/// Reads the public fields of a struct that users cannot write.
-macro_rules! fields {
-    ($type:ty: $($field:tt),*) => {
-        const _: fn(&$type) = |value| { $(let _ = &value.$field;)* };
-    };
-}
-
-/// Names methods and associated constants.
-macro_rules! members {
-    ($type:ty: $($member:ident),*) => {
-        const _: fn() = || { $(let _ = <$type>::$member;)* };
-    };
-}
-
-/// Names the methods and constants of a trait, and then its types.
-macro_rules! trait_items {
-    ($trait:path: $($member:ident),*; $($type:ident),*) => {
-        const _: () = {
-            fn of<T: $trait>($(_: &T::$type),*) { $(let _ = T::$member;)* }
-        };
-    };
-}
+#[macro_use]
+mod released;
 
 mod root {
     use quorate::bytes;
 }
 
 mod app {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate::app::{
         Answer, App, AppRestorer, AppState, AppView, Call, Command, Refusal, Timer, Words, pack_read,
         pack_write, packed,
@@ -274,7 +227,7 @@ mod kv {
 }
 
 mod node {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate::node::{
         Action, Actions, Addresses, Config, Counters, Event, Fault, Garbage, Job, LinkId, Node, Note, Pace,
         Phase, Reports, RequestId, Roster, Status, Vitals,
@@ -458,7 +411,7 @@ mod raft {
 }
 
 mod replica {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate::replica::{
         Action, Actions, Amended, Amendment, Answer, Catalog, Config, Context, Demand, Event, Evictor,
         FromView, Garbage, Kill, LongScript, MAX_NONCE, MemoryLimit, Outcome, RaiseRefused, Ran, Refused,
@@ -606,7 +559,7 @@ mod sim_trace {
 }
 
 mod storage {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate::storage::{
         Backup, BackupError, BackupMeta, BackupReader, BatchId, CheckSnapshot, ClusterId, DiskBatch,
         DiskError, DiskJob, DiskOp, DiskReply, DiskResult, EarlyLoad, FileName, Formation, FoundPromises,

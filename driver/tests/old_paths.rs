@@ -4,58 +4,12 @@
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
 
-use quorate::app::App;
-use quorate::kv::{KvRestorer as R, KvStore as S, KvView as V};
-
-#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
-struct A;
-
-impl App for A {
-    const COMMANDS: &'static [quorate::app::Command<Self>] = &[];
-}
-
-/// Takes a struct apart and puts it together again. A new field breaks this.
-macro_rules! literal {
-    ($name:ident $(<$of:ty>)?: $($fields:tt)?) => {
-        const _: fn($name $(<$of>)?) = |$name $($fields)?| drop::<$name $(<$of>)?>($name $($fields)?);
-    };
-}
-
-/// The same for each variant of an enum. A new variant breaks this too, unless the enum is open (`; _`).
-macro_rules! variants {
-    ($name:ident $(<$of:ty>)?: $($variant:ident $(($($at:ident),*))? $({$($field:ident),*})?),* $(; $rest:pat)?) => {
-        const _: fn($name $(<$of>)?) = |value| drop::<$name $(<$of>)?>(match value {
-            $($name::$variant $(($($at),*))? $({$($field),*})? => $name::$variant $(($($at),*))? $({$($field),*})?,)*
-            $($rest => return,)?
-        });
-    };
-}
-
-/// Reads the public fields of a struct that users cannot write.
-macro_rules! fields {
-    ($type:ty: $($field:tt),*) => {
-        const _: fn(&$type) = |value| { $(let _ = &value.$field;)* };
-    };
-}
-
-/// Names methods and associated constants.
-macro_rules! members {
-    ($type:ty: $($member:ident),*) => {
-        const _: fn() = || { $(let _ = <$type>::$member;)* };
-    };
-}
-
-/// Names the methods and constants of a trait, and then its types.
-macro_rules! trait_items {
-    ($trait:path: $($member:ident),*; $($type:ident),*) => {
-        const _: () = {
-            fn of<T: $trait>($(_: &T::$type),*) { $(let _ = T::$member;)* }
-        };
-    };
-}
+#[macro_use]
+#[path = "../../tests/released/mod.rs"]
+mod released;
 
 mod root {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate_driver::{
         Answer, App, AuthClients, Call, CallError, Command, Facts, Handle, LogFormat, LogLevel, PeerTlsMode,
         Pending, Refusal, Running, Server, ServerError, Settings, Timer, TlsFiles, TlsMode, TlsSettings,
@@ -127,7 +81,7 @@ mod fleet {
 }
 
 mod job_lane {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate_driver::job_lane::{JobLanes, run_job};
     members! { JobLanes<S>: start, submit, discard, press, served, try_next, are_alive }
 }
@@ -163,7 +117,7 @@ mod stderr {
 }
 
 mod timed {
-    use super::{A, R, S, V};
+    use super::released::{A, R, S, V};
     use quorate_driver::timed::{Timed, TimedRestorer};
     members! { Timed<S>: take_slow }
 }

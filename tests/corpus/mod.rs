@@ -22,3 +22,13 @@ pub fn replay(corpus: &str, target: &str, run: fn(&[u8])) {
         .collect();
     assert!(failed.is_empty(), "{target} fails on {failed:#?}");
 }
+
+/// A test for each of these functions of `fuzz`.
+macro_rules! replay {
+    ($corpus:literal: $($target:ident),*) => {$(
+        #[test]
+        fn $target() {
+            corpus::replay($corpus, stringify!($target), fuzz::$target);
+        }
+    )*};
+}

@@ -220,7 +220,7 @@ impl Shadow {
     }
 }
 
-/// What a caller is told, apart from entries.
+/// The core's notifications to its caller, without entries.
 fn answer(action: &Action) -> Option<String> {
     match action {
         Action::Proposed { .. }
