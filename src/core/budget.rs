@@ -28,8 +28,12 @@ pub(crate) const SESSION_REPLIES: usize = 256 << 10;
 /// With more than this of undelivered messages, a node takes no new entries.
 pub(crate) const MESSAGES_BEHIND: usize = 4 << 20;
 
-/// If the entries that it has already bring more than this, it closes its subscribers.
+/// If the entries that it has already bring more than this besides the largest, it closes its subscribers.
 pub(crate) const MESSAGES: usize = 64 << 20;
+
+/// So it does if one entry has more messages than this. A state need not keep further ones.
+#[doc(hidden)]
+pub const MESSAGES_OF_ENTRY: usize = 2 << 20;
 
 /// The keys that clients cache. Beyond that, some are invalidated although they have not changed.
 pub(crate) const TRACKED: usize = 64 << 20;

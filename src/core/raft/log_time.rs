@@ -259,8 +259,8 @@ impl Raft {
         }
     }
 
-    /// Gives the reserved stamp to the entries of this batch, until the reservation ends. None may have been
-    /// appended since it began.
+    /// Gives the reserved stamp to the entries of this batch, until the reservation ends. No entry with another
+    /// stamp may have been appended since it began.
     pub(crate) fn use_reserved_stamp(&mut self) {
         if let State::Leader(lead) = &mut self.state {
             lead.stamp = lead.reserved.map(|stamp| (self.now, stamp));

@@ -129,6 +129,12 @@ impl Version {
         self.cluster >= 6 && self.machine >= 1
     }
 
+    /// Version 7: a request may stand in the log in parts, and a leader reports its pauses.
+    #[doc(hidden)]
+    pub const fn has_parts(self) -> bool {
+        self.cluster >= 7
+    }
+
     /// Level 2 of the store: WATCH notices a key that came and went.
     #[doc(hidden)]
     pub const fn has_tombstones(self) -> bool {

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::event::Tag;
 use super::snapshot::{ReplicaRestorer, ReplicaView, Restored};
-use super::{LongScript, Outcome, StateMachine, View};
+use super::{LongScript, Outcome, StateMachine, Task, View};
 use crate::raft::{
     ClockCorrection, Discarded, DiskTrouble, Fault, Message, NodeId, Persist, RoleChange, SnapshotId,
     SnapshotMeta, SnapshotPoint, Term,
@@ -48,6 +48,9 @@ pub enum Action<S: StateMachine> {
     /// [Run](LongScript::run) this on another thread, then step `Event::ScriptDone`. Only for a runner that
     /// [asks for it](super::Runner::needs_more_time).
     RunScript(Box<LongScript<S>>),
+    /// [Run](Task::run) this on another thread, then step `Event::TaskDone`. Only after
+    /// [`Replica::defer_heavy_work`](super::Replica::defer_heavy_work).
+    RunTask(Box<Task<S>>),
     /// Save this view of the state. Then step `Event::SnapshotSaved` or `SnapshotNotSaved`.
     SaveSnapshot {
         /// What the file contains besides the state.

@@ -2,11 +2,13 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::mem;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::envelope::{Envelope, origin_of, owner_of};
+use super::parts::Parts;
 use super::session::{Admission, Sessions};
 use super::snapshot::{Clocks, ReplicaView, Restored};
 use super::unix_time::UnixTime;
@@ -28,6 +30,17 @@ pub(super) enum Effect {
     Pieces(Box<dyn View>),
     /// No client can wait for this entry.
     Nothing,
+}
+
+impl From<Answer> for Effect {
+    #[inline]
+    fn from(answer: Answer) -> Self {
+        match answer {
+            Answer::Appended => Self::Written,
+            Answer::Shared(reply) => Self::Outcome(Outcome::Reply(reply)),
+            Answer::Pieces(view) => Self::Pieces(view),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -52,13 +65,14 @@ pub(super) struct Machine<S> {
     pub(super) state: S,
     pub(super) sessions: Sessions,
     pub(super) catalog: Catalog,
+    pub(super) parts: Parts,
     pub(super) applied: LogId,
     pub(super) stamp: Stamp,
     /// The cluster version, which decides what later entries may contain.
     pub(super) version: Version,
     pub(super) unix: UnixTime,
     /// The log time by which queries are judged, if that is later than the last entry's.
-    read_time: Millis,
+    pub(super) read_time: Millis,
     /// The time that was last passed to the state machine.
     state_time: Millis,
     /// Whether this node has subscribers, so that published messages are collected.
@@ -72,6 +86,7 @@ impl<S: StateMachine> Machine<S> {
             state: S::empty(0),
             sessions: Sessions::default(),
             catalog: Catalog::default(),
+            parts: Parts::default(),
             applied: LogId::ZERO,
             stamp: Stamp::default(),
             version: Version::FIRST,
@@ -98,11 +113,12 @@ impl<S: StateMachine> Machine<S> {
 
     /// The machine that a snapshot holds.
     pub(super) fn restored(restored: Restored<S>) -> Self {
-        let Restored { state, sessions, catalog, applied, stamp, version, unix } = restored;
+        let Restored { state, sessions, catalog, parts, applied, stamp, version, unix } = restored;
         let mut machine = Self {
             state,
             sessions,
             catalog,
+            parts,
             applied,
             stamp,
             version,
@@ -124,8 +140,8 @@ impl<S: StateMachine> Machine<S> {
 
     /// What [`restored`](Self::restored) takes.
     pub(super) fn into_restored(self) -> Restored<S> {
-        let Self { state, sessions, catalog, applied, stamp, version, unix, .. } = self;
-        Restored { state, sessions, catalog, applied, stamp, version, unix }
+        let Self { state, sessions, catalog, parts, applied, stamp, version, unix, .. } = self;
+        Restored { state, sessions, catalog, parts, applied, stamp, version, unix }
     }
 
     /// About how many nanoseconds it would take to apply `entry`.
@@ -139,7 +155,17 @@ impl<S: StateMachine> Machine<S> {
             Some(Envelope::Write(command) | Envelope::Once { command, .. }) => self.state.work(command),
             Some(Envelope::Tick) => EXPIRED_BY_TICK as u64 * WORK_OF_EXPIRY,
             Some(Envelope::Amend(_)) => self.catalog.bytes().len() as u64 * WORK_OF_CATALOG_BYTE,
+            // What the parts contain is unknown until they are joined.
+            Some(Envelope::Join { len }) => WORK_OF_JOIN.saturating_add(len),
             _ => 0,
+        }
+    }
+
+    /// The command of the next entry, or its first part.
+    pub(super) fn command_of(&self, entry: &Entry) -> Bytes {
+        match Envelope::decode(&entry.data) {
+            Some(Envelope::Write(command) | Envelope::Once { command, .. }) => entry.data.slice_ref(command),
+            _ => self.parts.list.get(1).cloned().unwrap_or_default(),
         }
     }
 
@@ -172,6 +198,11 @@ impl<S: StateMachine> Machine<S> {
             EntryKind::Clock => Some(Envelope::Tick),
             EntryKind::NoOp | EntryKind::Configuration | EntryKind::Version => None,
         };
+        if (self.parts.len > 0 || matches!(envelope, Some(Envelope::Part { .. } | Envelope::Join { .. })))
+            && self.version.has_parts()
+        {
+            return self.apply_beside_parts(entry, is_awaited, out);
+        }
         let most = if envelope == Some(Envelope::Tick) { EXPIRED_BY_TICK } else { EXPIRED_BY_ENTRY };
         self.advance(entry.id, entry.stamp, most);
         match entry.kind {
@@ -205,12 +236,39 @@ impl<S: StateMachine> Machine<S> {
         }
     }
 
+    /// Applies an entry that begins, continues, joins or ends the parts of a request.
+    #[cold]
+    fn apply_beside_parts(
+        &mut self,
+        entry: &Entry,
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<Effect, Fault> {
+        let mut parts = mem::take(&mut self.parts);
+        match Envelope::decode(&entry.data).filter(|_| entry.kind == EntryKind::Command) {
+            Some(Envelope::Part { offset, bytes }) => {
+                parts.add(offset, entry.data.slice_ref(bytes));
+                // Nothing expires: the effects of a script must find the state that it has seen.
+                (self.parts, self.applied, self.stamp, self.state_time) =
+                    (parts, entry.id, entry.stamp, entry.stamp.unix_ms);
+                self.state.expire(self.context(), 0);
+                Ok(Effect::Nothing)
+            }
+            Some(Envelope::Join { len }) if len == parts.len as u64 => {
+                self.apply_for(&Entry { data: parts.list.concat().into(), ..*entry }, is_awaited, out)
+            }
+            Some(Envelope::Join { .. }) => Err(Fault::Invariant("parts of a long request are missing")),
+            _ => self.apply_for(entry, is_awaited, out),
+        }
+    }
+
     /// Whether the cluster's version has this kind of entry.
     #[inline]
     fn admits(&self, envelope: Envelope<'_>, data: &[u8]) -> bool {
         match envelope {
             _ if !self.version.has_origins() && origin_of(data).is_some() => false,
             Envelope::Amend(_) => self.has_catalog(),
+            Envelope::Part { .. } | Envelope::Join { .. } => false,
             Envelope::Once { .. } | Envelope::CloseSession { .. } => {
                 self.has_identities() || owner_of(data).is_none()
             }
@@ -227,13 +285,19 @@ impl<S: StateMachine> Machine<S> {
     }
 
     pub(super) fn fork(&self) -> Option<Self> {
-        Some(Self {
-            state: self.state.fork_state()?,
+        Some(Self { has_subscribers: false, ..self.with_state(self.state.fork_state()?) })
+    }
+
+    /// A copy of all but the user's state.
+    #[inline]
+    pub(super) fn with_state(&self, state: S) -> Self {
+        Self {
+            state,
             sessions: self.sessions.clone(),
             catalog: self.catalog.clone(),
-            has_subscribers: false,
+            parts: self.parts.clone(),
             ..*self
-        })
+        }
     }
 
     /// Does what [`apply`](Self::apply) will do with the entry `id`, with `run` in place of its command.
@@ -382,7 +446,9 @@ impl<S: StateMachine> Machine<S> {
             sessions.clear();
         }
         let clocks = Clocks { stamp: self.stamp, unix: self.unix };
+        let parts = if planted!("snapshot-without-parts") { Parts::default() } else { self.parts.clone() };
         ReplicaView::new(self.applied, clocks, self.version, &self.catalog, sessions, self.state.view())
+            .with_parts(parts)
     }
 
     /// The context of the last applied entry.
@@ -401,11 +467,7 @@ impl<S: StateMachine> Machine<S> {
         let now = self.stamp.cluster_ms;
         match envelope {
             Envelope::Write(command) => {
-                match self.state.apply_in_pieces(self.context(), command, is_awaited, out) {
-                    Answer::Appended => Effect::Written,
-                    Answer::Shared(reply) => Effect::Outcome(Outcome::Reply(reply)),
-                    Answer::Pieces(view) => Effect::Pieces(view),
-                }
+                self.state.apply_in_pieces(self.context(), command, is_awaited, out).into()
             }
             Envelope::Once { session, seq, ack, command } => {
                 let numbered = Numbered { session, owner: owner_of(data), seq, ack };
@@ -425,7 +487,7 @@ impl<S: StateMachine> Machine<S> {
                 }
                 Effect::Outcome(Outcome::SessionClosed)
             }
-            Envelope::Tick => Effect::Nothing,
+            Envelope::Tick | Envelope::Part { .. } | Envelope::Join { .. } => Effect::Nothing,
             Envelope::Amend(amendment) => self.amend(amendment, out),
         }
     }
@@ -437,8 +499,10 @@ pub(super) fn prolongs<S: StateMachine>(data: &[u8]) -> bool {
         Some(Envelope::Write(command) | Envelope::Once { command, .. }) => {
             S::LOG_TIME && S::prolongs(command)
         }
+        Some(Envelope::Join { .. }) => S::LOG_TIME,
         Some(
             Envelope::OpenSession { .. }
+            | Envelope::Part { .. }
             | Envelope::CloseSession { .. }
             | Envelope::Tick
             | Envelope::Amend(_),
@@ -457,6 +521,9 @@ pub const EXPIRED_BY_TICK: usize = 1024;
 
 /// About how many nanoseconds one of these pieces takes.
 const WORK_OF_EXPIRY: u64 = 1_000;
+
+/// A request in parts counts as at least so many nanoseconds.
+const WORK_OF_JOIN: u64 = 100_000_000;
 
 /// An amendment writes the whole catalog anew, which takes about so many nanoseconds for each byte.
 const WORK_OF_CATALOG_BYTE: u64 = 10;

@@ -168,7 +168,8 @@ impl<S: StateMachine> Replica<S> {
     /// When the blocked commands need a step.
     #[inline]
     pub(super) fn wake_for_blocked(&self) -> Option<Micros> {
-        let is_due = || self.may_try_blocked() || self.blocked.readers.lines.has_turns();
+        let is_due =
+            || self.may_try_blocked() || (self.blocked.readers.lines.has_turns() && !self.is_state_lent());
         (self.blocked.is_watching && is_due()).then_some(self.mono)
     }
 

@@ -74,6 +74,10 @@ impl Catalog {
     /// The record with [`MemoryLimit::policy`], unless that is `noeviction`.
     pub const MAXMEMORY_POLICY: &[u8] = b"config/maxmemory-policy";
 
+    /// The records with [`MemoryLimit::ceilings`], in decimal digits, from cluster version 7 on.
+    #[doc(hidden)]
+    pub const CEILINGS: [&str; 3] =
+        ["config/proto-max-bulk-len", "config/command-max-growth", "config/command-max-work-ms"];
     /// The record with the letters of `notify-keyspace-events`.
     pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
 
@@ -114,8 +118,11 @@ impl Catalog {
 
     /// The limit for the state machine's data.
     pub fn memory_limit(&self) -> MemoryLimit {
-        let digits = core::str::from_utf8(self.get(Self::MAXMEMORY)).unwrap_or_default();
-        MemoryLimit::named(digits.parse().unwrap_or(0), self.get(Self::MAXMEMORY_POLICY))
+        let number = |name: &[u8]| {
+            core::str::from_utf8(self.get(name)).ok().and_then(|it| it.parse().ok()).unwrap_or(0)
+        };
+        let limit = MemoryLimit::named(number(Self::MAXMEMORY), self.get(Self::MAXMEMORY_POLICY));
+        MemoryLimit { ceilings: Self::CEILINGS.map(|name| number(name.as_bytes())), ..limit }
     }
 
     /// The priorities that were set for members, for [`Raft::set_priorities`](crate::raft::Raft::set_priorities).

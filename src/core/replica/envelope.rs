@@ -13,7 +13,9 @@
 //! 5 Tick           5
 //! 6 Amend          6 | amendment (see `catalog`), from cluster version 4 on
 //! 7 Owned          7 | owner u128 | Once or CloseSession, from cluster version 6 on
-//! 8 Traced         8 | process u64 | tag u64 | any of the above, from cluster version 6 on
+//! 8 Traced         8 | process u64 | tag u64 | any of the above, or Join, from cluster version 6 on
+//! 9 Part           9 | offset u64 | some bytes of a Write or a Once, with its owner, from cluster version 7 on
+//! 10 Join         10 | length u64 of the parts before it
 //! ```
 
 use core::mem;
@@ -32,6 +34,8 @@ const TICK: u8 = 5;
 const AMEND: u8 = 6;
 const OWNED: u8 = 7;
 const TRACED: u8 = 8;
+const PART: u8 = 9;
+const JOIN: u8 = 10;
 
 /// The bytes that an owner adds to an envelope, and so does an origin.
 const SENDER_LEN: usize = 17;
@@ -68,6 +72,14 @@ pub(super) enum Envelope<'a> {
     /// Only the clocks of its entry matter.
     Tick,
     Amend(&'a [u8]),
+    Part {
+        offset: u64,
+        bytes: &'a [u8],
+    },
+    /// Runs the request in the [parts](super::parts) before it.
+    Join {
+        len: u64,
+    },
 }
 
 impl<'a> Envelope<'a> {
@@ -90,6 +102,7 @@ impl<'a> Envelope<'a> {
             | Request::DropPieces
             | Request::Block { .. }
             | Request::Unblock
+            | Request::Part { .. }
             | Request::ReadLocal(_)
             | Request::Reconfigure(_)
             | Request::Transfer(_)
@@ -109,7 +122,7 @@ impl<'a> Envelope<'a> {
             Self::OpenSession { nonce, .. } => Request::OpenSession { nonce: bytes(nonce) },
             Self::CloseSession { session } => Request::CloseSession { session },
             Self::Amend(amendment) => Request::Amend(bytes(amendment)),
-            Self::Tick => return None,
+            Self::Tick | Self::Part { .. } | Self::Join { .. } => return None,
         })
     }
 
@@ -119,7 +132,8 @@ impl<'a> Envelope<'a> {
             Self::Write(bytes) | Self::Amend(bytes) => 1 + bytes.len(),
             Self::Once { command, .. } => ENVELOPE_ROOM + command.len(),
             Self::OpenSession { nonce, .. } => 33 + nonce.len(),
-            Self::CloseSession { .. } => 9,
+            Self::CloseSession { .. } | Self::Join { .. } => 9,
+            Self::Part { bytes, .. } => 9 + bytes.len(),
             Self::Tick => 1,
         }
     }
@@ -162,6 +176,15 @@ impl<'a> Envelope<'a> {
                 space.put_u64_le(session);
             }
             Self::Tick => space.put_u8(TICK),
+            Self::Part { offset, bytes } => {
+                space.put_u8(PART);
+                space.put_u64_le(offset);
+                space.put_slice(bytes);
+            }
+            Self::Join { len } => {
+                space.put_u8(JOIN);
+                space.put_u64_le(len);
+            }
             Self::Amend(amendment) => {
                 space.put_u8(AMEND);
                 space.put_slice(amendment);
@@ -190,7 +213,7 @@ impl<'a> Envelope<'a> {
         let inner = data.get(SENDER_LEN..)?;
         let fits = matches!(
             (data, inner),
-            ([OWNED, ..], [ONCE | CLOSE_SESSION, ..]) | ([TRACED, ..], [WRITE..TRACED, ..])
+            ([OWNED, ..], [ONCE | CLOSE_SESSION, ..]) | ([TRACED, ..], [WRITE..TRACED | JOIN, ..])
         );
         Self::decode(Some(inner).filter(|_| fits)?)
     }
@@ -220,6 +243,8 @@ impl<'a> Envelope<'a> {
             }
             TICK => rest.is_empty().then_some(Self::Tick),
             AMEND => Some(Self::Amend(rest)),
+            PART => take_u64(rest).map(|(offset, bytes)| Self::Part { offset, bytes }),
+            JOIN => Some(Self::Join { len: u64::from_le_bytes(rest.try_into().ok()?) }),
             OWNED | TRACED => Self::decode_signed(data),
             _ => None,
         }
@@ -237,6 +262,24 @@ fn make_space(space: &mut BytesMut, len: usize) {
 /// The bytes that the sender of `signed` adds to its envelope.
 pub(super) fn sender_len(signed: &Signed) -> usize {
     SENDER_LEN * (usize::from(signed.owner.is_some()) + usize::from(signed.origin.is_some()))
+}
+
+/// The data of a write for its parts: what precedes the command, and the command.
+pub(super) fn head_of(request: &Request) -> Option<(Bytes, Bytes)> {
+    let envelope = match *request.bare() {
+        Request::Once { session, seq, ack, .. } => Envelope::Once { session, seq, ack, command: &[] },
+        _ => Envelope::Write(&[]),
+    };
+    let sender = Signed { owner: request.owner(), origin: None, request: Request::MARKER };
+    Some((envelope.encode_signed(&sender, &mut BytesMut::new()), request.command()?.clone()))
+}
+
+/// The entry behind the parts of `request`, which have `len` bytes.
+pub(super) fn join(request: &Request, len: u64, space: &mut BytesMut) -> Request {
+    let mut origin = if let Request::Signed(signed) = request { signed.origin } else { None };
+    planted!("joined-request-loses-its-origin" => origin = None);
+    let sender = Signed { owner: None, origin, request: Request::MARKER };
+    Request::Wrapped(Wrapped(Envelope::Join { len }.encode_signed(&sender, space)))
 }
 
 /// The origin that an entry's data names.

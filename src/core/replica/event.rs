@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use super::snapshot::Restored;
-use super::{Request, ScriptDone, StateMachine};
+use super::{Request, ScriptDone, StateMachine, TaskDone};
 use crate::raft::{Message, NodeId, PersistId, SnapshotId, SnapshotMeta};
 use crate::time::Micros;
 
@@ -28,7 +28,7 @@ pub enum Event<S: StateMachine> {
         id: PersistId,
     },
     /// A request. Answered by exactly one `Action::Reply`, at `deadline` at the latest. A write
-    /// that is still in progress then is undetermined.
+    /// that is still in progress then is undetermined. [Heavy work](super::Replica::defer_heavy_work) moves it.
     Request {
         /// The embedder's name for it.
         tag: Tag,
@@ -42,6 +42,8 @@ pub enum Event<S: StateMachine> {
     },
     /// The script of `Action::RunScript` has ended.
     ScriptDone(Box<ScriptDone>),
+    /// The task of `Action::RunTask` has ended.
+    TaskDone(Box<TaskDone<S>>),
     /// The job of `Action::SaveSnapshot` succeeded.
     SnapshotSaved {
         /// The durable file.

@@ -26,7 +26,8 @@ pub(super) struct Ahead<S> {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Brings the fork to the entry before `next`. Returns whether this step had the time.
+    /// Brings the fork to the entry before `next`. Returns `false` if this step has no time for that, or a heavy entry
+    /// has to be applied first.
     pub(super) fn follow_log(&mut self, next: LogId, out: &mut Actions<S>) -> Result<bool, Refused> {
         let ahead = match &mut self.scripts.ahead {
             Some(ahead) => ahead,
@@ -35,11 +36,17 @@ impl<S: StateMachine> Replica<S> {
                 none.insert(Box::new(Ahead { origin: machine.applied.index, machine, work: 0 }))
             }
         };
+        let mut heavy = None;
         for entry in self.raft.entries(ahead.machine.applied.index + 1, next.index - 1) {
             if self.done.scripting >= self.config.step_work {
                 return Ok(false);
             }
-            let work = ahead.machine.work(entry).saturating_add(COPY_WORK);
+            let work = ahead.machine.work(entry);
+            if self.heavy.defers(entry, work) && !planted!("fork-runs-a-heavy-entry") {
+                heavy = Some(entry.id);
+                break;
+            }
+            let work = work.saturating_add(COPY_WORK);
             (ahead.work, self.done.scripting) =
                 (ahead.work.saturating_add(work), self.done.scripting.saturating_add(work));
             // The real state meets the same fault, and halts.
@@ -47,6 +54,11 @@ impl<S: StateMachine> Replica<S> {
             self.scripts.unread.clear();
             let evicting = ahead.machine.state.evictor().map_or(0, |it| it.take_work());
             self.done.scripting = self.done.scripting.saturating_add(evicting);
+        }
+        if let Some(heavy) = heavy {
+            self.scripts.awaits_entry = heavy;
+            self.drop_fork(out);
+            return Ok(false);
         }
         if let Some(leftovers) = ahead.machine.state.take_garbage() {
             out.push(Action::Discard(Garbage::Leftovers(leftovers)));

@@ -1,6 +1,6 @@
 //! `maxmemory` and its policies.
 
-/// The cluster's `maxmemory` and `maxmemory-policy`.
+/// The cluster's `maxmemory` and `maxmemory-policy`, and its ceilings for one command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct MemoryLimit {
@@ -11,6 +11,9 @@ pub struct MemoryLimit {
     /// The other policies that evict, which only the key-value store has.
     #[doc(hidden)]
     pub choice: Option<Choice>,
+    /// `proto-max-bulk-len` in bytes, `command-max-growth` in bytes and `command-max-work-ms`. 0 is the default.
+    #[doc(hidden)]
+    pub ceilings: [u64; 3],
 }
 
 /// How the leader chooses victims.
@@ -44,14 +47,14 @@ const CHOICES: [(&str, Choice); 6] = [
 impl MemoryLimit {
     /// A limit with these values.
     pub const fn new(bytes: u64, evicts: bool) -> Self {
-        Self { bytes, evicts, choice: None }
+        Self { bytes, evicts, choice: None, ceilings: [0; 3] }
     }
 
     /// A limit with the policy of this name. An unknown one evicts nothing.
     #[doc(hidden)]
     pub fn named(bytes: u64, policy: &[u8]) -> Self {
         let choice = CHOICES.iter().find(|(name, _)| name.as_bytes() == policy).map(|(_, it)| *it);
-        Self { bytes, evicts: policy == b"volatile-ttl", choice }
+        Self { bytes, evicts: policy == b"volatile-ttl", choice, ceilings: [0; 3] }
     }
 
     /// The name of the policy in Redis.

@@ -15,6 +15,7 @@
 //!   of a batch share one round.
 //! - A **script** runs at the leader only, and the log gets its effects (see [`Runner`]).
 //! - A **blocked command** waits at the leader until it is ready (see [`Request::Block`]).
+//! - A **heavy** command or query runs beside the steps (see [`Replica::defer_heavy_work`]).
 //! - A **snapshot** contains the state, the sessions with their replies, and the clocks of the log.
 //!   It is a view of the state between two commands. It is written while commands continue.
 //!
@@ -31,8 +32,10 @@ mod envelope;
 mod event;
 mod eviction;
 mod fork;
+mod heavy;
 mod memory_limit;
 mod owner;
+pub(crate) mod parts;
 mod pending;
 mod policy;
 mod replay;
@@ -64,9 +67,11 @@ pub use envelope::ENVELOPE_ROOM;
 pub(crate) use envelope::{last_amendment, share};
 pub use event::{Event, Tag};
 pub use eviction::{Demand, Evictor};
+pub use heavy::{Task, TaskDone};
 pub use memory_limit::MemoryLimit;
 #[doc(hidden)]
 pub use memory_limit::{Choice, Rank};
+pub use parts::MAX_REQUEST;
 
 #[doc(hidden)]
 pub use owner::Owner;
@@ -109,6 +114,21 @@ pub const MAX_NONCE: usize = 64;
 #[cfg(feature = "sim")]
 pub fn request_of(data: &[u8]) -> Option<Request> {
     envelope::Envelope::decode(data).and_then(envelope::Envelope::to_request)
+}
+
+/// The same for the entries of a log in their order, which may have [parts](Replica::defer_heavy_work).
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub fn joined_request_of(data: &[u8], parts: &mut Vec<u8>) -> Option<Request> {
+    match envelope::Envelope::decode(data)? {
+        envelope::Envelope::Part { offset, bytes } => {
+            parts.truncate(offset as usize);
+            parts.extend(bytes);
+            None
+        }
+        envelope::Envelope::Join { .. } => request_of(&core::mem::take(parts)),
+        whole => whole.to_request(),
+    }
 }
 
 /// A core, a state machine, its sessions, and the requests in progress.
@@ -160,6 +180,7 @@ pub struct Replica<S: StateMachine> {
     /// See [`busy_reading_until`](Self::busy_reading_until).
     read_until: Micros,
     scripts: scripts::Scripts<S>,
+    heavy: heavy::Heavy<S>,
     blocked: blocked::Blocked,
     evictions: eviction::Evictions,
     /// How often a snapshot has replaced the state.
@@ -176,6 +197,7 @@ pub struct Replica<S: StateMachine> {
     phase: Phase,
     disk_room: bool,
     snapshot_asked: bool,
+    is_snapshot_unreadable: bool,
     /// Whether the embedder knows [`Action::LongReply`].
     replies_in_pieces: bool,
     tick: Tick,
@@ -214,10 +236,10 @@ struct Done {
     reading_scripts: u64,
     /// Bytes of replies to queries.
     read_bytes: usize,
-    /// Whether the file of a snapshot was reported as unreadable.
-    unreadable: bool,
     /// Whether the step had an [`Event::Wake`].
     was_woken: bool,
+    /// Whether a task has returned the state. It is not lent again in this step, so that snapshots get their turn.
+    has_regained_state: bool,
 }
 
 impl Done {
@@ -230,7 +252,7 @@ impl Done {
         }
         self.applying.begin_step(0);
         self.reading.begin_step(self.reading_scripts);
-        (self.read_bytes, self.unreadable) = (0, false);
+        (self.read_bytes, self.has_regained_state) = (0, false);
     }
 }
 
@@ -285,6 +307,7 @@ impl<S: StateMachine> Replica<S> {
             awaited: None,
             read_until: 0,
             scripts: scripts::Scripts::default(),
+            heavy: heavy::Heavy::default(),
             blocked: blocked::Blocked::default(),
             evictions: eviction::Evictions::default(),
             switches: 0,
@@ -294,6 +317,7 @@ impl<S: StateMachine> Replica<S> {
             phase: Phase::Running,
             disk_room: true,
             snapshot_asked: false,
+            is_snapshot_unreadable: false,
             replies_in_pieces: false,
             tick: Tick::default(),
             wall: now.wall,
@@ -396,7 +420,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// The state machine, for its digest and for queries of this node's own state. Empty before the
-    /// founding entry or a snapshot is applied.
+    /// founding entry or a snapshot is applied, and while it [is lent](Self::is_state_lent).
     pub fn state(&self) -> &S {
         &self.machine.state
     }
@@ -408,12 +432,19 @@ impl<S: StateMachine> Replica<S> {
 
     /// The digest of the state machine and the catalog. Without a catalog, that of the state machine.
     pub fn digest(&self) -> u128 {
-        self.machine.digest()
+        self.heavy.loan.as_ref().map_or_else(|| self.machine.digest(), |loan| loan.digest)
+    }
+
+    pub(crate) fn size(&self) -> StateSize {
+        self.heavy.loan.as_ref().map_or_else(|| self.machine.state.size(), |loan| loan.size)
     }
 
     /// What the state machine uses. Its counters continue when a snapshot replaces it.
     pub fn usage(&self) -> Usage {
-        self.machine.state.usage().after(&self.retired)
+        self.heavy
+            .loan
+            .as_ref()
+            .map_or_else(|| self.machine.state.usage().after(&self.retired), |loan| loan.usage)
     }
 
     /// The last applied entry.
@@ -421,11 +452,12 @@ impl<S: StateMachine> Replica<S> {
         self.machine.applied
     }
 
-    /// A view of all that is applied, and its position. `None` before the first entry.
+    /// A view of all that is applied, and its position. `None` before the first entry, and while the state is lent.
     pub(crate) fn view(&self) -> Option<(raft::SnapshotPoint, ReplicaView<S>)> {
         let Machine { applied: last, stamp, .. } = self.machine;
         let configuration = self.raft.configurations(last.index).next()?.clone();
-        (last.index > 0).then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
+        (last.index > 0 && !self.is_state_lent())
+            .then(|| (raft::SnapshotPoint { last, stamp, configuration }, self.machine.view()))
     }
 
     /// The context of the last applied entry, for queries of [`state`](Self::state).

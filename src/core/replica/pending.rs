@@ -94,6 +94,12 @@ impl Pending {
         self.proposed.len() + self.writes.len() + reads + self.transfers.len()
     }
 
+    /// The requests that may wait for the state. Their deadlines may only be moved to a later time.
+    pub(super) fn waiters(&mut self) -> impl Iterator<Item = &mut Waiter> {
+        let reads = self.reads.iter_mut().chain(&mut self.ready).map(|read| &mut read.waiter);
+        self.writes.iter_mut().map(|write| &mut write.waiter).chain(reads)
+    }
+
     /// When [`expire`](Self::expire) should be called.
     pub(super) fn wake_at(&self) -> Option<Micros> {
         self.soonest.map(|at| at.max(self.swept.saturating_add(SWEEP_PAUSE)))

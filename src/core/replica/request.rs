@@ -83,6 +83,15 @@ pub enum Request {
     /// Ask a node to end a [`Block`](Self::Block), unless that is about to run. This request has the id of that one,
     /// and no outcome of its own.
     Unblock,
+    /// A part of a long command on its way to the leader. Only nodes make these, from cluster version 7 on.
+    Part {
+        /// Where it begins.
+        offset: u64,
+        /// The length of the command.
+        len: u64,
+        /// Its bytes.
+        bytes: Bytes,
+    },
 }
 
 /// A write with its sender: a user, a node, or both.
@@ -115,7 +124,7 @@ impl Request {
         match self.bare() {
             Self::Write(data) | Self::Read(data) | Self::ReadLocal(data) | Self::Amend(data) => data,
             Self::Once { command, .. } | Self::Block { command, .. } => command,
-            Self::Wrapped(Wrapped(data)) => data,
+            Self::Wrapped(Wrapped(data)) | Self::Part { bytes: data, .. } => data,
             Self::OpenSession { nonce } => nonce,
             Self::CloseSession { .. }
             | Self::Reconfigure(_)
@@ -127,6 +136,23 @@ impl Request {
             | Self::DropPieces
             | Self::Unblock
             | Self::Signed(_) => &[],
+        }
+    }
+
+    /// The command of a plain write, or of one in a session.
+    #[inline]
+    pub(crate) fn command(&self) -> Option<&Bytes> {
+        if let Self::Write(command) | Self::Once { command, .. } = self.bare() { Some(command) } else { None }
+    }
+
+    /// The same or the query of a read, to change it.
+    #[doc(hidden)]
+    pub fn command_mut(&mut self) -> Option<&mut Bytes> {
+        match self.bare_mut() {
+            Self::Write(it) | Self::Once { command: it, .. } | Self::Read(it) | Self::ReadLocal(it) => {
+                Some(it)
+            }
+            _ => None,
         }
     }
 
@@ -151,6 +177,7 @@ impl Request {
             | Self::NextPiece
             | Self::DropPieces
             | Self::Unblock
+            | Self::Part { .. }
             | Self::ReadLocal(_)
             | Self::Reconfigure(_)
             | Self::Transfer(_)

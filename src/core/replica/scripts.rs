@@ -19,12 +19,14 @@
 //! | `job` | what that thread gets and returns |
 //! | `long_write`, `long_reads` | what waits meanwhile, and what becomes of the result |
 //! | `queries` | scripts that only read, and those that kill a long one |
+//! | `sending` | appends what is longer than an entry |
 //! | `turns` | the order of clients in the queue |
 
 mod job;
 mod long_reads;
 mod long_write;
 mod queries;
+mod sending;
 mod turns;
 
 use alloc::boxed::Box;
@@ -37,10 +39,12 @@ use bytes::Bytes;
 use self::job::Run;
 pub use self::job::{Kill, LongScript, ScriptDone, StopFlag};
 use self::long_reads::LongReads;
-use self::long_write::LongWrite;
+use self::long_write::{LongWrite, Stage};
 use self::turns::Turns;
 use super::apply::Numbered;
+use super::envelope::join;
 use super::fork::Ahead;
+use super::parts::{is_long, part_len};
 use super::pending::Waiter;
 use super::{Actions, Context, ENTRY_OVERHEAD, Outcome, Phase, Refused, Replica, Request, StateMachine};
 use crate::pubsub::{Audience, Message};
@@ -103,7 +107,7 @@ pub(super) struct Scripts<S> {
     runner: Option<Box<dyn Runner<S>>>,
     audience: Audience,
     /// The messages of the entries that were applied since the embedder last took them.
-    pub(super) messages: Vec<(LogIndex, Message)>,
+    pub(super) messages: Vec<(LogIndex, Vec<Message>)>,
     /// The same for keys that clients may have cached, each with the request that has written it.
     pub(super) invalidated: Option<Vec<(Option<Bytes>, Option<super::Tag>)>>,
     pub(super) queue: VecDeque<(Waiter, Request)>,
@@ -114,7 +118,9 @@ pub(super) struct Scripts<S> {
     pub(super) ahead: Option<Box<Ahead<S>>>,
     turns: Turns,
     long_write: Option<LongWrite>,
-    long_reads: LongReads,
+    pub(super) long_reads: LongReads,
+    /// The heavy entry behind which the fork is taken anew.
+    pub(super) awaits_entry: LogId,
     /// All writes pass the queue until this index is applied.
     queues_until: LogIndex,
     /// Replies of the fork, which are discarded.
@@ -136,9 +142,16 @@ impl<S> Default for Scripts<S> {
             turns: Turns::default(),
             long_write: None,
             long_reads: LongReads::default(),
+            awaits_entry: LogId::ZERO,
             queues_until: 0,
             unread: Vec::new(),
         }
+    }
+}
+
+impl<S> Scripts<S> {
+    pub(super) fn waiters(&mut self) -> impl Iterator<Item = &mut Waiter> {
+        self.queue.iter_mut().map(|(waiter, _)| waiter).chain(self.long_reads.waiters())
     }
 }
 
@@ -149,10 +162,13 @@ impl<S> fmt::Debug for Scripts<S> {
 }
 
 fn command_of(request: &Request) -> &[u8] {
-    match request.bare() {
-        Request::Write(command) | Request::Once { command, .. } => command,
-        _ => &[],
-    }
+    request.command().map_or(&[], |command| command)
+}
+
+/// What a request counts in the queue. A node sends only one long request at a time, and that must not displace others.
+fn counted(request: &Request, config: &raft::Config) -> usize {
+    let len = command_of(request).len();
+    if is_long(len, config) { part_len(config) } else { len }
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -199,7 +215,7 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.invalidated.as_mut().map(mem::take).unwrap_or_default()
     }
 
-    pub(crate) fn take_messages(&mut self) -> Vec<(LogIndex, Message)> {
+    pub(crate) fn take_messages(&mut self) -> Vec<(LogIndex, Vec<Message>)> {
         mem::take(&mut self.scripts.messages)
     }
 
@@ -209,10 +225,11 @@ impl<S: StateMachine> Replica<S> {
             || self.blocked.has_turns()
             || self.machine.applied.index < self.scripts.queues_until
             || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
+            || self.needs_parts(request)
     }
 
     pub(super) fn enqueue(&mut self, waiter: Waiter, request: Request) {
-        self.scripts.queued_bytes += command_of(&request).len();
+        self.scripts.queued_bytes += counted(&request, &self.config.raft);
         self.scripts.queue.push_back((waiter, request));
     }
 
@@ -229,15 +246,20 @@ impl<S: StateMachine> Replica<S> {
 
     /// Whether the first request of the queue has to wait.
     fn is_first_held(&self) -> bool {
-        let has_effects = self.scripts.long_write.as_ref().is_some_and(|long| long.effects().is_some());
-        if has_effects { self.is_log_held() } else { self.is_queue_held() || self.awaits_tries() }
+        let is_ready = matches!(
+            self.scripts.long_write,
+            Some(LongWrite { stage: Stage::Ended(_) | Stage::Sent(_), .. })
+        );
+        if is_ready { self.is_log_held() } else { self.is_queue_held() || self.awaits_tries() }
     }
 
-    /// Whether a new leader has yet to apply what earlier ones have left, or the log's next segment is being
+    /// Whether a new leader has yet to apply what earlier ones have left, or a heavy entry, or the log's next segment is being
     /// created. Only a leader holds the queue, so no request outlives its term here.
     fn is_log_held(&self) -> bool {
         planted!("waiting-write-outlives-its-term" => if self.raft.next_entry().is_none() { return true });
-        let waits = |next: LogId| next.term != self.machine.applied.term || self.scripts.awaits_space;
+        let (applied, heavy) = (self.machine.applied, self.scripts.awaits_entry);
+        let is_busy = self.is_state_lent() || (heavy.term == applied.term && heavy.index > applied.index);
+        let waits = |next: LogId| next.term != applied.term || is_busy || self.scripts.awaits_space;
         self.phase == Phase::Running && self.raft.next_entry().is_some_and(|(next, _)| waits(next))
     }
 
@@ -246,6 +268,9 @@ impl<S: StateMachine> Replica<S> {
     pub(super) fn wake_for_scripts(&self) -> Option<Micros> {
         if !self.has_long_write() && self.held_reads() == 0 {
             return self.wake_for_queue();
+        }
+        if self.may_send_part() || (self.scripts.long_reads.next(false).is_some() && !self.is_state_lent()) {
+            return Some(self.mono);
         }
         let killer = self.scripts.long_write.as_ref().and_then(LongWrite::killer_deadline);
         [self.wake_for_queue(), killer, self.scripts.long_reads.first_deadline()].into_iter().flatten().min()
@@ -267,21 +292,25 @@ impl<S: StateMachine> Replica<S> {
             self.feed_core(now, core);
         }
         self.tend_long_write();
+        self.send_parts(now, core);
         let mut served = None;
         while !self.is_first_held()
             && let Some((waiter, mut request)) = self.scripts.queue.pop_front()
         {
-            let bytes = command_of(&request).len();
-            let as_sent = self.scripts.space.grows.then(|| request.clone());
+            let bytes = counted(&request, &self.config.raft);
+            let as_sent = request.clone();
             let mut prepared = self.prepare(&waiter, &mut request, &mut served, out);
-            if prepared == Ok(true) && !self.has_space_for(&request) {
+            if prepared == Ok(true) && self.needs_parts(&request) {
+                self.drop_fork(out);
+                prepared = self.begin_sending(waiter, &request).map(|()| false);
+            } else if prepared == Ok(true) && !self.has_space_for(&request) {
                 // The script runs again when there is space.
                 self.drop_fork(out);
-                self.scripts.awaits_space = as_sent.is_some();
-                prepared = as_sent.map(|as_sent| request = as_sent).map(|()| false).ok_or(Refused::DiskFull);
+                self.scripts.awaits_space = self.scripts.space.grows;
+                prepared = if self.scripts.space.grows { Ok(false) } else { Err(Refused::DiskFull) };
             }
             if prepared == Ok(false) {
-                self.scripts.queue.push_front((waiter, request));
+                self.scripts.queue.push_front((waiter, as_sent));
                 break;
             }
             self.scripts.queued_bytes -= bytes;
@@ -347,7 +376,7 @@ impl<S: StateMachine> Replica<S> {
             || scripts.queued_bytes > self.config.raft.max_uncommitted_bytes)
             && let Some((waiter, request)) = scripts.queue.pop_back()
         {
-            scripts.queued_bytes -= command_of(&request).len();
+            scripts.queued_bytes -= counted(&request, &self.config.raft);
             self.replies.ended(waiter.tag, Outcome::Refused(Refused::Busy));
         }
         if scripts.queue.is_empty() {
@@ -359,7 +388,7 @@ impl<S: StateMachine> Replica<S> {
         self.scripts.queue.retain(|(waiter, request)| {
             let goes = which(waiter);
             if goes {
-                self.scripts.queued_bytes -= command_of(request).len();
+                self.scripts.queued_bytes -= counted(request, &self.config.raft);
                 self.replies.ended(waiter.tag, Outcome::Refused(refused));
             }
             !goes
@@ -379,6 +408,10 @@ impl<S: StateMachine> Replica<S> {
             return Err(Refused::Stopping);
         }
         self.check_admission(waiter.deadline).map_err(|_| Refused::Busy)?;
+        if let Some(LongWrite { stage: Stage::Sent(len), .. }) = self.scripts.long_write {
+            *request = join(request, len, &mut self.entries);
+            return Ok(true);
+        }
         let owner = request.owner();
         let (once, script) = match request.bare_mut() {
             Request::Write(command) => (None, command),
@@ -456,7 +489,7 @@ impl<S: StateMachine> Replica<S> {
             self.drop_fork(actions);
         }
         if let Some(run) = run {
-            self.begin_long_write(waiter, (id, stamp), run);
+            self.begin_long_write(waiter, (id, stamp), Stage::Running(run));
         }
         Some((ran, is_long))
     }

@@ -8,6 +8,7 @@
 //!            version u32 = 2 | the same | cluster version u32 | state machine's level u64, once the log was raised
 //!            version u32 = 3 | the same | offset i64 | since u64 | from u64 (see `unix_time`), from cluster version 3 on
 //!            version u32 = 4 | the same | length u32 | catalog (see `catalog`), from cluster version 4 on
+//!            version u32 = 5 | the same | length u32 | the parts of a request, if there are any (see `parts`)
 //! a session  length u32 of the rest | id u64 | floor u64 | used_ms u64 | window u64 | reply_bytes u64 | ttl_ms u64
 //!            | nonce length u8 | nonce | replies u32 | for each: seq u64, length u32, bytes
 //! state      the rest: what the state machine's view writes
@@ -20,6 +21,7 @@ use core::fmt;
 use bytes::{BufMut, Bytes};
 
 use super::envelope::take_u64;
+use super::parts::Parts;
 use super::session::{Limits, Session, Sessions};
 use super::unix_time::UnixTime;
 use super::{Catalog, MAX_NONCE, RestoreError, Restorer, SessionId, StateMachine, View};
@@ -34,6 +36,8 @@ const RAISED: u32 = 2;
 const TIMED: u32 = 3;
 /// The format that adds the catalog.
 const WITH_CATALOG: u32 = 4;
+/// The format that adds the parts of a request.
+const WITH_PARTS: u32 = 5;
 
 const HEADER: usize = 44;
 const RAISED_HEADER: usize = HEADER + 12;
@@ -49,6 +53,7 @@ pub(super) struct Clocks {
 /// A view of a replica: its sessions, then its state machine's view.
 pub struct ReplicaView<S: StateMachine> {
     header: Option<Vec<u8>>,
+    parts: vec::IntoIter<Bytes>,
     version: Version,
     sessions: vec::IntoIter<(SessionId, Arc<Session>)>,
     state: S::View,
@@ -89,7 +94,21 @@ impl<S: StateMachine> ReplicaView<S> {
             header.put_u32_le(catalog.bytes().len() as u32);
             header.put_slice(catalog.bytes());
         }
-        Self { header: Some(header), version, sessions: sessions.into_iter(), state }
+        Self {
+            header: Some(header),
+            parts: Vec::new().into_iter(),
+            version,
+            sessions: sessions.into_iter(),
+            state,
+        }
+    }
+
+    pub(super) fn with_parts(mut self, parts: Parts) -> Self {
+        if let Some(header) = self.header.as_mut().filter(|_| parts.len > 0) {
+            header[..4].copy_from_slice(&WITH_PARTS.to_le_bytes());
+            header.put_u32_le(parts.len as u32);
+        }
+        Self { parts: parts.list.into_iter(), ..self }
     }
 
     /// The version to which the log had raised the cluster.
@@ -111,6 +130,10 @@ impl<S: StateMachine> View for ReplicaView<S> {
             out.extend_from_slice(&header);
         }
         while out.len() - start < target {
+            if let Some(part) = self.parts.next() {
+                out.extend_from_slice(&part);
+                continue;
+            }
             let Some((id, session)) = self.sessions.next() else { break };
             write_session(id, &session, out);
         }
@@ -155,6 +178,8 @@ pub struct ReplicaRestorer<S: StateMachine> {
     version: Version,
     unix: UnixTime,
     catalog: Catalog,
+    /// `None` in a format without them.
+    parts: Option<Parts>,
     sessions: Sessions,
     last_session: SessionId,
     state: S::Restorer,
@@ -165,6 +190,10 @@ enum Stage {
     Header,
     /// The catalog is next, followed by this many sessions.
     Catalog(u64),
+    /// The same for the length of the parts.
+    PartsLength(u64),
+    /// The same for so many more bytes of them.
+    Parts(u64, usize),
     /// This many sessions are still to come.
     Sessions(u64),
     State,
@@ -177,6 +206,7 @@ pub struct Restored<S: StateMachine> {
     pub state: S,
     pub(super) sessions: Sessions,
     pub(super) catalog: Catalog,
+    pub(super) parts: Parts,
     pub(super) applied: LogId,
     pub(super) stamp: Stamp,
     pub(super) version: Version,
@@ -236,6 +266,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
             version: Version::FIRST,
             unix: UnixTime::default(),
             catalog: Catalog::default(),
+            parts: None,
             sessions: Sessions::default(),
             last_session: 0,
             state: S::restorer(),
@@ -273,12 +304,13 @@ impl<S: StateMachine> ReplicaRestorer<S> {
     fn header(&mut self) -> Result<(), RestoreError> {
         let mut fields = Fields(&self.partial);
         let form = fields.u32()?;
-        if !matches!(form, FIRST | RAISED | TIMED | WITH_CATALOG) {
+        if !matches!(form, FIRST..=WITH_PARTS) {
             return Err(RestoreError::Version(form));
         }
         self.applied = LogId::new(fields.u64()?, fields.u64()?);
         self.stamp = Stamp { unix_ms: fields.u64()?, cluster_ms: fields.u64()? };
         let sessions = fields.u64()?;
+        self.parts = (form == WITH_PARTS).then(Parts::default);
         self.stage = if form >= WITH_CATALOG { Stage::Catalog(sessions) } else { stage_after(sessions) };
         if form >= RAISED {
             let cluster = fields.u32()?;
@@ -299,7 +331,7 @@ impl<S: StateMachine> ReplicaRestorer<S> {
     fn header_len(&self) -> usize {
         match Fields(&self.partial).u32() {
             Ok(RAISED) => RAISED_HEADER,
-            Ok(TIMED | WITH_CATALOG) => TIMED_HEADER,
+            Ok(TIMED..=WITH_PARTS) => TIMED_HEADER,
             _ => HEADER,
         }
     }
@@ -356,8 +388,28 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
                         let catalog = self.partial.get(4..).and_then(Catalog::decode);
                         self.catalog = catalog.ok_or(RestoreError::Malformed("the catalog"))?;
                         self.partial.clear();
-                        self.stage = stage_after(sessions);
+                        self.stage = if self.parts.is_some() {
+                            Stage::PartsLength(sessions)
+                        } else {
+                            stage_after(sessions)
+                        };
                     }
+                }
+                Stage::PartsLength(sessions) => {
+                    if self.gather(4, &mut chunk) {
+                        self.stage = Stage::Parts(sessions, Fields(&self.partial).u32()? as usize);
+                        self.partial.clear();
+                    }
+                }
+                Stage::Parts(sessions, left) => {
+                    let part;
+                    (part, chunk) = chunk.split_at(left.min(chunk.len()));
+                    self.parts.iter_mut().for_each(|it| it.add(it.len as u64, Bytes::copy_from_slice(part)));
+                    self.stage = if part.len() < left {
+                        Stage::Parts(sessions, left - part.len())
+                    } else {
+                        stage_after(sessions)
+                    };
                 }
                 Stage::Sessions(left) => {
                     if self.gather_sized(&mut chunk) {
@@ -378,6 +430,7 @@ impl<S: StateMachine> Restorer for ReplicaRestorer<S> {
             state,
             sessions: self.sessions,
             catalog: self.catalog,
+            parts: self.parts.unwrap_or_default(),
             applied: self.applied,
             stamp: self.stamp,
             version: self.version,

@@ -218,7 +218,8 @@ pub trait StateMachine: Sized + Send + 'static {
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>);
 
     /// Like [`apply`](Self::apply), which a replica calls by way of this method. Implement it if commands contain
-    /// queries. The change of the state must be the same in all cases.
+    /// queries. The change of the state must not depend on `is_awaited`. The commands of sessions always go to `apply`,
+    /// which may refuse those whose replies are too long to keep.
     ///
     /// Unless the command `is_awaited`, this node discards the reply, so the queries can be skipped. A reply that
     /// would take too long to write at once may be a [view](Answer::Pieces). Only a
@@ -271,7 +272,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The estimated nanoseconds for applying `command` or answering it as a query, besides the
     /// cost of its bytes and its reply. The order of magnitude is enough. After [much
     /// work](super::Config::step_work), a step leaves the rest to the next one. Called before each
-    /// command and query. Implement it if some commands take long.
+    /// command and query. Implement it if some commands take long: those then run
+    /// [beside the steps](super::Replica::defer_heavy_work), and cost no election.
     fn work(&self, command: &[u8]) -> u64 {
         let _ = command;
         0
@@ -411,7 +413,7 @@ pub enum Answer {
     Shared(Bytes),
     /// The chunks of this view are the reply, as of the query. A node reads them between other work, as fast
     /// as the client takes them, so each must be quick. A chunk may be empty. For the
-    /// gateway, each ends with a whole element of RESP3, or with the head of an aggregate.
+    /// gateway, each ends with a whole element of RESP3, with the head of an aggregate, or within a bulk string.
     Pieces(Box<dyn View>),
 }
 

@@ -31,11 +31,12 @@ impl<S: StateMachine> Replica<S> {
         out
     }
 
-    /// Grants the work of a step.
+    /// Grants the work of a step. Returns the time by which it has moved all deadlines.
     #[inline]
-    pub(crate) fn begin_step(&mut self, now: Now) {
+    pub(crate) fn begin_step(&mut self, now: Now) -> Option<Micros> {
         self.done.begin_step(now.mono > self.mono);
         self.read_until = self.read_until.min(now.mono);
+        self.count_pause(now.mono)
     }
 
     /// Steps events with the work that is left. A node may need many of these for one step of its own.
@@ -45,7 +46,7 @@ impl<S: StateMachine> Replica<S> {
         events: impl IntoIterator<Item = Event<S>>,
         out: &mut Actions<S>,
     ) {
-        planted!("each-part-of-a-step-has-its-own-work" => self.begin_step(now));
+        planted!("each-part-of-a-step-has-its-own-work" => _ = self.begin_step(now));
         self.mono = self.mono.max(now.mono);
         self.wall = now.wall;
         self.shorten_log(out);
@@ -143,6 +144,7 @@ impl<S: StateMachine> Replica<S> {
                 }
             }
             Event::ScriptDone(done) => self.script_done(&done),
+            Event::TaskDone(done) => self.task_done(done, out),
             Event::SnapshotSaved { snapshot } => {
                 self.policy.saved(snapshot.len);
                 self.notify_core(raft::Event::Snapshotted { snapshot });
@@ -152,7 +154,7 @@ impl<S: StateMachine> Replica<S> {
             Event::SnapshotFailed { snapshot } => self.notify_core(raft::Event::SnapshotFailed { snapshot }),
             Event::SnapshotLost { snapshot } => self.notify_core(raft::Event::SnapshotLost { snapshot }),
             Event::SnapshotUnreadable { snapshot } => {
-                self.done.unreadable = true;
+                self.is_snapshot_unreadable = true;
                 self.notify_core(raft::Event::SnapshotUnreadable { snapshot });
             }
             Event::SnapshotChunkWritten { snapshot, written } => {
@@ -439,6 +441,7 @@ impl<S: StateMachine> Replica<S> {
         let restored = self.aside.remove(&snapshot.id);
         let restored = restored.ok_or(Fault::Invariant("a snapshot to switch to was never loaded"))?;
         self.retired = self.usage();
+        self.write_off_loan(out);
         let old = core::mem::replace(&mut self.machine, Machine::restored(*restored));
         self.machine.listen(old.has_subscribers);
         self.switches += 1;
@@ -476,6 +479,9 @@ impl<S: StateMachine> Replica<S> {
 
     /// Takes a view of the state for a snapshot, if the policy or the embedder wants one.
     fn take_snapshot(&mut self, out: &mut Actions<S>) {
+        if self.is_state_lent() && !planted!("snapshot-of-a-lent-state") {
+            return;
+        }
         if self.policy.follows_size() {
             self.policy.set_size(self.machine.state.usage().bytes);
         }
@@ -484,7 +490,9 @@ impl<S: StateMachine> Replica<S> {
         // makes each write copy.
         let is_due = self.policy.is_due() && self.machine.applied.index >= self.recovered_commit;
         // Replace an unreadable snapshot, even if nothing was applied since.
-        let renews = self.done.unreadable && self.raft.needs_snapshot() && self.policy.is_free();
+        let renews = mem::take(&mut self.is_snapshot_unreadable)
+            && self.raft.needs_snapshot()
+            && self.policy.is_free();
         let is_awaited = self.raft.is_snapshot_awaited() && self.policy.is_free();
         if !(asked || is_due || renews || is_awaited) || self.phase != Phase::Running {
             return;
@@ -492,6 +500,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(point) = self.raft.snapshot_point(self.machine.applied.index) {
             self.policy.set_size(self.machine.state.usage().bytes);
             self.policy.taken();
+            self.heavy.unsaved = 0;
             let (point, view) = (Box::new(point), Box::new(self.machine.view()));
             out.push(Action::SaveSnapshot { point, view });
         }
@@ -501,6 +510,7 @@ impl<S: StateMachine> Replica<S> {
     /// asked for already.
     pub(super) fn ask_for_wake(&mut self, now: Now, woken: bool, out: &mut Actions<S>) {
         let left = self.phase == Phase::Running
+            && !self.is_state_lent()
             && (self.backlog.len() > 0
                 || self.wants_to_nominate()
                 || self.pending.has_answerable(self.machine.applied.index));

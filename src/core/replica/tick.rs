@@ -91,6 +91,7 @@ impl<S: StateMachine> Replica<S> {
         if self.tick.proposal.is_some()
             || self.tick.appended.is_some_and(is_in_progress)
             || self.has_long_write()
+            || self.is_state_lent()
         {
             return None;
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::apply::Effect;
 use super::envelope::origin_of;
 use super::pending::{Applied, Waiter};
-use super::{Action, Actions, Answer, Outcome, Replica, StateMachine, Tag, View};
+use super::{Action, Actions, Answer, Outcome, Phase, Replica, StateMachine, Tag, View};
 use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
 use crate::time::Micros;
 
@@ -24,7 +24,10 @@ const WORK_OF_BYTE: u64 = 2;
 impl<S: StateMachine> Replica<S> {
     /// Applies committed entries within this step's work limit, and answers their requests.
     pub(super) fn apply_backlog(&mut self, out: &mut Actions<S>) -> Result<(), Fault> {
-        while self.may_apply()
+        if self.is_state_lent() {
+            self.end_loan(out)?;
+        }
+        'runs: while self.may_apply()
             && let Some((run, first)) = self.backlog.first_run()
         {
             for (at, entry) in run.iter().enumerate().skip(first) {
@@ -34,8 +37,24 @@ impl<S: StateMachine> Replica<S> {
                 if (at - first) % AHEAD == 0 {
                     self.machine.prefetch(run.iter().skip(at).take(AHEAD));
                 }
+                let work = self.machine.work(entry);
+                let is_heavy = self.heavy.defers(entry, work);
+                if is_heavy && (self.done.has_regained_state || self.phase != Phase::Running) {
+                    break 'runs;
+                }
                 self.backlog.take_one();
-                self.apply(entry, out)?;
+                let forwarded = self.forwarded_for(entry);
+                let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
+                if is_heavy {
+                    self.answer_reads(out);
+                    self.start_entry(entry, is_awaited, work, out);
+                    continue;
+                }
+                self.done.applying.begin_task();
+                self.done.applying.add(work);
+                let start = self.replies.mark();
+                let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
+                self.conclude(entry, forwarded, start, effect, out);
             }
         }
         self.answer_reads(out);
@@ -49,8 +68,9 @@ impl<S: StateMachine> Replica<S> {
     /// do not count: while it applies those, it must still vote, store entries and forward
     /// requests.
     pub(super) fn may_apply(&self) -> bool {
-        (self.done.applying.spent() < self.config.step_work && !self.backlog.is_postponed)
-            || self.backlog.has_outgrown(self.config.max_pending)
+        let has_time = self.done.applying.spent() < self.config.step_work && !self.backlog.is_postponed;
+        (has_time || self.backlog.has_outgrown(self.config.max_pending))
+            && (!self.is_state_lent() || planted!("entry-overtakes-a-task"))
     }
 
     /// Whether these committed entries wait for the next `Wake`. A follower usually learns of them
@@ -61,22 +81,23 @@ impl<S: StateMachine> Replica<S> {
             && entries.packed_len() >= LONG_RUN
     }
 
-    /// Applies the next entry and answers its request.
-    fn apply(&mut self, entry: &Entry, out: &mut Actions<S>) -> Result<(), Fault> {
-        self.done.applying.begin_task();
-        self.done.applying.add(self.machine.work(entry));
-        let start = self.replies.mark();
-        let forwarded = self.forwarded_for(entry);
-        let is_awaited = forwarded.is_some() || self.pending.awaits(entry.id.index);
-        let effect = self.machine.apply_for(entry, is_awaited, self.replies.space())?;
+    /// Does what follows from an entry that was just applied. Its reply, if it wrote one, begins at `start`.
+    #[inline(always)]
+    pub(super) fn conclude(
+        &mut self,
+        entry: &Entry,
+        forwarded: Option<Tag>,
+        start: usize,
+        effect: Effect,
+        out: &mut Actions<S>,
+    ) {
         self.done.applying.add(self.work_of_reply(start));
         if self.is_cache() {
             self.done.applying.add(self.machine.state.evictor().map_or(0, |it| it.take_work()));
         }
         if self.machine.has_subscribers {
-            self.scripts
-                .messages
-                .extend(self.machine.state.take_published().into_iter().map(|it| (entry.id.index, it)));
+            let messages = self.machine.state.take_published();
+            self.scripts.messages.extend((!messages.is_empty()).then_some((entry.id.index, messages)));
         }
         self.policy.applied(entry.packed_len());
         self.resolve(entry, forwarded, start, effect, out);
@@ -85,7 +106,6 @@ impl<S: StateMachine> Replica<S> {
             EntryKind::NoOp => self.end_earlier_terms(),
             EntryKind::Command | EntryKind::Configuration => {}
         }
-        Ok(())
     }
 
     /// Refuses the writes whose entries have an earlier term than the applied one. No log has them behind it.
@@ -130,7 +150,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// The write that this node has forwarded for `entry`, if that may still be open.
     #[inline]
-    fn forwarded_for(&self, entry: &Entry) -> Option<Tag> {
+    pub(super) fn forwarded_for(&self, entry: &Entry) -> Option<Tag> {
         let (oldest, _) =
             self.awaited.filter(|(_, term)| entry.id.term >= *term && entry.kind == EntryKind::Command)?;
         let origin = origin_of(&entry.data)?;
@@ -139,6 +159,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Answers the requests that waited at the position of an applied entry, or the write `own` that this node has
     /// forwarded for it. The entry's reply, if it wrote one, begins at `start`.
+    #[inline(always)]
     fn resolve(
         &mut self,
         entry: &Entry,
@@ -162,12 +183,19 @@ impl<S: StateMachine> Replica<S> {
                 .state
                 .take_invalidated(&mut |key, is_written| all.push((key, own.filter(|_| is_written))));
         }
-        match (own, effect) {
-            (Some(tag), Effect::Written) => self.replies.written(tag, start, out),
-            (Some(tag), Effect::Outcome(outcome)) => self.replies.ended(tag, outcome),
-            (Some(tag), Effect::Pieces(view)) => self.reply_with_view(tag, start, view, out),
-            (Some(tag), Effect::Nothing) => self.replies.ended(tag, Outcome::Undetermined),
-            (None, _) => self.replies.forget(start),
+        match own {
+            Some(tag) => self.reply(tag, start, effect, out),
+            None => self.replies.forget(start),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn reply(&mut self, tag: Tag, start: usize, effect: Effect, out: &mut Actions<S>) {
+        match effect {
+            Effect::Written => self.replies.written(tag, start, out),
+            Effect::Outcome(outcome) => self.replies.ended(tag, outcome),
+            Effect::Pieces(view) => self.reply_with_view(tag, start, view, out),
+            Effect::Nothing => self.replies.ended(tag, Outcome::Undetermined),
         }
     }
 
@@ -178,15 +206,20 @@ impl<S: StateMachine> Replica<S> {
         out.push(Action::LongReply { tag, view });
     }
 
-    /// When linearizable reads have last used up a step. Their work lasts until the next one, which is `now`.
+    /// When a task last had the state, or linearizable reads used up a step. Their work lasts until the next one, which is `now`.
     pub(crate) fn busy_reading_until(&self, now: Micros) -> Micros {
-        self.read_until.min(now)
+        if self.is_state_lent() && !planted!("paused-follower-forwards-its-reads") {
+            now
+        } else {
+            self.read_until.min(now)
+        }
     }
 
     /// Whether this step has work and bytes left for another query.
     pub(super) fn may_answer(&self) -> bool {
         self.done.read_bytes < self.config.read_reply_bytes
             && self.done.reading.spent() < self.config.step_work
+            && (!self.is_state_lent() || planted!("read-overtakes-a-task"))
     }
 
     /// Answers the reads whose index is applied, within this step's limits of work and bytes. The
@@ -227,8 +260,12 @@ impl<S: StateMachine> Replica<S> {
         if self.hold_behind_script(waiter, query) {
             return;
         }
+        let work = self.machine.state.work(query);
+        if self.is_heavy(work) && !S::is_script(query) {
+            return self.scripts.long_reads.push(waiter, query.clone(), false, self.mono);
+        }
         self.done.reading.begin_task();
-        self.done.reading.add(self.machine.state.work(query));
+        self.done.reading.add(work);
         let (tag, start) = (waiter.tag, self.replies.mark());
         if S::is_script(query)
             && let Some(is_answered) = self.answer_script(waiter, query)

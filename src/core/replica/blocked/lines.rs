@@ -1,6 +1,7 @@
 //! Blocked commands, by what they wait for and in order of arrival.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -8,18 +9,22 @@ use bytes::Bytes;
 
 use crate::replica::Tag;
 
-/// About what a command, or one of its topics, takes besides its bytes.
+/// About what a command or a topic takes besides its bytes, and what a place in a line takes.
 const OVERHEAD: usize = 256;
+const PLACE: usize = 64;
 
 /// When a command began to wait, by this node's clock, and its tag. The time may precede this process.
 type Rank = (i64, Tag);
+
+/// All commands that wait for a topic share its name.
+type Topic = Arc<[u8]>;
 
 #[derive(Debug)]
 struct Place<T> {
     command: T,
     since: i64,
     /// Its topics, each with its line there.
-    topics: Vec<(Bytes, u64)>,
+    topics: Vec<(Topic, u64)>,
     bytes: usize,
 }
 
@@ -36,9 +41,9 @@ pub(super) struct Turn {
 #[derive(Debug)]
 pub(super) struct Lines<T> {
     places: BTreeMap<Tag, Place<T>>,
-    topics: BTreeMap<Bytes, BTreeSet<(u64, Rank)>>,
+    topics: BTreeMap<Topic, BTreeSet<(u64, Rank)>>,
     /// The topics that have changed, each with its first line that was not tried since.
-    changed: BTreeMap<Bytes, u64>,
+    changed: BTreeMap<Topic, u64>,
     /// The commands that were not tried yet.
     untried: VecDeque<Tag>,
     pub(super) bytes: usize,
@@ -79,14 +84,23 @@ impl<T> Lines<T> {
         topics: Vec<(Bytes, u64)>,
         room: usize,
     ) -> bool {
-        let bytes = len + OVERHEAD + topics.iter().map(|(topic, _)| topic.len() + OVERHEAD).sum::<usize>();
-        if bytes > room || self.places.contains_key(&tag) {
+        let bytes = len + OVERHEAD + topics.len() * PLACE;
+        let of_topics: usize = topics.iter().map(|(topic, _)| topic.len() + OVERHEAD).sum();
+        if bytes + of_topics > room || self.places.contains_key(&tag) {
             return false;
         }
         self.bytes += bytes;
-        for (topic, line) in &topics {
-            self.topics.entry(topic.clone()).or_default().insert((*line, (since, tag)));
-        }
+        let join = |(name, line): &(Bytes, u64)| {
+            let entry = self.topics.entry(name[..].into());
+            let topic = entry.key().clone();
+            let lines = entry.or_insert_with(|| {
+                self.bytes += name.len() + OVERHEAD;
+                BTreeSet::new()
+            });
+            lines.insert((*line, (since, tag)));
+            (topic, *line)
+        };
+        let topics = topics.iter().map(join).collect();
         self.places.insert(tag, Place { command, since, topics, bytes });
         self.untried.push_back(tag);
         true
@@ -101,6 +115,7 @@ impl<T> Lines<T> {
                 && lines.is_empty()
             {
                 self.topics.remove(&topic);
+                self.bytes -= topic.len() + OVERHEAD;
             }
         }
         if self.is_empty() {

@@ -65,13 +65,18 @@ impl<S: StateMachine> Replica<S> {
     fn answer_reader(&mut self, tag: Tag, Reader { query, seen }: &Reader, out: &mut Actions<S>) {
         // An entry that this leader has committed since the arrival shows that the state is not stale.
         let is_fresh = self.machine.applied.index > *seen && self.machine.applied.term == self.blocked.term;
-        if !is_fresh || self.blocked.readers.answered_bytes >= budget::WOKEN_READERS || S::is_script(query) {
+        let work = self.machine.state.work(query);
+        if !is_fresh
+            || self.is_heavy(work)
+            || self.blocked.readers.answered_bytes >= budget::WOKEN_READERS
+            || S::is_script(query)
+        {
             return self.replies.ended(tag, Outcome::Reply(Bytes::new()));
         }
         let start = self.replies.mark();
         let context = self.machine.context_of_query(self.wall);
         self.machine.state.query(context, query, self.replies.space());
-        self.done.applying.add(self.machine.state.work(query).saturating_add(self.work_of_reply(start)));
+        self.done.applying.add(work.saturating_add(self.work_of_reply(start)));
         self.blocked.readers.answered_bytes += self.replies.mark() - start;
         self.replies.written(tag, start, out);
     }

@@ -1,10 +1,12 @@
-//! A long script that may write. It runs beside the steps as the next entry of the log, and stays first in the
-//! queue meanwhile. So every other write waits.
+//! A long script that may write, or a request that is longer than an entry. It has the next entries of the log, and
+//! stays first in the queue meanwhile. So every other write waits.
 //!
 //! ```text
-//!  Running ──► Ended ──► Appended ──► applied
-//!     └──────────┴─► given up: the request is refused, or runs again
+//!  Running ──► Ended ──► Sending ──► Sent ──► Appended ──► applied
+//!     └──────────┴──────────┴─────────┴─► given up: the request is refused, or begins again
 //! ```
+//!
+//! Only a script has the first two stages, and only what is [sent in parts](super::sending) the next two.
 //!
 //! 1. Its effects enter the log only at the term and index for which they were computed. Ticks and corrections
 //!    of the clock wait for that. After any other entry of the core, the script runs again.
@@ -16,23 +18,31 @@
 use bytes::Bytes;
 
 use super::job::{Kill, Run, ScriptDone};
+use super::sending::Sending;
 use crate::raft::{LogId, Stamp};
 use crate::replica::pending::Waiter;
 use crate::replica::{Outcome, Phase, Refused, Replica, StateMachine};
 use crate::time::Micros;
 
+/// A part may take so many election timeouts.
+const PATIENCE: u64 = 8;
+
 pub(super) struct LongWrite {
-    waiter: Waiter,
-    entry: LogId,
-    stage: Stage,
+    pub(super) waiter: Waiter,
+    /// Its next entry.
+    pub(super) entry: LogId,
+    pub(super) stage: Stage,
     /// The query that has killed it, and the reply to that.
     killer: Option<(Waiter, Bytes)>,
 }
 
-enum Stage {
+pub(super) enum Stage {
     Running(Run),
     /// With its effects.
     Ended(Bytes),
+    Sending(Sending),
+    /// With the length of its parts, which the next entry joins.
+    Sent(u64),
     /// The queue waits on until the entry is applied: a new fork would have to apply it, too.
     Appended,
 }
@@ -66,9 +76,20 @@ impl LongWrite {
 
 impl<S: StateMachine> Replica<S> {
     /// The first request of the queue runs as the core's next entry.
-    pub(super) fn begin_long_write(&mut self, waiter: Waiter, (entry, stamp): (LogId, Stamp), run: Run) {
+    pub(super) fn begin_long_write(&mut self, waiter: Waiter, (entry, stamp): (LogId, Stamp), stage: Stage) {
         self.raft.reserve_stamp(Some(stamp));
-        self.scripts.long_write = Some(LongWrite { waiter, entry, stage: Stage::Running(run), killer: None });
+        self.scripts.long_write = Some(LongWrite { waiter, entry, stage, killer: None });
+    }
+
+    /// Whether the requests behind it lose no time. That ends if its parts are not committed.
+    pub(in crate::replica) fn is_long_write_advancing(&self) -> bool {
+        match self.scripts.long_write.as_ref().map(|long| &long.stage) {
+            Some(Stage::Running(_)) => self.takes_long_requests(),
+            Some(Stage::Sending(it)) => {
+                self.mono - it.sent_at < self.config.raft.election_timeout.saturating_mul(PATIENCE)
+            }
+            Some(Stage::Ended(_) | Stage::Sent(_) | Stage::Appended) | None => false,
+        }
     }
 
     /// The request has left the queue, and the core has had its proposal unless it was refused.
@@ -91,8 +112,9 @@ impl<S: StateMachine> Replica<S> {
         let next = self.raft.next_entry().map(|(next, _)| next).filter(|next| next.term == long.entry.term);
         let (goes_on, is_applied) = match long.stage {
             _ if self.phase != Phase::Running || next.is_none() => (false, false),
-            Stage::Running(_) | Stage::Ended(_) => {
-                let is_first = self.scripts.queue.front().is_some_and(|(first, _)| *first == long.waiter);
+            Stage::Running(_) | Stage::Ended(_) | Stage::Sending(_) | Stage::Sent(_) => {
+                let is_first =
+                    self.scripts.queue.front().is_some_and(|(first, _)| first.tag == long.waiter.tag);
                 (is_first && next == Some(long.entry) && self.raft.transferring().is_none(), false)
             }
             Stage::Appended => {

@@ -28,7 +28,7 @@ impl<S: StateMachine> Replica<S> {
         let is_long = runner.needs_more_time();
         if is_long {
             self.replies.forget(start);
-            scripts.long_reads.push(waiter, script.clone());
+            scripts.long_reads.push(waiter, script.clone(), true, self.mono);
         }
         Some(!is_long)
     }

@@ -209,7 +209,7 @@ impl Cluster {
             | Action::HandingOver { .. }
             | Action::Yielding { .. }
             | Action::CheckSnapshot { .. } => {}
-            Action::RunScript(_) => panic!("node {id} has no runner"),
+            Action::RunScript(_) | Action::RunTask(_) => panic!("node {id} has no runner"),
             Action::LongReply { .. } => panic!("node {id} was not asked for pieces"),
             Action::Halt(fault) => panic!("node {id} halted: {fault}"),
         }
