@@ -75,6 +75,8 @@ impl Forwarded {
             // Sent from cluster version 6 on.
             Request::Block { is_query, waited, .. } => (9, u64::from(*is_query), *waited, 0),
             Request::Unblock => (10, 0, 0, 0),
+            // Sent from cluster version 7 on.
+            Request::Part { offset, len, .. } => (11, *offset, *len, 0),
             // These are not sent on; a reader refuses them.
             Request::ReadLocal(_)
             | Request::Reconfigure(_)
@@ -135,6 +137,7 @@ impl Forwarded {
                 8 if data.is_empty() => Request::DropPieces,
                 9 if session <= 1 => Request::Block { command: data, is_query: session == 1, waited: seq },
                 10 if data.is_empty() => Request::Unblock,
+                11 => Request::Part { offset: session, len: seq, bytes: data },
                 _ => return Err(MALFORMED),
             };
             if owner.is_some() {

@@ -8,6 +8,9 @@ use bytes::{Buf, Bytes, BytesMut};
 /// So many chunks of a long message's buffer are cleared ahead of what has arrived.
 const AHEAD: usize = 8;
 
+/// With so many bytes of a message, the buffer gets its whole length: a later copy would take too long for a step.
+const TRUSTED: usize = 2 << 20;
+
 /// A buffer between a socket and a parser.
 ///
 /// The bytes that are taken out share its allocation. An allocation of more than two chunks is made
@@ -34,7 +37,7 @@ impl Input {
     /// the parser waits for, or 0 if it does not know. The buffer grows towards it in steps of eight
     /// times what has arrived, so that a message of a few chunks is copied once.
     pub fn space(&mut self, min: usize, needed: usize) -> &mut [u8] {
-        let step = self.filled.saturating_mul(8).max(self.chunk);
+        let step = if self.filled < TRUSTED { self.filled.saturating_mul(8).max(self.chunk) } else { needed };
         let least = self.filled.saturating_add(min.max(1));
         let whole = least.max(needed.min(step));
         if self.buffer.len() < whole {

@@ -134,6 +134,8 @@ pub enum PeerMessage {
         /// The writes. The receiver drops one if it has had a higher id from this process.
         requests: Vec<Forwarded>,
     },
+    /// Requests have waited at this leader for so many microseconds behind heavy work. From cluster version 7 on.
+    Paused(u64),
     /// The sender has no leader, and asks for a [`Sighting`](Self::Sighting).
     Seeking,
     /// The reply to [`Seeking`](Self::Seeking).
@@ -190,6 +192,7 @@ impl PeerMessage {
             Self::Promised { .. } | Self::Ping(_) | Self::Pong(_) | Self::Stamped { .. } => 1,
             Self::Subscribers(_) => 3,
             Self::Submit { .. }
+            | Self::Paused(_)
             | Self::Seeking
             | Self::Sighting { .. }
             | Self::Reads(_)
@@ -240,6 +243,7 @@ impl PeerMessage {
                 let head = put_numbers(FRAME_HEADER, kind::SUBMIT, [*term, *process, packed.len() as u64]);
                 Frame::seal_in_place(head, packed.into())
             }
+            Self::Paused(time) => numbers(kind::PAUSED, [*time]),
             Self::Seeking => numbers(kind::SEEKING, []),
             Self::Sighting { has_leader } => header(kind::SIGHTING, &(has_leader,)),
             Self::Vitals(vitals) => header(kind::VITALS, &(vitals,)),
@@ -518,6 +522,7 @@ mod tests {
                 promise: Promise { term: u64::MAX, vote: Some(NodeId(2)), held: 0 },
             },
             PeerMessage::Ping(u64::MAX),
+            PeerMessage::Paused(30_000),
             PeerMessage::Pong(0),
             PeerMessage::Reads([1, u32::MAX].into()),
             PeerMessage::Vitals(

@@ -48,6 +48,9 @@ pub struct Vitals {
     pub applied: LogIndex,
     /// How long its process stood still, if that was an election timeout or more.
     pub stall_us: Micros,
+    /// The name of the heavy command that others wait for, and how long it has run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub busy_with: Option<(String, Micros)>,
     /// The round trip to each peer, or 0 until it is known.
     pub round_trips_us: BTreeMap<NodeId, Micros>,
     /// Of a leader: the followers that lack what was committed at its last report, and how many entries each lacks.

@@ -58,6 +58,7 @@ pub(super) mod kind {
     pub(in crate::codec) const TIMED_READ_INDEX_REPLY: u8 = 34;
     pub(in crate::codec) const READS: u8 = 35;
     pub(in crate::codec) const VITALS: u8 = 36;
+    pub(in crate::codec) const PAUSED: u8 = 37;
 }
 
 /// 128 bits as two numbers: shorter than CBOR's big numbers, and of one form only.
@@ -108,6 +109,7 @@ pub(super) enum Wire {
     Forward((u64, u64)),
     ForwardReply((u64,)),
     Submit((u64, u64, u64)),
+    Paused((u64,)),
     Seeking([u64; 0]),
     Sighting((bool,)),
     Subscribers((u64,)),
@@ -222,6 +224,7 @@ impl Wire {
             Self::Submit((term, process, _)) => {
                 return Ok(PeerMessage::Submit { term, process, requests: Forwarded::unpack(packed)? });
             }
+            Self::Paused((time,)) => return Ok(PeerMessage::Paused(time)),
             Self::Seeking([]) => return Ok(PeerMessage::Seeking),
             Self::Sighting((has_leader,)) => return Ok(PeerMessage::Sighting { has_leader }),
             Self::ForwardReply(_) => return Ok(PeerMessage::ForwardReply(Answered::unpack(packed)?)),
@@ -330,6 +333,7 @@ impl<'de> Visitor<'de> for EnvelopeVisitor {
             kind::READS => Wire::Reads(next(&mut seq)?),
             kind::SUBSCRIBERS => Wire::Subscribers(next(&mut seq)?),
             kind::SUBMIT => Wire::Submit(next(&mut seq)?),
+            kind::PAUSED => Wire::Paused(next(&mut seq)?),
             kind::SEEKING => Wire::Seeking(next(&mut seq)?),
             kind::SIGHTING => Wire::Sighting(next(&mut seq)?),
             kind::DIGEST => Wire::Digest(next(&mut seq)?),

@@ -29,6 +29,9 @@ pub enum Action<S: StateMachine> {
     /// [Run](LongScript::run) this on another thread, then step `Event::ScriptDone`. Only for a runner that
     /// [asks for it](crate::replica::Runner::needs_more_time).
     RunScript(alloc::boxed::Box<LongScript<S>>),
+    /// [Run](crate::replica::Task::run) this on another thread, then step `Event::TaskDone`. Only after
+    /// [`Node::defer_heavy_work`](super::Node::defer_heavy_work).
+    RunTask(alloc::boxed::Box<crate::replica::Task<S>>),
     /// Connect to a peer. Then step `Event::LinkOpened` or `Event::DialFailed`.
     Dial {
         /// The peer.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::job::Job;
 use crate::codec::frame::FrameError;
 use crate::raft::NodeId;
-use crate::replica::{Request, ScriptDone, StateMachine};
+use crate::replica::{Request, ScriptDone, StateMachine, TaskDone};
 use crate::storage::{BatchId, DiskError};
 use crate::time::Micros;
 
@@ -46,6 +46,8 @@ pub enum Event<S: StateMachine> {
     JobDone(Job<S>),
     /// The script of `Action::RunScript` has ended.
     ScriptDone(alloc::boxed::Box<ScriptDone>),
+    /// The task of `Action::RunTask` has ended.
+    TaskDone(alloc::boxed::Box<TaskDone<S>>),
     /// A connection is open: one that `Action::Dial` asked for, or one from a peer.
     LinkOpened {
         /// The connection.

@@ -419,6 +419,21 @@ impl<S: StateMachine> Node<S> {
         self.startup.runner = Some(runner);
     }
 
+    /// Lets long work leave as [`Action::RunTask`], and long commands travel in parts: see
+    /// [`Replica::defer_heavy_work`]. Call this before the first step, on all members. Later calls change the threshold.
+    pub fn defer_heavy_work(&mut self, threshold: u64) {
+        self.startup.heavy_work = Some(threshold);
+        if let Some(member) = &mut self.member {
+            member.replica.defer_heavy_work(threshold);
+        }
+    }
+
+    /// Whether the driver has called that.
+    #[doc(hidden)]
+    pub const fn defers_heavy_work(&self) -> bool {
+        self.startup.heavy_work.is_some()
+    }
+
     /// Lets a read end with [`Outcome::Piece`](replica::Outcome::Piece), so that a reply of any length stalls
     /// no step: see [`StateMachine::query_in_pieces`]. Call this before the first step, on all members alike.
     ///
@@ -440,8 +455,8 @@ impl<S: StateMachine> Node<S> {
     pub fn step_into(&mut self, now: Now, events: impl IntoIterator<Item = Event<S>>, out: &mut Actions<S>) {
         self.note_stall(now.mono, out);
         self.now = Now::new(now.mono.max(self.now.mono), now.wall);
-        if let Some(member) = &mut self.member {
-            member.replica.begin_step(self.now);
+        if let Some(pause) = self.member.as_mut().and_then(|member| member.replica.begin_step(self.now)) {
+            self.postpone_deadlines(pause, out);
         }
         self.subscriptions.undelivered.work.begin_step(0);
         for event in events {
@@ -491,7 +506,7 @@ impl<S: StateMachine> Node<S> {
             ("sessions", sessions as usize, budget::SESSION_BYTES as usize),
             ("queued commands", self.queued_bytes(), 2 * budget::QUEUED),
             ("blocked commands", self.replica().map_or(0, Replica::blocked_bytes), budget::BLOCKED),
-            ("messages", self.subscriptions.undelivered.bytes(), budget::MESSAGES),
+            ("messages", self.subscriptions.undelivered.counted(), budget::MESSAGES),
             ("tracked keys", self.tracking.as_ref().map_or(0, |it| it.bytes), budget::TRACKED),
             ("topics", self.topic_bytes(), pubsub::MAX_TOPIC_BYTES + pubsub::MAX_NAME + pubsub::counted(b"")),
         ]
@@ -533,7 +548,7 @@ impl<S: StateMachine> Node<S> {
         let mut saves = Saves::default();
         if let Some(Member { replica, .. }) = &self.member {
             digest = replica.digest();
-            size = replica.state().size();
+            size = replica.size();
             load = replica.load();
             saves = replica.saves();
             counters.applied = replica.context().index.saturating_sub(self.startup.applied_at_start);
@@ -557,7 +572,8 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A backup of all that this node has applied, or `None` if that is nothing. After a
+    /// A backup of all that this node has applied, or `None` if that is nothing or the state
+    /// [is lent](Replica::is_state_lent). After a
     /// [`Barrier`](replica::Request::Barrier) it contains every write that was acknowledged before.
     pub fn backup(&self) -> Option<Backup> {
         let (point, view) = self.replica()?.view()?;

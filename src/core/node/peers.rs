@@ -302,6 +302,7 @@ impl<S: StateMachine> Node<S> {
                 self.forwarded((peer, link), term, Some(process), requests, out)
             }
             PeerMessage::ForwardReply(answers) => self.answered((peer, link), answers, out),
+            PeerMessage::Paused(time) => self.leader_paused(peer, time),
             PeerMessage::Seeking => self.answer_seeker(link, out),
             PeerMessage::Sighting { has_leader } => self.sighted(peer, has_leader, out),
             PeerMessage::Digest { index, digest } => self.digest_claimed(peer, index, digest, out),

@@ -10,16 +10,20 @@
 //! | `forward` | the frames between a follower and the leader |
 //! | `delegated` | what a leader does with the requests of its peers |
 //! | `refusals` | keeps a pipeline free of gaps |
+//! | `uploads` | brings a command that is too long for a frame to the leader |
+//! | `pauses` | moves deadlines while heavy work runs |
 //! | `pieces` | continues the replies that are too long for one step |
 
 mod blocked;
 mod delegated;
 mod forward;
+mod pauses;
 mod pieces;
 mod queue;
 mod reads;
 mod refusals;
 mod tags;
+mod uploads;
 mod writes;
 
 use alloc::collections::BTreeMap;
@@ -54,6 +58,7 @@ pub(super) struct Requests {
     /// Bytes of the writes among them.
     delegated_bytes: usize,
     senders: Senders,
+    uploads: uploads::Uploads,
     /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
     answers: BTreeMap<LinkId, Vec<Answered>>,
     pub(super) long: LongReplies,
@@ -88,9 +93,14 @@ pub(super) fn write_of<S: StateMachine>(event: &replica::Event<S>) -> Option<&Re
     }
 }
 
-/// Bytes of the writes among these events.
-pub(super) fn write_bytes<S: StateMachine>(events: &[replica::Event<S>]) -> usize {
-    events.iter().filter_map(write_of).map(write_len).sum()
+/// Bytes of the writes among these events. The replica finds the space for a long one by itself, part by part.
+pub(super) fn write_bytes<S: StateMachine>(events: &[replica::Event<S>], limits: &raft::Config) -> usize {
+    events
+        .iter()
+        .filter_map(write_of)
+        .map(write_len)
+        .map(|len| if len > limits.max_entry_bytes { ENTRY_OVERHEAD } else { len })
+        .sum()
 }
 
 impl Requests {
@@ -183,14 +193,41 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn check_request(&self, request: &Request) -> Option<Refused> {
-        let long = request.payload().len() + ENTRY_OVERHEAD > self.config.raft.max_entry_bytes;
+        let long = self.is_long(request);
         match request {
             _ if self.phase == Phase::Stopping => Some(Refused::Stopping),
             Request::ReadLocal(_) => self.member.is_none().then_some(Refused::NoLeader),
             Request::OpenSession { nonce } if nonce.len() > MAX_NONCE => Some(Refused::TooLarge),
             Request::Amend(_) if !self.version().has_catalog() => Some(Refused::NotRaised),
             Request::Block { .. } if !self.version().has_origins() => Some(Refused::NotRaised),
-            _ => long.then_some(Refused::TooLarge),
+            Request::Part { .. } => Some(Refused::TooLarge),
+            _ if long => self.check_long(request),
+            _ => None,
+        }
+    }
+
+    /// Whether it fits into no entry and no frame.
+    #[inline]
+    fn is_long(&self, request: &Request) -> bool {
+        replica::parts::is_long(request.payload().len(), &self.config.raft)
+    }
+
+    #[cold]
+    fn check_long(&self, request: &Request) -> Option<Refused> {
+        let has_parts = request.command().is_some() || matches!(request, Request::Read(_));
+        if !has_parts || request.payload().len() > replica::MAX_REQUEST || !self.defers_heavy_work() {
+            return Some(Refused::TooLarge);
+        }
+        let knows_version = |it: &replica::Replica<S>| {
+            self.leader.is_some()
+                && it.applied().term == self.term
+                && it.applied().index >= it.status().commit
+        };
+        match self.replica() {
+            Some(replica) if replica.takes_long_requests() => None,
+            Some(replica) if knows_version(replica) => Some(Refused::TooLarge),
+            // It may be about to apply the raise.
+            _ => Some(Refused::Busy),
         }
     }
 
@@ -280,6 +317,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.answers.remove(&link);
+        self.requests.uploads.received.remove(&link);
         if !planted!("closed-link-is-served") {
             self.unblock_peer(link, 0..=u64::MAX);
         }

@@ -49,7 +49,7 @@ impl<S: StateMachine> Node<S> {
     /// aside until that is known.
     pub(super) fn check_space(&mut self, out: &mut Actions<S>) {
         let Some(member) = &self.member else { return };
-        let bytes = write_bytes(&self.inbox);
+        let bytes = write_bytes(&self.inbox, &self.config.raft);
         if bytes == 0 {
             return;
         }
@@ -66,7 +66,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Whether an event is a write that the replica would take, and that the log has no space for.
     pub(super) fn needs_space(&self, event: &replica::Event<S>) -> bool {
-        let bytes = write_bytes(core::slice::from_ref(event));
+        let bytes = write_bytes(core::slice::from_ref(event), &self.config.raft);
         bytes > 0 && !self.space.is_full && self.member.as_ref().is_some_and(|it| !it.log.has_room(bytes))
     }
 
@@ -104,12 +104,12 @@ impl<S: StateMachine> Node<S> {
         let mut refused: Vec<_> = self.space.waiting.extract_if(.., late).collect();
         // The core accepts no more than this at once.
         let most = self.config.raft.max_uncommitted_bytes;
-        let mut bytes = write_bytes(&self.space.waiting);
+        let mut bytes = write_bytes(&self.space.waiting, &self.config.raft);
         while bytes > most
             && self.space.waiting.len() > 1
             && let Some(newest) = self.space.waiting.pop()
         {
-            bytes -= write_bytes(core::slice::from_ref(&newest));
+            bytes -= write_bytes(core::slice::from_ref(&newest), &self.config.raft);
             refused.push(newest);
         }
         for event in refused {

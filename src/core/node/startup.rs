@@ -31,6 +31,8 @@ pub(super) struct Startup<S: StateMachine> {
     pub(super) is_thrifty: bool,
     /// Whether the driver has called [`Node::reply_in_pieces`].
     pub(super) replies_in_pieces: bool,
+    /// The argument of [`Node::defer_heavy_work`], for the replica.
+    pub(super) heavy_work: Option<u64>,
     /// The argument of [`Node::run_scripts`], until the replica takes it.
     pub(super) runner: Option<Box<dyn Runner<S>>>,
     /// The applied index with which the replica started.
@@ -50,6 +52,7 @@ impl<S: StateMachine> Startup<S> {
             entry_cost: None,
             is_thrifty: false,
             replies_in_pieces: false,
+            heavy_work: None,
             runner: None,
             applied_at_start: 0,
             raised_in_term: None,
@@ -76,6 +79,9 @@ impl<S: StateMachine> Startup<S> {
         }
         if let Some(runner) = self.runner.take() {
             replica.run_scripts(runner);
+        }
+        if let Some(threshold) = self.heavy_work {
+            replica.defer_heavy_work(threshold);
         }
         if let Some(cost) = self.entry_cost {
             replica.measure_log_by_restart(cost);

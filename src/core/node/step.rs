@@ -36,6 +36,7 @@ impl<S: StateMachine> Node<S> {
             Event::DiskDone { batch, result } => self.disk_done(batch, result),
             Event::JobDone(job) => self.job_done(job, out),
             Event::ScriptDone(done) => self.inbox.push(replica::Event::ScriptDone(done)),
+            Event::TaskDone(done) => self.inbox.push(replica::Event::TaskDone(done)),
             Event::LinkOpened { link, dialled } => self.link_opened(link, dialled, out),
             Event::DialFailed { peer } => self.links.dial_failed(peer, self.now.mono),
             Event::LinkFrame { link, frame } => self.link_frame(link, &frame, out),
@@ -59,7 +60,7 @@ impl<S: StateMachine> Node<S> {
                 self.observe(connection, crate::pubsub::Interest::Untrack, out);
             }
             Event::Observe { connection, interest } => self.observe(connection, interest, out),
-            Event::Announce(message) => self.deliver_all(alloc::vec![(u64::MAX, *message)], out),
+            Event::Announce(message) => self.deliver_all(alloc::vec![(u64::MAX, alloc::vec![*message])], out),
             Event::Listen { connection, topic, listens } => self.listen(connection, topic, listens, out),
             Event::TakeSnapshot if self.member.is_some() => self.inbox.push(replica::Event::TakeSnapshot),
             // A node has no state to save before it is a member.
@@ -206,6 +207,7 @@ impl<S: StateMachine> Node<S> {
             replica::Action::Reply { tag, outcome } => self.finish(tag, outcome, out),
             replica::Action::LongReply { tag, view } => self.begin_pieces(tag, view, out),
             replica::Action::RunScript(script) => out.push(Action::RunScript(script)),
+            replica::Action::RunTask(task) => out.push(Action::RunTask(task)),
             replica::Action::SaveSnapshot { point, view } => {
                 let Some(identity) = &self.identity else { return };
                 // Mark the directory first. An older build must refuse it by its version, and not

@@ -100,6 +100,7 @@ impl<S: StateMachine> Node<S> {
         self.close_lingering_guests(out);
         self.check_subscribers(out);
         self.housekeep_blocked(out);
+        self.housekeep_upload(out);
         self.housekeep_digests(out);
     }
 

@@ -6,7 +6,7 @@
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -15,7 +15,7 @@ use super::{Actions, LinkId, Node};
 use crate::codec::peer::PeerMessage;
 use crate::codec::vitals::Vitals;
 use crate::raft::{LogIndex, NodeId, Term};
-use crate::replica::StateMachine;
+use crate::replica::{Replica, StateMachine};
 use crate::time::{Micros, Millis};
 
 /// Marks the number of a ping as a time. Other pings carry the number of a link.
@@ -81,6 +81,11 @@ impl<S: StateMachine> Node<S> {
         (own.term, own.leader, own.last, own.applied) =
             (raft.term, raft.leader, raft.last.index, raft.applied);
         (own.version, own.is_disk_full) = (self.version().cluster, self.looks_full());
+        own.busy_with = self.replica().and_then(Replica::busy_with).map(|(name, since)| {
+            let name =
+                name.map_or("a command".into(), |it| it[..it.len().min(64)].escape_ascii().to_string());
+            (name, self.now.mono - since)
+        });
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
             self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();

@@ -23,5 +23,5 @@ pub use inline::split_inline;
 pub use reply::{ReplyError, ReplyParser, Value};
 pub use request::{ProtocolError, RequestLimits, RequestParser, parse_integer};
 #[doc(hidden)]
-pub use resp2::downgrade_piece;
+pub use resp2::Downgrade;
 pub use resp2::{downgrade, is_whole_reply, reply_length};

@@ -24,7 +24,7 @@ pub fn downgrade(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
     }
     let start = out.len();
     let result = convert(reply, 1, out).and_then(|missing| match missing {
-        0 => Ok(()),
+        (0, []) => Ok(()),
         _ => Err(ReplyError::Malformed),
     });
     if result.is_err() {
@@ -33,23 +33,50 @@ pub fn downgrade(reply: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
     result
 }
 
-/// Like [`downgrade`], for a part of a reply that begins and ends between two elements. After an
-/// error, `out` has the elements before it.
+/// Like [`downgrade`], for a reply that comes in parts.
+#[derive(Debug, Default)]
 #[doc(hidden)]
-pub fn downgrade_piece(piece: &[u8], out: &mut Vec<u8>) -> Result<(), ReplyError> {
-    convert(piece, usize::MAX / 2, out).map(drop)
+pub struct Downgrade {
+    /// The bytes that remain of a bulk string.
+    in_string: usize,
 }
 
-/// Converts at most `wanted` elements with all that is inside them. Returns how many are missing.
-fn convert(mut rest: &[u8], mut wanted: usize, out: &mut Vec<u8>) -> Result<usize, ReplyError> {
+impl Downgrade {
+    /// Passes the next `len` bytes if they are all within a string, and so need no conversion.
+    pub fn passes(&mut self, len: usize) -> bool {
+        self.in_string.checked_sub(len).map(|rest| self.in_string = rest).is_some()
+    }
+
+    /// Converts the next bytes, and returns how many. It leaves an element that is cut off, unless that is a bulk string.
+    pub fn convert(&mut self, part: &[u8], out: &mut Vec<u8>) -> Result<usize, ReplyError> {
+        let (string, rest) = part.split_at(self.in_string.min(part.len()));
+        self.in_string -= string.len();
+        out.extend_from_slice(string);
+        let (_, rest) = convert(rest, usize::MAX / 2, out)?;
+        if rest.starts_with(b"$")
+            && rest.contains(&b'\n')
+            && let Read::Needs(whole) = read(rest, usize::MAX)?
+        {
+            self.in_string = whole - rest.len();
+            out.extend_from_slice(rest);
+            return Ok(part.len());
+        }
+        Ok(part.len() - rest.len())
+    }
+}
+
+/// Converts at most `wanted` elements with all that is inside them. Returns how many are missing, and the bytes of one
+/// that is cut off.
+fn convert<'a>(
+    mut rest: &'a [u8],
+    mut wanted: usize,
+    out: &mut Vec<u8>,
+) -> Result<(usize, &'a [u8]), ReplyError> {
     loop {
         let same;
         (same, rest) = strings(rest, &mut wanted);
         out.extend_from_slice(same);
-        if rest.is_empty() {
-            return Ok(wanted);
-        }
-        let Read::Whole(element, length) = read(rest, usize::MAX)? else { return Err(ReplyError::Malformed) };
+        let Read::Whole(element, length) = read(rest, usize::MAX)? else { return Ok((wanted, rest)) };
         let raw;
         (raw, rest) = rest.split_at_checked(length).ok_or(ReplyError::Malformed)?;
         wanted = wanted.checked_sub(1).ok_or(ReplyError::Malformed)?;
@@ -208,14 +235,12 @@ mod tests {
         let elements = ["%3\r\n", "$1\r\na\r\n", "$0\r\n\r\n", "$1\r\nb\r\n", ",1.5\r\n", "_\r\n", "~0\r\n"];
         let mut whole = Vec::new();
         assert_eq!(downgrade(elements.concat().as_bytes(), &mut whole), Ok(()));
-        for cut in 0..=elements.len() {
-            let (mut out, (first, second)) = (Vec::new(), elements.split_at(cut));
-            for piece in [first, second] {
-                assert_eq!(downgrade_piece(piece.concat().as_bytes(), &mut out), Ok(()));
-            }
-            assert_eq!(out, whole);
+        let all = elements.concat().into_bytes();
+        for cut in 0..=all.len() {
+            let (mut out, mut state) = (Vec::new(), Downgrade::default());
+            let taken = state.convert(&all[..cut], &mut out).unwrap();
+            assert_eq!((state.convert(&all[taken..], &mut out), &out), (Ok(all.len() - taken), &whole));
         }
-        assert_eq!(downgrade_piece(b"$2\r\na", &mut whole), Err(ReplyError::Malformed));
     }
 
     #[test]

@@ -104,7 +104,18 @@ impl<S: StateMachine> Node<S> {
             let other = self.leader.filter(|leader| *leader != self.config.raft.id);
             Some(other.map_or(Refused::NoLeader, Refused::NotLeader))
         };
-        for forwarded in requests {
+        let mut upload = None;
+        for mut forwarded in requests {
+            if let Request::Part { offset, len, bytes } = &forwarded.request {
+                upload = self.take_part(link, forwarded.id, [*offset, *len], bytes);
+                continue;
+            }
+            let mut is_whole = true;
+            if let Some((upload, command)) =
+                upload.take().and_then(|it| Some((it, forwarded.request.command_mut()?)))
+            {
+                (is_whole, *command) = (!upload.is_empty(), upload);
+            }
             match refused {
                 // A view stays readable when this node loses its leadership.
                 _ if matches!(forwarded.request, Request::NextPiece | Request::DropPieces) => {
@@ -114,18 +125,24 @@ impl<S: StateMachine> Node<S> {
                     self.unblock_peer(link, forwarded.id..=forwarded.id)
                 }
                 Some(refused) => self.answer_peer(link, forwarded.id, Outcome::Refused(refused)),
-                None => self.take_over((peer, link), process, forwarded),
+                None => self.take_over((peer, link), process, forwarded, is_whole),
             }
         }
     }
 
     /// Passes a peer's request to this leader's replica, or refuses it.
     #[inline]
-    fn take_over(&mut self, (peer, link): (NodeId, LinkId), process: Option<u64>, forwarded: Forwarded) {
+    fn take_over(
+        &mut self,
+        (peer, link): (NodeId, LinkId),
+        process: Option<u64>,
+        forwarded: Forwarded,
+        is_whole: bool,
+    ) {
         let Forwarded { id, connection, epoch, budget, mut request } = forwarded;
         let (tag, bytes) = (self.requests.tag(), write_len(&request));
         let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0 };
-        let mut refused = self.check_request(&request);
+        let mut refused = if is_whole { self.check_request(&request) } else { Some(Refused::Busy) };
         if request.is_write()
             && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
         {

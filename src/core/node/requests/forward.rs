@@ -54,7 +54,7 @@ impl<S: StateMachine> Node<S> {
                 continue;
             }
             for answer in &mut answers {
-                // The reply does not fit into any frame, so the client cannot learn the result.
+                // The reply does not fit into any frame, so its node has to find the result by itself.
                 if answer.packed_len() > limit {
                     answer.outcome = Outcome::Undetermined;
                 }
@@ -80,6 +80,7 @@ impl<S: StateMachine> Node<S> {
         }
         for Answered { id, outcome } in answers {
             if let Some(outcome) = self.write_answered(link, id, outcome, out) {
+                self.part_answered(link, id);
                 self.read_answered(link, id, outcome, out);
             }
         }

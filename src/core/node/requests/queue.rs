@@ -21,6 +21,15 @@ pub(in crate::node) struct Asked {
     pub(super) request: Request,
 }
 
+impl Asked {
+    /// Its bytes in a queue. A long one congests the node, which keeps further ones in their sockets. It must not get the
+    /// short ones behind it refused.
+    #[inline]
+    fn counted(&self) -> usize {
+        self.request.payload().len().min(budget::CONGESTED + 1)
+    }
+}
+
 /// Requests that are not under way, in order.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
@@ -53,6 +62,10 @@ impl Queue {
         self.requests.push_back(asked);
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Asked> {
+        self.requests.iter_mut()
+    }
+
     pub(super) fn push_front(&mut self, asked: Asked) {
         self.count(&asked);
         self.requests.push_front(asked);
@@ -66,14 +79,14 @@ impl Queue {
 
     #[inline]
     fn count(&mut self, asked: &Asked) {
-        self.bytes += asked.request.payload().len();
+        self.bytes += asked.counted();
         self.soonest = Some(self.soonest.map_or(asked.deadline, |at| at.min(asked.deadline)));
     }
 
     #[inline]
     pub(super) fn pop(&mut self) -> Option<Asked> {
         let asked = self.requests.pop_front()?;
-        self.bytes -= asked.request.payload().len();
+        self.bytes -= asked.counted();
         Some(asked)
     }
 
@@ -83,7 +96,7 @@ impl Queue {
             return None;
         }
         let asked = self.requests.pop_back()?;
-        self.bytes -= asked.request.payload().len();
+        self.bytes -= asked.counted();
         Some(asked)
     }
 }

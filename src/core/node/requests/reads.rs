@@ -36,6 +36,8 @@ pub(in crate::node) struct Reads {
     pub(in crate::node) sent: BTreeMap<Tag, Sent>,
     /// Until this time, reads are forwarded.
     forwards_until: Option<Micros>,
+    /// Until this time none is, because one or its reply is too long for a frame.
+    stays_until: Micros,
     reported_at: Micros,
 }
 
@@ -51,6 +53,20 @@ impl Reads {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.queue.len() + self.local.len() + self.sent.len()
+    }
+
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Asked> {
+        self.queue
+            .iter_mut()
+            .chain(self.local.values_mut())
+            .chain(self.sent.values_mut().map(|it| &mut it.asked))
+    }
+
+    /// Lets this node answer all queries up to this time, however slow it is.
+    #[cold]
+    fn keep_here(&mut self, until: Micros) {
+        (self.stays_until, self.forwards_until) = (until, None);
+        self.retry_sent();
     }
 
     /// Queues all queries again that wait in the replica. Its late answers are ignored.
@@ -118,6 +134,12 @@ impl<S: StateMachine> Node<S> {
                     Err(refused) => self.refuse(&asked, Refused::Raise(refused), out),
                 },
                 (Destination::Here, _) => self.ask_replica(asked),
+                (Destination::Link(_), Request::Read(_))
+                    if self.requests.reads.forwards_until.is_some() && self.is_long(&asked.request) =>
+                {
+                    self.requests.reads.queue.push_front(asked);
+                    self.requests.reads.keep_here(now.saturating_add(self.config.request_timeout));
+                }
                 (Destination::Link(link), Request::Read(query))
                     if self.requests.reads.forwards_until.is_some()
                         || (S::is_script(query)
@@ -193,6 +215,8 @@ impl<S: StateMachine> Node<S> {
             // This node's own replica waits for the next leader, and asks the former one only once.
             self.requests.reads.forwards_until = None;
             self.requests.reads.retry_sent();
+        } else if is_query(&sent.asked) && outcome == Outcome::Undetermined && self.defers_heavy_work() {
+            self.requests.reads.keep_here(self.now.mono.saturating_add(self.config.request_timeout));
         } else if let Some(sent) = self.requests.reads.sent.remove(&tag) {
             self.answer(&sent.asked, outcome, out);
         }
@@ -223,7 +247,7 @@ impl<S: StateMachine> Node<S> {
         let now = self.now.mono;
         let busy = self.replica().filter(|_| !planted!("busy-follower-forwards-its-reads"));
         let since = first.since.max(busy.map_or(0, |it| it.busy_reading_until(now)));
-        let due = since.saturating_add(self.slow_read_timeout());
+        let due = since.saturating_add(self.slow_read_timeout()).max(self.requests.reads.stays_until);
         if due > now {
             return self.requests.wake_by(due);
         }

@@ -95,6 +95,10 @@ impl<T> Tagged<T> {
         self.old.iter().map(|(tag, value)| (*tag, value)).chain(recent)
     }
 
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        self.old.values_mut().chain(self.recent.iter_mut().flatten())
+    }
+
     fn place(&self, tag: Tag) -> Option<usize> {
         tag.checked_sub(self.first).map(|place| usize::try_from(place).unwrap_or(usize::MAX))
     }

@@ -111,6 +111,11 @@ impl Writes {
         self.open.get_mut(tag)
     }
 
+    pub(super) fn all(&mut self) -> impl Iterator<Item = &mut Asked> {
+        let aside = self.undone.values_mut().chain(self.strays.values_mut().map(|it| &mut it.asked));
+        self.queue.iter_mut().chain(self.open.values_mut()).chain(aside)
+    }
+
     pub(super) fn open_blocked(&mut self, tag: Tag, write: Asked) {
         self.blocked += 1;
         self.open.insert(tag, write);
@@ -198,8 +203,11 @@ impl<S: StateMachine> Node<S> {
         let mut forwards = Vec::new();
         while let writes = &mut self.requests.writes
             && let Some(bytes) = writes.queue.front().map(|write| write_len(&write.request))
-            && (writes.running() == 0 || (writes.running() < MAX_OPEN && writes.open_bytes + bytes <= share))
-            && let Some(mut write) = writes.queue.pop()
+            && let is_long = bytes > self.config.raft.max_entry_bytes
+            && (writes.running() == 0
+                || (writes.running() < MAX_OPEN && writes.open_bytes + bytes <= share && !is_long))
+            && !matches!(to, Destination::Link(link) if is_long && !self.upload(link, out))
+            && let Some(mut write) = self.requests.writes.queue.pop()
         {
             if self.requests.refusals.covers(&write) {
                 self.refuse(&write, Refused::AfterRefusal, out);
@@ -212,13 +220,20 @@ impl<S: StateMachine> Node<S> {
                     continue;
                 }
                 Destination::Here => {
-                    let request = replica::share::<S>(&mut write.request);
+                    let request =
+                        if is_long { write.request.clone() } else { replica::share::<S>(&mut write.request) };
                     let (client, deadline) = (write.id.connection, write.deadline);
                     self.inbox.push(replica::Event::Request { tag, client, deadline, request });
                 }
-                Destination::Link(_) => {
+                Destination::Link(link) => {
                     let epoch = self.requests.writes.epoch_of(&write);
-                    forwards.push(Forwarded { epoch, ..self.forward(tag, &write) });
+                    let mut forward = Forwarded { epoch, ..self.forward(tag, &write) };
+                    if is_long {
+                        // The claim must share a frame with its write.
+                        self.send_forwards(link, is_traced, mem::take(&mut forwards), out);
+                        forwards.extend(self.claim_upload(&mut forward));
+                    }
+                    forwards.push(forward);
                     self.counters.forwarded += 1;
                 }
                 Destination::Elsewhere(leader) => {

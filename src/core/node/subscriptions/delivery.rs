@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
+use alloc::vec::{self, Vec};
 use core::mem;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use crate::budget::{self, Work};
 use crate::node::{Action, Actions, Node};
 use crate::pubsub::{Delivery, Message, Scope, Topic, matches, next_candidate};
 use crate::raft::LogIndex;
-use crate::replica::{Outcome, StateMachine, Tag};
+use crate::replica::{Garbage, Outcome, StateMachine, Tag};
 
 /// Messages get so many times the work of commands. Each step costs a write for each subscriber, however few
 /// messages it brings.
@@ -29,6 +30,8 @@ const COPIED: usize = 4 << 10;
 pub(in crate::node) struct Undelivered {
     items: VecDeque<(LogIndex, Item)>,
     bytes: usize,
+    /// The bytes of the largest entry since nothing was undelivered.
+    largest: usize,
     /// `Some` once the first message has reached its channel, with the last pattern that was tried.
     tried: Option<Option<Bytes>>,
     pub(in crate::node) work: Work,
@@ -36,7 +39,8 @@ pub(in crate::node) struct Undelivered {
 
 #[derive(Debug)]
 enum Item {
-    Message(Message),
+    /// What is left of one entry. Never empty.
+    Messages(vec::IntoIter<Message>),
     /// The reply to a barrier, which says that all earlier messages are delivered.
     Barrier(Tag),
 }
@@ -51,6 +55,11 @@ impl Undelivered {
         self.bytes
     }
 
+    /// The bytes that count for the budget.
+    pub(in crate::node) fn counted(&self) -> usize {
+        self.bytes.saturating_sub(self.largest)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
@@ -59,8 +68,9 @@ impl Undelivered {
 impl Subscriptions {
     /// Tries the next topic for the first message, or removes that.
     fn deliver_next<S: StateMachine>(&mut self, out: &mut Actions<S>) {
-        let Undelivered { items, bytes, tried, work } = &mut self.undelivered;
-        let Some(&(index, Item::Message(ref message))) = items.front() else { return };
+        let Undelivered { items, bytes, tried, work, .. } = &mut self.undelivered;
+        let Some(&mut (index, Item::Messages(ref mut rest))) = items.front_mut() else { return };
+        let Some(message) = rest.as_slice().first() else { return };
         let (Topic { scope, name }, mut spent) = (&message.channel, 0);
         let reached = if let Some(last) = tried {
             let patterns = (*scope == Scope::Channel).then_some(&self.connections[Scope::Pattern as usize]);
@@ -84,7 +94,10 @@ impl Subscriptions {
         work.add(spent);
         if tried.is_none() {
             *bytes -= memory(message);
-            items.pop_front();
+            rest.next();
+            if rest.len() == 0 {
+                items.pop_front();
+            }
         }
     }
 }
@@ -107,13 +120,39 @@ impl<S: StateMachine> Node<S> {
 
     pub(in crate::node) fn deliver_all(
         &mut self,
-        messages: alloc::vec::Vec<(LogIndex, Message)>,
+        messages: Vec<(LogIndex, Vec<Message>)>,
         out: &mut Actions<S>,
     ) {
         let undelivered = &mut self.subscriptions.undelivered;
-        undelivered.bytes += messages.iter().map(|(_, message)| memory(message)).sum::<usize>();
-        undelivered.items.extend(messages.into_iter().map(|(index, it)| (index, Item::Message(it))));
+        let mut are_too_many = false;
+        for (index, mut all) in messages {
+            let bytes = all.iter().map(memory).sum();
+            undelivered.largest = undelivered.largest.max(bytes);
+            undelivered.bytes += bytes;
+            are_too_many |= all.len() > budget::MESSAGES_OF_ENTRY;
+            if all.len() == 1 {
+                all.shrink_to_fit();
+            }
+            undelivered.items.push_back((index, Item::Messages(all.into_iter())));
+        }
+        if are_too_many {
+            self.drop_messages(out);
+        }
         self.deliver(out);
+    }
+
+    #[cold]
+    fn drop_messages(&mut self, out: &mut Actions<S>) {
+        let it = &mut self.subscriptions.undelivered;
+        let (barriers, messages) = it.items.drain(..).partition(|(_, item)| matches!(item, Item::Barrier(_)));
+        (it.items, it.bytes, it.tried) = (barriers, 0, None);
+        out.push(Action::Discard(Garbage::Leftovers(Box::new(messages))));
+        out.warn(
+            "closed all subscribers: messages come faster than this node can deliver them; use fewer \
+             patterns that begin with a wildcard, or fewer keyspace events"
+                .into(),
+        );
+        self.dismiss_subscribers(out);
     }
 
     /// Answers a barrier once the messages before it are delivered.
@@ -135,21 +174,16 @@ impl<S: StateMachine> Node<S> {
         loop {
             let undelivered = &mut self.subscriptions.undelivered;
             match undelivered.items.front() {
-                None => return undelivered.items.shrink_to(1024),
+                None => {
+                    undelivered.largest = 0;
+                    return undelivered.items.shrink_to(1024);
+                }
                 Some(&(index, Item::Barrier(tag))) => {
                     undelivered.items.pop_front();
                     self.finish(tag, Outcome::Applied(index), out);
                 }
                 Some(_) if undelivered.work.spent() < most => self.subscriptions.deliver_next(out),
-                Some(_) if undelivered.bytes > budget::MESSAGES => {
-                    undelivered.items.retain(|(_, item)| matches!(item, Item::Barrier(_)));
-                    (undelivered.bytes, undelivered.tried) = (0, None);
-                    out.warn(
-                        "closed all subscribers: messages come faster than this node can deliver them; use fewer \
-                         patterns that begin with a wildcard, or fewer keyspace events".into(),
-                    );
-                    self.dismiss_subscribers(out);
-                }
+                Some(_) if undelivered.counted() > budget::MESSAGES => self.drop_messages(out),
                 Some(_) => {
                     self.subscriptions.has_work = true;
                     return;

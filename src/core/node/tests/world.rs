@@ -371,6 +371,7 @@ impl World {
             match action {
                 Action::Log(batch) => self.machine(id).log.push_back(batch),
                 Action::Job(job) => self.machine(id).jobs.push_back(job),
+                Action::RunTask(_) => unreachable!("no node here defers heavy work"),
                 Action::RunScript(script) => self.machine(id).scripts.push(*script),
                 Action::Dial { peer, .. } => self.dial(id, peer),
                 Action::Send { link, frame } => self.send(id, link, &frame),

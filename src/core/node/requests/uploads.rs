@@ -1,0 +1,128 @@
+//! A follower *uploads* a command that is longer than a frame to the leader, a few parts at a time.
+//!
+//! The write stays first in its queue meanwhile, so an upload can be given up at any moment. Then the write is
+//! forwarded like any other, but without its command, and behind an empty part that claims the upload.
+
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+
+use crate::codec::forward::Forwarded;
+use crate::node::{Actions, LinkId, Node, RequestId};
+use crate::replica::parts::{WINDOW, part_len};
+use crate::replica::{MAX_REQUEST, Outcome, Request, StateMachine, Tag};
+use crate::time::Micros;
+
+#[derive(Debug, Default)]
+pub(super) struct Uploads {
+    own: Option<Upload>,
+    /// What each peer has sent so far.
+    pub(super) received: BTreeMap<LinkId, Vec<u8>>,
+}
+
+#[derive(Debug)]
+struct Upload {
+    write: RequestId,
+    link: LinkId,
+    /// The id of all its parts.
+    id: Tag,
+    sent: usize,
+    under_way: usize,
+    answered_at: Micros,
+}
+
+fn part(id: Tag, offset: usize, len: usize, bytes: Bytes) -> Forwarded {
+    let request = Request::Part { offset: offset as u64, len: len as u64, bytes };
+    Forwarded { id, connection: 0, epoch: 0, budget: 0, request }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Sends more of the first queued write. Returns whether the leader has all of it.
+    #[cold]
+    pub(super) fn upload(&mut self, link: LinkId, out: &mut Actions<S>) -> bool {
+        let first = self.requests.writes.queue.front();
+        let Some((write, command)) = first.and_then(|it| Some((it.id, it.request.command()?.clone()))) else {
+            return true;
+        };
+        self.give_up_upload(|it| (it.write, it.link) != (write, link), out);
+        let mut it = self.requests.uploads.own.take().unwrap_or_else(|| Upload {
+            write,
+            link,
+            id: self.requests.tag(),
+            sent: 0,
+            under_way: 0,
+            answered_at: self.now.mono,
+        });
+        while it.sent < command.len() && it.under_way < WINDOW {
+            let end = command.len().min(it.sent + part_len(&self.config.raft));
+            self.send_forwards(
+                link,
+                false,
+                vec![part(it.id, it.sent, command.len(), command.slice(it.sent..end))],
+                out,
+            );
+            (it.sent, it.under_way) = (end, it.under_way + 1);
+        }
+        self.requests.uploads.own.insert(it).under_way == 0
+    }
+
+    /// Takes the command out of a write that was uploaded, and returns what precedes the write in its place.
+    #[cold]
+    pub(super) fn claim_upload(&mut self, write: &mut Forwarded) -> Option<Forwarded> {
+        let len = mem::take(write.request.command_mut()?).len();
+        Some(part(self.requests.uploads.own.take()?.id, len, len, Bytes::new()))
+    }
+
+    /// Lets the leader free an upload whose write has ended or has lost its place.
+    pub(in crate::node) fn housekeep_upload(&mut self, out: &mut Actions<S>) {
+        let first = self.requests.writes.queue.front().map(|write| write.id);
+        self.give_up_upload(|it| Some(it.write) != first, out);
+    }
+
+    fn give_up_upload(&mut self, which: impl FnOnce(&mut Upload) -> bool, out: &mut Actions<S>) {
+        if let Some(it) =
+            self.requests.uploads.own.take_if(which).filter(|it| self.links.peer_of(it.link).is_some())
+        {
+            self.send_forwards(it.link, false, vec![part(it.id, 0, 0, Bytes::new())], out);
+        }
+    }
+
+    /// Counts the answer to a part. The writes behind an upload that advances lose no time.
+    pub(super) fn part_answered(&mut self, link: LinkId, id: Tag) {
+        if let Some(it) = self.requests.uploads.own.as_mut().filter(|it| (it.link, it.id) == (link, id)) {
+            it.under_way = it.under_way.saturating_sub(1);
+            let time = self.now.mono - mem::replace(&mut it.answered_at, self.now.mono);
+            self.member.iter_mut().for_each(|member| member.replica.note_pause(time));
+        }
+    }
+
+    /// Takes a peer's part. After the empty one, it returns the command, or no bytes if that is incomplete.
+    #[cold]
+    pub(super) fn take_part(
+        &mut self,
+        link: LinkId,
+        id: u64,
+        [offset, len]: [u64; 2],
+        bytes: &[u8],
+    ) -> Option<Bytes> {
+        let len = usize::try_from(len).ok().filter(|len| *len <= MAX_REQUEST).unwrap_or(0);
+        let mut whole =
+            self.requests.uploads.received.remove(&link).filter(|_| offset > 0).unwrap_or_default();
+        if bytes.is_empty() {
+            return Some(if whole.len() == len { whole.into() } else { Bytes::new() });
+        }
+        // To grow step by step would copy it, all in one step.
+        if offset == whole.len() as u64
+            && whole.len() + bytes.len() <= len
+            && whole.try_reserve_exact(len - whole.len()).is_ok()
+        {
+            whole.extend_from_slice(bytes);
+            self.requests.uploads.received.insert(link, whole);
+        }
+        self.answer_peer(link, id, Outcome::Reply(Bytes::new()));
+        None
+    }
+}
