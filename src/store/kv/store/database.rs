@@ -9,6 +9,7 @@ use super::hasher::Placed;
 use super::record::Record;
 use super::tree::Tree;
 use super::value::{Entry, Value};
+use crate::kv::limits::Ceilings;
 use crate::kv::reply::Protocol;
 use crate::rng::Rng;
 use crate::time::Millis;
@@ -112,7 +113,7 @@ impl KvStore {
     /// A handle to read a database.
     #[inline]
     pub(in crate::kv) fn db(&self, index: DbIndex) -> Db<'_> {
-        Db { store: self, index, now_ms: self.time.log_ms, protocol: Protocol::Resp3 }
+        Db { store: self, index, now_ms: self.time.log_ms, protocol: Protocol::Resp3, is_brief: false }
     }
 }
 
@@ -123,6 +124,7 @@ pub(crate) struct Db<'a> {
     index: DbIndex,
     now_ms: Millis,
     protocol: Protocol,
+    is_brief: bool,
 }
 
 impl<'a> Db<'a> {
@@ -135,6 +137,17 @@ impl<'a> Db<'a> {
     /// Sets the protocol of the client, for the few replies whose shape depends on it.
     pub(crate) const fn speaking(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
+    }
+
+    /// With `true`, a reply of more than 1 MiB is too long, because the caller has another way for it.
+    pub(crate) const fn briefly(self, is_brief: bool) -> Self {
+        Self { is_brief, ..self }
+    }
+
+    #[inline]
+    pub(crate) const fn ceilings(self) -> Ceilings {
+        let all = self.store.ceilings;
+        if self.is_brief && !all.is_old { Ceilings { message: 1 << 20, ..all } } else { all }
     }
 
     pub(crate) const fn protocol(self) -> Protocol {
@@ -206,7 +219,7 @@ impl<'a> Db<'a> {
             Value::Collection(hash) if hash.kind() == Kind::Hash => {
                 Rng::stream(written, hash.at(self.time()).len() as u64).next_u64() >> 1 | 1
             }
-            Value::Collection(_) | Value::String(_) => written,
+            Value::Collection(_) | Value::String(_) | Value::Paged(_) => written,
         }
     }
 

@@ -17,6 +17,9 @@ const LETTERS: &[u8] = b"g$lshzxetdnKEm";
 /// Above this many bytes of changed keys, all keys count as changed.
 const MAX_CHANGED_BYTES: usize = 1 << 20;
 
+/// Above this many invalidated keys, all keys count as invalidated.
+const MAX_INVALIDATED: usize = 32 << 10;
+
 /// A set of those letters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Classes(u16);
@@ -141,9 +144,9 @@ impl Events {
             changes.lengths.push(1 + key.len());
             changes.are_all = changes.topics.len() > MAX_CHANGED_BYTES;
         }
-        if let Some(all) = &mut self.invalidated {
+        if let Some(all) = self.invalidated.as_mut().filter(|all| all.len() <= MAX_INVALIDATED) {
             all.push((
-                Some(Bytes::copy_from_slice(key)),
+                (all.len() < MAX_INVALIDATED).then(|| Bytes::copy_from_slice(key)),
                 !matches!(event, b"expired" | b"hexpired" | b"evicted"),
             ));
         }
@@ -160,7 +163,7 @@ impl Events {
     }
 
     pub(crate) fn publish(&mut self, scope: Scope, channel: &[u8], payload: &[u8]) {
-        if self.has_listeners {
+        if self.has_listeners && self.messages.len() <= crate::budget::MESSAGES_OF_ENTRY {
             self.messages.push(Message {
                 channel: Topic::new(scope, channel),
                 payload: Bytes::copy_from_slice(payload),

@@ -44,16 +44,19 @@ pub(super) use eviction::NOMINATION;
 use eviction::{Eviction, Recency};
 pub(super) use hasher::{KeyHasher, Placed};
 pub(crate) use libraries::{Libraries, Library};
+pub(super) use record::PAGED_FROM;
 pub(super) use removal::Garbage;
 pub use snapshot::{
     Item, KeyScanner, KeyType, KvRestorer, KvView, Scanner, StoredConsumer, StoredElement, StoredGroup,
     StoredKey, StoredStream,
 };
 pub(crate) use sources::{Sha, Shelf, Sources, sha_of};
+pub(super) use string::{SharedString, Text};
 use tombstones::Tombstones;
 pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
 
+use crate::kv::limits::Ceilings;
 use crate::replica::MemoryLimit;
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
@@ -72,6 +75,9 @@ pub struct KvStore {
     pub(super) sources: Sources,
     pub(super) events: Events,
     pub(super) limit: MemoryLimit,
+    pub(super) ceilings: Ceilings,
+    /// Whether an element may be so long that a step cannot copy it. Only estimates of work depend on it.
+    pub(super) has_long_elements: bool,
     eviction: Eviction,
     tombstones: Tombstones,
     /// Whether the running read stands beside writes that rely on it, so that it may not answer in part.
@@ -105,6 +111,8 @@ impl KvStore {
             sources: Sources::default(),
             events: Events::default(),
             limit: MemoryLimit::default(),
+            ceilings: Ceilings::OLD,
+            has_long_elements: false,
             eviction: Eviction::default(),
             tombstones: Tombstones::default(),
             is_all_or_nothing: false,
@@ -130,11 +138,6 @@ impl KvStore {
     /// Whether it has reached this [level](super::level).
     pub(super) const fn has(&self, level: u64) -> bool {
         self.level >= level
-    }
-
-    /// Before level 2, a limit fails one command of a transaction or of a run of pops, and the others run.
-    pub(super) const fn has_limits_midway(&self) -> bool {
-        self.level < 2
     }
 
     /// A copy that shares all memory.

@@ -5,10 +5,11 @@
 //! ```
 //!
 //! The payload of a string is its value, and that of a small collection its elements. A large collection
-//! has none: it hangs on the record. A snapshot contains the same bytes. The state and its views
+//! has none: it hangs on the record, and so do the pages of a long string. A snapshot contains the same bytes. The state and its views
 //! share records. A record is changed in place only if it is not shared.
 
 mod long;
+mod pages;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -18,9 +19,10 @@ use core::ops::Range;
 use bytes::Bytes;
 
 use self::long::LongRecord;
+pub(super) use self::pages::Pages;
 use super::collection::Large;
 use crate::checksum;
-use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY, MAX_VALUE};
 
 /// Bytes before the key.
 pub(super) const HEADER: usize = 20;
@@ -29,7 +31,10 @@ pub(super) const HEADER: usize = 20;
 pub(super) const TREE: u8 = 0x10;
 
 /// Longest record.
-pub(super) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_VALUE;
+pub(super) const MAX_RECORD: usize = HEADER + MAX_KEY + MAX_BULK_LEN;
+
+/// A string of so many bytes gets [`Pages`] when a part of it changes. One above [`MAX_VALUE`] always has them.
+pub(in crate::kv) const PAGED_FROM: usize = 128 << 10;
 
 /// From this many bytes on a record that APPEND touches has room to grow, so that a value that is built piece by piece
 /// is not copied for every piece.
@@ -109,12 +114,57 @@ impl Record {
     }
 
     fn long(head: &[u8], value: &[u8], spare: usize) -> Self {
+        if value.len() > MAX_VALUE {
+            return Self::paged(head, Pages::of(value));
+        }
         Self::Long(Arc::new(LongRecord::new(head, value, spare)))
+    }
+
+    fn paged(head: &[u8], pages: Pages) -> Self {
+        let mut long = LongRecord::new(head, &[], 0);
+        long.pages = Some(Box::new(pages));
+        Self::Long(Arc::new(long))
+    }
+
+    /// The record of a string that shares these pages.
+    pub(super) fn of_pages(meta: Meta, tag: u8, key: &[u8], pages: &Pages) -> Self {
+        let mut head = Vec::new();
+        write_head(&mut head, meta, tag, key);
+        Self::paged(&head, pages.clone())
+    }
+
+    #[inline]
+    pub(super) fn pages(&self) -> Option<&Pages> {
+        match self {
+            Self::Exact(_) => None,
+            Self::Long(long) => long.pages.as_deref(),
+        }
+    }
+
+    /// The length of the payload, or of its pages.
+    pub(super) fn payload_len(&self) -> usize {
+        self.pages().map_or(self.payload().len(), Pages::len)
+    }
+
+    /// Writes into a string if that is long, or becomes so. Returns whether it did.
+    fn write_pages(&mut self, meta: Meta, at: usize, part: &[u8]) -> bool {
+        if self.pages().is_none() {
+            if self.payload().len().max(at + part.len()) < PAGED_FROM {
+                return false;
+            }
+            *self = Self::paged(&self.front()[..self.payload_start()], Pages::of(self.payload()));
+        }
+        if let Self::Long(long) = self {
+            Arc::make_mut(long).pages.iter_mut().for_each(|pages| pages.write(at, part));
+        }
+        self.set_meta(meta);
+        true
     }
 
     /// Copies untrusted bytes. Returns `None` if their lengths are not those of a record.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let value = bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_VALUE);
+        let value =
+            bytes.len().checked_sub(HEADER)?.checked_sub(key_len(bytes)).filter(|&n| n <= MAX_BULK_LEN);
         value.filter(|_| key_len(bytes) <= MAX_KEY)?;
         if bytes.len() >= LARGE {
             let (head, value) = bytes.split_at_checked(HEADER + key_len(bytes))?;
@@ -129,7 +179,7 @@ impl Record {
         self.front().get(HEADER - 1).copied().unwrap_or_default()
     }
 
-    /// Its bytes as a snapshot has them, in two pieces.
+    /// Its bytes as a snapshot has them, in two pieces, but without pages.
     pub(super) fn pieces(&self) -> [&[u8]; 2] {
         match self {
             Self::Exact(bytes) => [bytes, &[]],
@@ -137,10 +187,10 @@ impl Record {
         }
     }
 
-    /// The length of both pieces.
+    /// Its length in a snapshot.
     pub(super) fn len(&self) -> usize {
         let [front, back] = self.pieces();
-        front.len() + back.len()
+        front.len() + self.pages().map_or(back.len(), Pages::len)
     }
 
     /// The first piece, which has header and key.
@@ -203,6 +253,9 @@ impl Record {
 
     /// Appends `tail` to the value. The new length must be within the limit.
     pub(super) fn append(&mut self, meta: Meta, tail: &[u8], scratch: &mut Vec<u8>) {
+        if self.write_pages(meta, self.payload_len(), tail) {
+            return;
+        }
         let len = self.len() + tail.len();
         if matches!(self, Self::Exact(_)) && len >= GROWING_FROM {
             let head = self.front().get(..self.payload_start()).unwrap_or_default();
@@ -223,6 +276,9 @@ impl Record {
     /// Writes `part` into the value at byte `at`, and fills a gap before it with zeros. The new length must
     /// be within the limit.
     pub(super) fn patch(&mut self, meta: Meta, at: usize, part: &[u8], scratch: &mut Vec<u8>) {
+        if self.write_pages(meta, at, part) {
+            return;
+        }
         let end = at + part.len();
         let missing = end.saturating_sub(self.payload().len());
         if missing > 0 {
@@ -270,9 +326,17 @@ impl Record {
         (first..end).fold(hash(0), |sum, number| sum.wrapping_add(hash(number)))
     }
 
-    /// These bytes of its [`pieces`](Self::pieces), as far as they exist.
+    /// These bytes of its [`pieces`](Self::pieces), as far as they exist. Of pages it returns at most two.
     pub(super) fn range(&self, Range { start, end }: Range<usize>) -> [&[u8]; 2] {
         let [front, back] = self.pieces();
+        if let Some(pages) = self.pages() {
+            let chunk = |at: usize| match at.checked_sub(front.len()) {
+                Some(at) => pages.chunk(at..end.saturating_sub(front.len())),
+                None => &front[at..end.clamp(at, front.len())],
+            };
+            let first = chunk(start);
+            return [first, chunk(start + first.len())];
+        }
         let in_back = start.saturating_sub(front.len())..end.saturating_sub(front.len()).min(back.len());
         [front.get(start..end.min(front.len())).unwrap_or_default(), back.get(in_back).unwrap_or_default()]
     }
@@ -298,7 +362,7 @@ impl Record {
     fn unshared(&mut self) -> Option<(&mut [u8], &mut [u8])> {
         match self {
             Self::Exact(bytes) => Arc::get_mut(bytes).map(parts_mut),
-            Self::Long(long) => Arc::get_mut(long).map(LongRecord::parts_mut),
+            Self::Long(long) => Arc::get_mut(long).filter(|it| it.pages.is_none()).map(LongRecord::parts_mut),
         }
     }
 
@@ -369,8 +433,6 @@ mod tests {
         assert!(Record::from_bytes(&[]).is_none());
         let long_key = Record::new(meta(1), 0, &vec![0; MAX_KEY + 1], b"", &mut Vec::new());
         assert!(Record::from_bytes(&long_key.pieces().concat()).is_none());
-        let long_value = Record::new(meta(1), 0, b"", &vec![0; MAX_VALUE + 1], &mut Vec::new());
-        assert!(Record::from_bytes(&long_value.pieces().concat()).is_none());
     }
 
     #[test]
@@ -405,7 +467,7 @@ mod tests {
             record.append(meta(1), &i.to_le_bytes(), &mut Vec::new());
             moved += usize::from(i > 100 && place != record.front().as_ptr());
         }
-        assert_eq!(record.payload().len(), 400_000);
+        assert_eq!(record.payload_len(), 400_000);
         assert!(moved < 50, "{moved}");
     }
 

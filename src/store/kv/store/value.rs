@@ -10,8 +10,9 @@ use bytes::Bytes;
 
 use super::collection::{Collection, Kind, Stored, is_small_payload};
 use super::deadlines::Time;
-use super::record::{ALL, HEADER, Meta, Record, TREE};
+use super::record::{ALL, HEADER, Meta, Pages, Record, TREE};
 
+use super::string::Text;
 use crate::command::CommandError;
 use crate::time::Millis;
 
@@ -31,6 +32,8 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 #[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     String(&'a [u8]),
+    /// A long string.
+    Paged(&'a Pages),
     Collection(Collection<'a>),
 }
 
@@ -42,21 +45,33 @@ impl<'a> Value<'a> {
     /// The name for TYPE and SCAN.
     pub(crate) const fn type_name(self) -> &'static str {
         match self {
-            Self::String(_) => "string",
+            Self::String(_) | Self::Paged(_) => "string",
             Self::Collection(collection) => collection.kind().name(),
         }
     }
 
-    pub(crate) const fn as_string(self) -> Option<&'a [u8]> {
+    #[inline]
+    pub(crate) const fn as_text(self) -> Option<Text<'a>> {
+        match self {
+            Self::String(bytes) => Some(Text::Flat(bytes)),
+            Self::Paged(pages) => Some(Text::Paged(pages)),
+            Self::Collection(_) => None,
+        }
+    }
+
+    /// A long one is copied for this, so commands for long strings use [`as_text`](Self::as_text).
+    #[inline]
+    pub(crate) fn as_string(self) -> Option<&'a [u8]> {
         match self {
             Self::String(bytes) => Some(bytes),
+            Self::Paged(pages) => Some(pages.whole()),
             Self::Collection(_) => None,
         }
     }
 
     pub(crate) const fn as_collection(self) -> Option<Collection<'a>> {
         match self {
-            Self::String(_) => None,
+            Self::String(_) | Self::Paged(_) => None,
             Self::Collection(collection) => Some(collection),
         }
     }
@@ -65,6 +80,7 @@ impl<'a> Value<'a> {
     pub(crate) const fn size(self) -> usize {
         match self {
             Self::String(bytes) => bytes.len(),
+            Self::Paged(pages) => pages.len(),
             Self::Collection(collection) => collection.size(),
         }
     }
@@ -79,6 +95,7 @@ impl<'a> Value<'a> {
     pub(super) fn to_record(self, meta: Meta, key: &[u8], scratch: &mut Vec<u8>) -> Record {
         match self {
             Self::String(bytes) => Record::new(meta, STRING, key, bytes, scratch),
+            Self::Paged(pages) => Record::of_pages(meta, STRING, key, pages),
             Self::Collection(it) => match it.stored {
                 Stored::Small(payload) => Record::new(meta, it.kind() as u8, key, payload, scratch),
                 Stored::Large(large) => Record::of_large(meta, it.kind() as u8, key, Box::new(large.clone())),
@@ -96,7 +113,9 @@ impl<'a> Value<'a> {
             {
                 record.set_payload(meta, payload, scratch);
             }
-            Self::String(_) | Self::Collection(_) => *record = self.to_record(meta, record.key(), scratch),
+            Self::String(_) | Self::Paged(_) | Self::Collection(_) => {
+                *record = self.to_record(meta, record.key(), scratch)
+            }
         }
     }
 }
@@ -105,7 +124,9 @@ impl Record {
     #[inline]
     pub(super) fn value(&self) -> Value<'_> {
         let kind = Some(self.tag()).filter(|tag| *tag != STRING).and_then(|tag| Kind::of_tag(tag & !TREE));
-        let Some(kind) = kind else { return Value::String(self.payload()) };
+        let Some(kind) = kind else {
+            return self.pages().map_or_else(|| Value::String(self.payload()), Value::Paged);
+        };
         let stored = self.large().map_or_else(|| Stored::Small(self.payload()), Stored::Large);
         Value::Collection(Collection::new(kind, stored))
     }
@@ -156,8 +177,7 @@ impl Record {
     /// Whether freeing it would stall a step, so that it must be dropped elsewhere.
     pub(super) fn is_slow_to_drop(&self) -> bool {
         match self.value() {
-            // One allocation, however long.
-            Value::String(_) => false,
+            Value::String(_) | Value::Paged(_) => false,
             Value::Collection(collection) => collection.size() > QUICK_TO_DROP,
         }
     }
@@ -195,7 +215,7 @@ impl<'a> Entry<'a> {
 
     /// The bytes that a copy of it does not share.
     pub(crate) fn payload_len(self) -> usize {
-        self.0.payload().len()
+        self.0.payload_len()
     }
 
     /// The value as the type that `cast` selects, or WRONGTYPE.
@@ -209,7 +229,7 @@ impl<'a> Entry<'a> {
     pub(crate) fn shared_reply(self) -> Option<Bytes> {
         match self.value() {
             Value::String(_) => self.0.shared_reply(),
-            Value::Collection(_) => None,
+            Value::Paged(_) | Value::Collection(_) => None,
         }
     }
 }

@@ -11,6 +11,7 @@ use super::deadlines::{Time, date};
 use super::events::Classes;
 use super::record::{Meta, Record};
 use super::value::{Entry, Value};
+use crate::kv::limits::Ceilings;
 use crate::kv::reply::Protocol;
 use crate::time::Millis;
 
@@ -42,6 +43,11 @@ impl DbMut<'_> {
     /// Sets the protocol of the client, for the few replies whose shape depends on it.
     pub(crate) fn speaking(self, protocol: Protocol) -> Self {
         Self { protocol, ..self }
+    }
+
+    #[inline]
+    pub(crate) const fn ceilings(&self) -> Ceilings {
+        self.store.ceilings
     }
 
     pub(crate) const fn protocol(&self) -> Protocol {
@@ -238,6 +244,8 @@ impl DbMut<'_> {
         let Database { tree, digest, bytes, .. } = database;
         let Some(record) = tree.get_mut(place, key) else { return };
         let (changed, old) = (changed(record), record.meta());
+        let others =
+            record.cached_digest().filter(|_| record.large().is_none()).map(|own| digest.wrapping_sub(own));
         *digest = digest.wrapping_sub(record.block_digest(hasher.digest_seed, place, changed.clone()));
         *bytes -= record.counted();
         change(record, Meta { version: self.version, ..old }, scratch);
@@ -246,6 +254,11 @@ impl DbMut<'_> {
         let start =
             if is_append && planted!("append-digests-from-its-end") { record.len() } else { changed.start };
         *digest = digest.wrapping_add(record.block_digest(hasher.digest_seed, place, start..changed.end));
+        if let Some(others) = others {
+            record.cache_digest(digest.wrapping_sub(others));
+        } else if record.pages().is_some() {
+            new_digest(record, hasher.digest_seed, place);
+        }
         let deadline = record.meta().deadline;
         database.move_deadline(place, old.deadline, deadline);
     }

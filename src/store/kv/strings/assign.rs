@@ -147,6 +147,13 @@ impl<'a> Parse<'a> for Compare<'a> {
 }
 
 impl<'a> Argument<'a> for Compare<'a> {
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        match self {
+            Self::Any => Ok(()),
+            Self::Equal(text) | Self::Unequal(text) => text.check(longest),
+        }
+    }
+
     fn room(self) -> usize {
         match self {
             Self::Any => 1,
@@ -236,7 +243,7 @@ impl Write for SetWith {
         let is_refused =
             flags.has(if old.is_some() { Flags::NX } else { Flags::XX }) || !compare.holds_for(old)?;
         if flags.has(Flags::GET) {
-            reply::bulk_or_null(out, old.map(Entry::string).transpose()?);
+            super::get::reply_with(db.as_read(), old.map(Entry::text).transpose()?, out)?;
         } else if is_refused {
             reply::null(out);
         } else {

@@ -9,12 +9,12 @@ use super::bits::BitOffset;
 use crate::command::{
     CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, READ_FAST, command,
 };
-use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
+use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_VALUE;
+use crate::kv::limits::{Ceilings, MAX_VALUE};
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
-use crate::kv::store::{Classes, Db, DbMut};
+use crate::kv::store::{Classes, Db, DbMut, Text};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -86,8 +86,8 @@ impl Field {
     }
 
     /// Its bytes in `string`, as one number. Bytes beyond the end are zeros.
-    fn window(self, string: &[u8]) -> i128 {
-        self.bytes().fold(0, |window, at| window << 8 | i128::from(string.get(at).copied().unwrap_or(0)))
+    fn window(self, string: Text<'_>) -> i128 {
+        self.bytes().fold(0, |window, at| window << 8 | i128::from(string.get(at).unwrap_or(0)))
     }
 
     fn min(self) -> i128 {
@@ -103,12 +103,12 @@ impl Field {
         (((number - self.min()) & ((1 << self.bits) - 1)) + self.min()) as i64
     }
 
-    fn get(self, string: &[u8]) -> i64 {
+    fn get(self, string: Text<'_>) -> i64 {
         self.wrap(self.window(string) >> self.shift())
     }
 
     /// Its bytes in `string` with `value` in place, as the last bytes of the result.
-    fn with(self, string: &[u8], value: i64) -> [u8; 16] {
+    fn with(self, string: Text<'_>, value: i64) -> [u8; 16] {
         let mask = ((1 << self.bits) - 1) << self.shift();
         (self.window(string) & !mask | i128::from(value) << self.shift() & mask).to_be_bytes()
     }
@@ -205,8 +205,11 @@ impl Parse<'_> for Step {
 }
 
 impl Argument<'_> for Step {
-    fn check(self) -> Result<(), CommandError> {
-        if self.written_len() > Some(MAX_VALUE) { Err(CommandError::ValueTooLong) } else { Ok(()) }
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        if let Self::Get(field) | Self::Set(field, _) | Self::IncrBy(field, _) = self {
+            BitOffset(field.offset).check(longest)?;
+        }
+        if self.written_len() > Some(longest) { Err(CommandError::ValueTooLong) } else { Ok(()) }
     }
 
     fn pack(self, to: Packer<'_>) -> Packer<'_> {
@@ -226,7 +229,7 @@ impl Argument<'_> for Step {
             3 => Self::Overflow(Overflow::NAMES.get(usize::from(from.byte()?))?.1),
             _ => return None,
         };
-        step.check().is_ok().then_some(step)
+        Some(step)
     }
 
     fn words(self, words: Words) -> Words {
@@ -258,16 +261,18 @@ impl Operation for BitField {
     const OPCODE: u8 = 0x18;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "BITFIELD";
+    const IS_ALWAYS_CHECKED: bool = true;
     type Arguments<'a> = (Key<'a>, Steps<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (key, steps): Self::Arguments<'a>) -> u64 {
         let len = steps.filter_map(Step::written_len).max();
-        len.map_or(FIND, |len| meter.patching(key.0, 0, len)) + cost_of((key, steps))
+        len.map_or(FIND, |len| meter.patching(key.0, len as u64, 0)) + cost_of((key, steps))
     }
 
-    /// The rest of the budget is for a copy of the longest string.
-    fn is_valid(arguments: Self::Arguments<'_>) -> bool {
-        cost_of(arguments) <= MOST - STORE - copying(MAX_VALUE)
+    /// A string may have to be copied into pages first.
+    fn fits(arguments: Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
+        arguments.check(ceilings.value)?;
+        ceilings.check_cost(cost_of(arguments) + STORE + copying(MAX_VALUE), TOO_MUCH_WORK)
     }
 }
 
@@ -275,7 +280,7 @@ impl Write for BitField {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), steps): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let len = db.string(key)?.unwrap_or_default().len();
+        let len = db.text(key)?.unwrap_or_default().len();
         // As in Redis, the string grows first, and stays so if the write that needs it fails.
         let grown = steps.filter_map(Step::written_len).max().filter(|&needed| needed > len);
         if let Some(needed) = grown {
@@ -284,7 +289,7 @@ impl Write for BitField {
         let (mut overflow, mut is_changed) = (Overflow::Wrap, false);
         reply_head(steps, out);
         for step in steps {
-            let string = db.string(key)?.unwrap_or_default();
+            let string = db.text(key)?.unwrap_or_default();
             let (field, number) = match step {
                 Step::Set(field, value) => (field, field.operand(value)),
                 Step::IncrBy(field, by) => (field, i128::from(field.get(string)) + i128::from(by)),
@@ -322,20 +327,25 @@ impl Operation for BitFieldRo {
     const OPCODE: u8 = 0x97;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "BITFIELD_RO";
+    const IS_ALWAYS_CHECKED: bool = true;
     type Arguments<'a> = (Key<'a>, Steps<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, arguments: Self::Arguments<'a>) -> u64 {
         BitField::cost(meter, arguments)
     }
 
-    fn is_valid((key, steps): Self::Arguments<'_>) -> bool {
-        !writes(steps) && BitField::is_valid((key, steps))
+    fn fits(arguments: Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
+        BitField::fits(arguments, ceilings)
+    }
+
+    fn is_valid((_, steps): Self::Arguments<'_>) -> bool {
+        !writes(steps)
     }
 }
 
 impl Read for BitFieldRo {
     fn run(db: Db<'_>, (Key(key), steps): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let string = db.string(key)?.unwrap_or_default();
+        let string = db.text(key)?.unwrap_or_default();
         reply_head(steps, out);
         for step in steps {
             if let Step::Get(field) = step {
@@ -352,8 +362,7 @@ fn writes(mut steps: Steps<'_>) -> bool {
 
 /// `BITFIELD key [GET type offset | SET type offset value | INCRBY type offset by | OVERFLOW mode] …`
 fn parse(args: &[Bytes]) -> Result<(Key<'_>, Steps<'_>), CommandError> {
-    let arguments = Parser::new(args).take()?;
-    if BitField::is_valid(arguments) { Ok(arguments) } else { Err(CommandError::Limit(TOO_MUCH_WORK)) }
+    Parser::new(args).take()
 }
 
 fn bitfield_ro(args: &[Bytes], space: &mut BytesMut) -> Parsed {
@@ -391,13 +400,14 @@ mod tests {
             let before: Vec<u8> = (0..12).map(|_| rng.next_u64() as u8).collect();
             let sign = if field.is_signed { -bit(&before, field.offset) } else { 0 };
             assert_eq!(
-                i128::from(field.get(&before)),
+                i128::from(field.get(Text::Flat(&before))),
                 own.clone().fold(sign, |sum, at| 2 * sum + bit(&before, at))
             );
 
             let (value, mut after) = (field.wrap(rng.next_u64().into()), before.clone());
-            after[field.bytes()].copy_from_slice(&field.with(&before, value)[16 - field.bytes().len()..]);
-            assert_eq!(field.get(&after), value);
+            after[field.bytes()]
+                .copy_from_slice(&field.with(Text::Flat(&before), value)[16 - field.bytes().len()..]);
+            assert_eq!(field.get(Text::Flat(&after)), value);
             assert!((0..96).all(|at| own.contains(&at) || bit(&before, at) == bit(&after, at)));
         }
     }
@@ -477,9 +487,18 @@ mod tests {
         assert_eq!(&all[..], b"\x18\x01k\x00\x08\x10\x03\x02\x01\x85\x03\x01\x02\x01\x00\x02");
         assert_eq!(&packed("bitfield_ro k get i64 1")[..], b"\x97\x01k\x00\xc0\x01");
         assert!(whole::<BitFieldRo>(&all[1..]).is_err(), "a write");
-        for step in [&b"\x00\x40\x00"[..], b"\x00\x80\x00", b"\x03\x03", b"\x01\x02\xff\xff\xff\x1f\x00"] {
+        for step in [&b"\x00\x40\x00"[..], b"\x00\x80\x00", b"\x03\x03"] {
             assert!(whole::<BitField>(&[b"\x01k", step].concat()).is_err(), "{step:?}");
         }
+        let mut reply = Vec::new();
+        let (mut store, at) = (Client::at_level(1).store, crate::replica::Context::at(1, 0));
+        crate::replica::StateMachine::apply(
+            &mut store,
+            at,
+            b"\x18\x01k\x01\x02\xff\xff\xff\x1f\x00",
+            &mut reply,
+        );
+        assert!(reply.starts_with(b"-ERR malformed"), "it ends behind 8 MiB");
         for line in ["bitfield k", "bitfield_ro k"] {
             assert!(Client::at_level(0).say(line).starts_with("-ERR no command of this version"));
         }

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, command};
-use crate::kv::encoding::meter::{FIND, MOST, STORE, copying, reading};
+use crate::kv::encoding::meter::{FIND, STORE, copying, reading};
 use crate::kv::encoding::*;
 use crate::kv::reply;
-use crate::kv::store::{Classes, DbMut, Value};
+use crate::kv::store::{Classes, DbMut, Text, Value};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -46,15 +46,20 @@ impl Operator {
         [("AND", Self::And), ("OR", Self::Or), ("XOR", Self::Xor), ("NOT", Self::Not)];
 
     /// Shorter sources are padded with zeros. Each source is read once, and padding is never visited twice.
-    fn combine(self, sources: &[&[u8]]) -> Vec<u8> {
+    fn combine(self, sources: &[Text<'_>]) -> Vec<u8> {
         let lengths = || sources.iter().map(|source| source.len());
         let len = lengths().max().unwrap_or(0);
         let mut result = match self {
             Self::And | Self::Not => alloc::vec![0xff; lengths().min().unwrap_or(0)],
             Self::Or | Self::Xor => alloc::vec![0; len],
         };
-        for source in sources {
-            let pairs = result.iter_mut().zip(*source);
+        let end = result.len();
+        let placed = |at: &mut usize, chunk: &[u8]| core::mem::replace(at, *at + chunk.len());
+        for (at, chunk) in sources
+            .iter()
+            .flat_map(|it| it.chunks(0..end).scan(0, |at, chunk| Some((placed(at, chunk), chunk))))
+        {
+            let pairs = result[at..].iter_mut().zip(chunk);
             match self {
                 Self::And => pairs.for_each(|(byte, other)| *byte &= other),
                 Self::Or => pairs.for_each(|(byte, other)| *byte |= other),
@@ -115,11 +120,9 @@ impl Write for BitOp {
         (operator, Key(to), sources): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let sources = sources.map(|Key(key)| db.string(key).map(Option::unwrap_or_default));
+        let sources = sources.map(|Key(key)| db.text(key).map(Option::unwrap_or_default));
         let sources = sources.collect::<Result<Vec<_>, _>>()?;
-        if measure(sources.iter().map(|source| source.len())).1 > MOST {
-            return Err(CommandError::Limit(TOO_MUCH_WORK));
-        }
+        db.ceilings().check_cost(measure(sources.iter().map(|source| source.len())).1, TOO_MUCH_WORK)?;
         let result = operator.combine(&sources);
         if result.is_empty() {
             db.delete(to);
@@ -149,14 +152,18 @@ mod tests {
     use crate::kv::tests::{Client, packed};
     use crate::replica::{MemoryLimit, StateMachine};
 
+    fn flat<const N: usize>(all: [&[u8]; N]) -> [Text<'_>; N] {
+        all.map(Text::Flat)
+    }
+
     #[test]
     fn shorter_and_missing_sources_are_padded_with_zeros() {
-        let combine = |operator: Operator| operator.combine(&[&[0b1100, 0xff], &[0b1010]]);
+        let combine = |operator: Operator| operator.combine(&flat([&[0b1100, 0xff], &[0b1010]]));
         assert_eq!(combine(Operator::And), [0b1000, 0]);
         assert_eq!(combine(Operator::Or), [0b1110, 0xff]);
         assert_eq!(combine(Operator::Xor), [0b0110, 0xff]);
-        assert_eq!(Operator::Not.combine(&[&[0x0f, 0]]), [0xf0, 0xff]);
-        assert_eq!(Operator::And.combine(&[&[1, 2], &[]]), [0, 0]);
+        assert_eq!(Operator::Not.combine(&flat([&[0x0f, 0]])), [0xf0, 0xff]);
+        assert_eq!(Operator::And.combine(&flat([&[1, 2], &[]])), [0, 0]);
     }
 
     #[test]

@@ -7,9 +7,9 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{CommandError, CommandInfo, GROW, Group, KeyPositions, READ, READ_FAST, command};
 use crate::kv::encoding::meter::{FIND, reading};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_VALUE;
+use crate::kv::limits::{MAX_BULK_LEN, MAX_VALUE};
 use crate::kv::reply;
-use crate::kv::store::{Classes, Db, DbMut};
+use crate::kv::store::{Classes, Db, DbMut, Text};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -46,13 +46,12 @@ pub(super) struct BitOffset(pub(super) u64);
 
 impl BitOffset {
     fn new(offset: impl TryInto<u64>) -> Option<Self> {
-        offset.try_into().ok().filter(|&offset| offset < 8 * MAX_VALUE as u64).map(Self)
+        offset.try_into().ok().filter(|&offset| offset < 8 * MAX_BULK_LEN as u64).map(Self)
     }
 
     /// An offset of a client, which is `None` if it is no number. Redis takes those below 2³².
     pub(super) fn checked(offset: Option<i64>) -> Result<Self, CommandError> {
-        let offset = offset.and_then(|it| u32::try_from(it).ok()).ok_or(CommandError::BitOffset)?;
-        Self::new(offset).ok_or(CommandError::Limit("ERR bit offset is not an integer or out of range"))
+        offset.and_then(Self::new).ok_or(CommandError::BitOffset)
     }
 }
 
@@ -63,6 +62,16 @@ impl Parse<'_> for BitOffset {
 }
 
 impl Argument<'_> for BitOffset {
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        match longest {
+            _ if self.0 / 8 < longest as u64 => Ok(()),
+            MAX_VALUE => Err(CommandError::Limit("ERR bit offset is not an integer or out of range")),
+            _ => Err(CommandError::Limit(
+                "ERR bit offset is not an integer or out of range (proto-max-bulk-len)",
+            )),
+        }
+    }
+
     fn pack(self, to: Packer<'_>) -> Packer<'_> {
         to.varint(self.0)
     }
@@ -151,7 +160,7 @@ struct SetBit;
 impl Operation for SetBit {
     const OPCODE: u8 = 0x11;
     const NAME: &'static str = "SETBIT";
-    const IS_BOUNDED: bool = true;
+    const IS_ALWAYS_CHECKED: bool = true;
     type Arguments<'a> = (Key<'a>, BitOffset, bool);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), BitOffset(offset), _): Self::Arguments<'a>) -> u64 {
@@ -164,7 +173,7 @@ impl Write for SetBit {
 
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (Key(key), BitOffset(offset), bit) = arguments;
-        let old = db.string(key)?.and_then(|value| byte_of(value, offset));
+        let old = db.text(key)?.and_then(|value| byte_of(value, offset));
         let mask = mask_of(offset);
         let was = old.unwrap_or_default() & mask != 0;
         // An unchanged bit is no write, unless the string grows.
@@ -183,7 +192,7 @@ struct GetBit;
 impl Operation for GetBit {
     const OPCODE: u8 = 0x90;
     const NAME: &'static str = "GETBIT";
-    const IS_BOUNDED: bool = true;
+    const IS_ALWAYS_CHECKED: bool = true;
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, BitOffset);
 
@@ -194,7 +203,7 @@ impl Operation for GetBit {
 
 impl Read for GetBit {
     fn run(db: Db<'_>, (Key(key), BitOffset(offset)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let byte = db.string(key)?.and_then(|value| byte_of(value, offset));
+        let byte = db.text(key)?.and_then(|value| byte_of(value, offset));
         reply::count(out, usize::from(byte.unwrap_or_default() & mask_of(offset) != 0));
         Ok(())
     }
@@ -205,17 +214,16 @@ struct BitCount;
 impl Operation for BitCount {
     const OPCODE: u8 = 0x91;
     const NAME: &'static str = "BITCOUNT";
-    const IS_BOUNDED: bool = true;
     type Arguments<'a> = (Key<'a>, Option<BitRange>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _): Self::Arguments<'a>) -> u64 {
-        FIND + 2 * reading(meter.len(key))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), range): Self::Arguments<'a>) -> u64 {
+        FIND + 2 * reading(bytes_in(meter, key, range))
     }
 }
 
 impl Read for BitCount {
     fn run(db: Db<'_>, (Key(key), range): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let value = db.string(key)?.unwrap_or_default();
+        let value = db.text(key)?.unwrap_or_default();
         // Redis compares two negative ends before it clamps them, as in GETRANGE.
         let is_reversed =
             |range: &BitRange| range.end.is_some_and(|end| range.start < 0 && end < 0 && range.start > end);
@@ -236,15 +244,15 @@ impl Operation for BitPos {
     const NAME: &'static str = "BITPOS";
     type Arguments<'a> = (Key<'a>, bool, Option<BitRange>);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), ..): Self::Arguments<'a>) -> u64 {
-        FIND + 2 * reading(meter.len(key))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), _, range): Self::Arguments<'a>) -> u64 {
+        FIND + 2 * reading(bytes_in(meter, key, range))
     }
 }
 
 impl Read for BitPos {
     fn run(db: Db<'_>, (Key(key), bit, range): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let range = range.unwrap_or(BitRange::WHOLE);
-        let found = match db.string(key)? {
+        let found = match db.text(key)? {
             // A key that does not exist is an endless row of zeros.
             None => (!bit).then_some(0),
             Some(value) => range.bits_in(value.len()).and_then(|(first, last)| {
@@ -303,41 +311,49 @@ fn unit(mut args: Parser<'_>) -> Result<Unit, CommandError> {
     args.end().map(|()| unit)
 }
 
-fn byte_of(value: &[u8], offset: u64) -> Option<u8> {
-    value.get((offset / 8) as usize).copied()
+fn byte_of(value: Text<'_>, offset: u64) -> Option<u8> {
+    value.get((offset / 8) as usize)
 }
 
 fn mask_of(offset: u64) -> u8 {
     0x80 >> (offset % 8)
 }
 
-/// The bytes that have the bits from `first` to `last`, which are in the value.
-fn bytes_of(value: &[u8], first: u64, last: u64) -> &[u8] {
-    value.get((first / 8) as usize..=(last / 8) as usize).unwrap_or_default()
+/// The bytes that have the bits from `first` to `last`.
+fn bytes_of(first: u64, last: u64) -> core::ops::Range<usize> {
+    (first / 8) as usize..(last / 8) as usize + 1
+}
+
+/// How many bytes of `key` count for a command with this range.
+fn bytes_in(meter: &Meter<'_>, key: &[u8], range: Option<BitRange>) -> usize {
+    meter.part(key, |len| {
+        range.unwrap_or(BitRange::WHOLE).bits_in(len).map_or(0, |(first, last)| bytes_of(first, last).len())
+    })
 }
 
 /// How many bits from `first` to `last` are set.
-fn ones(value: &[u8], first: u64, last: u64) -> u64 {
-    let bytes = bytes_of(value, first, last);
-    let (words, rest) = bytes.as_chunks();
-    let whole = words.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
-        + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>();
-    let (Some(head), Some(tail)) = (bytes.first(), bytes.last()) else { return 0 };
-    let before = head & !(0xff >> (first % 8));
-    let after = tail & (0x7f >> (last % 8));
-    whole.saturating_sub(u64::from(before.count_ones() + after.count_ones()))
+fn ones(value: Text<'_>, first: u64, last: u64) -> u64 {
+    let count = |bytes: &[u8]| {
+        let (words, rest) = bytes.as_chunks();
+        words.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
+            + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    };
+    let (Some(head), Some(tail)) = (byte_of(value, first), byte_of(value, last)) else { return 0 };
+    let outside = [head & !(0xff >> (first % 8)), tail & (0x7f >> (last % 8))];
+    value.chunks(bytes_of(first, last)).map(count).sum::<u64>().saturating_sub(count(&outside))
 }
 
 /// The first bit from `first` to `last` that is `bit`.
-fn position(value: &[u8], bit: bool, first: u64, last: u64) -> Option<u64> {
+fn position(value: Text<'_>, bit: bool, first: u64, last: u64) -> Option<u64> {
     let none = if bit { 0 } else { 0xff };
-    let (&head, rest) = bytes_of(value, first, last).split_first()?;
-    let head = (head ^ none) & (0xff >> (first % 8));
+    let head = (byte_of(value, first)? ^ none) & (0xff >> (first % 8));
     let (at, byte) = if head != 0 {
         (first / 8, head)
     } else {
-        let at = rest.iter().position(|&byte| byte != none)?;
-        (first / 8 + 1 + at as u64, rest.get(at)? ^ none)
+        let at = first / 8
+            + 1
+            + value.chunks(bytes_of(first + 8, last)).flatten().position(|&byte| byte != none)? as u64;
+        (at, byte_of(value, 8 * at)? ^ none)
     };
     Some(at * 8 + u64::from(byte.leading_zeros())).filter(|&found| found <= last)
 }
@@ -373,10 +389,14 @@ mod tests {
                 continue;
             }
             let part = &row[first as usize..=last as usize];
-            assert_eq!(ones(&value, first, last), part.iter().filter(|&&bit| bit).count() as u64);
+            assert_eq!(ones(Text::Flat(&value), first, last), part.iter().filter(|&&bit| bit).count() as u64);
             for bit in [false, true] {
                 let expected = part.iter().position(|&b| b == bit).map(|at| first + at as u64);
-                assert_eq!(position(&value, bit, first, last), expected, "{value:?} {bit} {first} {last}");
+                assert_eq!(
+                    position(Text::Flat(&value), bit, first, last),
+                    expected,
+                    "{value:?} {bit} {first} {last}"
+                );
             }
         }
     }

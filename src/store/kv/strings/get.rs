@@ -1,14 +1,17 @@
 //! GET, GETDEL and GETEX: commands that return a whole string.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+use super::long_reply::{ReturnsStrings, Strings};
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE_FAST, command};
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::reply;
-use crate::kv::store::{Db, DbMut, Entry};
+use crate::kv::store::{Db, DbMut, Entry, Text};
+use crate::replica::Answer;
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -26,7 +29,7 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::read::<Get>(), Row::write::<GetDel>(), Row::write::<GetEx>()],
+    operations: &[Row::returning_strings::<Get>(), Row::write::<GetDel>(), Row::write::<GetEx>()],
     #[cfg(test)]
     examples: &["get k", "getdel k", "getex k", "getex k persist", "getex k exat 5"],
 };
@@ -51,24 +54,42 @@ impl Operation for Get {
 impl Read for Get {
     #[inline(always)]
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::bulk_or_null(out, db.string(key)?);
-        Ok(())
+        reply_with(db, db.text(key)?, out)
+    }
+}
+
+impl ReturnsStrings for Get {
+    fn view(db: Db<'_>, Key(key): Key<'_>) -> Strings {
+        Strings::default().and(db, key, |len| 0..len)
     }
 }
 
 impl Get {
-    /// Returns the reply if the value is long, and appends it otherwise.
-    pub(crate) fn run_or_share(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Option<Bytes> {
-        let entry = db.get(key);
-        let shared = entry.and_then(Entry::shared_reply);
-        if shared.is_none() {
-            match entry.map(Entry::string).transpose() {
-                Ok(value) => reply::bulk_or_null(out, value),
-                Err(error) => error.reply(out),
-            }
+    /// Shares a long value, and appends another one.
+    pub(crate) fn answer(db: Db<'_>, key: Key<'_>, in_pieces: bool, out: &mut Vec<u8>) -> Answer {
+        let entry = db.get(key.0);
+        if let Some(shared) = entry.and_then(Entry::shared_reply) {
+            return Answer::Shared(shared);
         }
-        shared
+        match entry.map(Entry::text).transpose() {
+            Ok(Some(Text::Paged(_))) if in_pieces && !db.ceilings().is_old => {
+                return Answer::Pieces(Box::new(Self::view(db, key)));
+            }
+            Ok(text) => reply::text_or_null(out, text),
+            Err(error) => error.reply(out),
+        }
+        Answer::Appended
     }
+}
+
+/// Appends a whole string, or null. Only one in pages can be too long for an entry's reply.
+#[inline(always)]
+pub(super) fn reply_with(db: Db<'_>, text: Option<Text<'_>>, out: &mut Vec<u8>) -> Replied {
+    if let Some(Text::Paged(pages)) = text {
+        db.ceilings().check_reply(pages.len())?;
+    }
+    reply::text_or_null(out, text);
+    Ok(())
 }
 
 struct GetDel;
@@ -87,7 +108,7 @@ impl Write for GetDel {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::bulk_or_null(out, db.string(key)?);
+        reply_with(db.as_read(), db.text(key)?, out)?;
         db.delete(key);
         Ok(())
     }
@@ -117,7 +138,7 @@ impl Operation for GetEx {
 impl Write for GetEx {
     fn run(db: &mut DbMut<'_>, (lifetime, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let entry = db.get(key);
-        reply::bulk_or_null(out, entry.map(Entry::string).transpose()?);
+        reply_with(db.as_read(), entry.map(Entry::text).transpose()?, out)?;
         if entry.is_some_and(|entry| entry.deadline() != 0 || lifetime.is_limited()) {
             db.set_deadline(key, lifetime.deadline(db, 0));
         }

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, READ, command};
 use crate::kv::encoding::meter::FIND;
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_VALUE;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::Db;
 
@@ -88,7 +88,7 @@ impl Operation for Lcs {
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(one), Key(other), _): Self::Arguments<'a>) -> u64 {
         let cells = meter.len(one).saturating_add(1).saturating_mul(meter.len(other).saturating_add(1));
-        2 * FIND + 2 * (cells as u64).min(MAX_VALUE as u64 / 4)
+        2 * FIND + 2 * (cells as u64).min(meter.ceilings().value as u64 / 4)
     }
 }
 
@@ -96,7 +96,7 @@ impl Read for Lcs {
     fn run(db: Db<'_>, (Key(one), Key(other), form): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let string = |key| db.string(key).map_err(|_| CommandError::Text(NOT_STRINGS));
         let (one, other) = (string(one)?.unwrap_or_default(), string(other)?.unwrap_or_default());
-        let table = Table::new(one, other).ok_or(CommandError::Limit(TOO_LARGE))?;
+        let table = Table::new(db.ceilings(), one, other).ok_or(CommandError::Limit(TOO_LARGE))?;
         match form {
             Form::Length => reply::count(out, table.length()),
             Form::Text => {
@@ -160,11 +160,11 @@ struct Table<'a> {
 
 impl<'a> Table<'a> {
     /// `None` when the table, and with it the work, would be too large.
-    fn new(one: &'a [u8], other: &'a [u8]) -> Option<Self> {
+    fn new(ceilings: Ceilings, one: &'a [u8], other: &'a [u8]) -> Option<Self> {
         let (short, long) = if one.len() <= other.len() { (one, other) } else { (other, one) };
         let width = long.len() + 1;
         let cells = (short.len() + 1).checked_mul(width)?;
-        if cells > MAX_VALUE / size_of::<u32>() {
+        if cells > ceilings.value / size_of::<u32>() {
             return None;
         }
         let mut lengths = alloc::vec![0; cells];
@@ -272,7 +272,7 @@ mod tests {
             let mut draw =
                 |most: u64| (0..rng.below(most)).map(|_| b"abc"[rng.below(3) as usize]).collect::<Vec<_>>();
             let (one, other) = (draw(10), draw(10));
-            let table = Table::new(&one, &other).expect("small");
+            let table = Table::new(Ceilings::OLD, &one, &other).expect("small");
             assert_eq!(table.length(), longest(&one, &other), "{one:?} {other:?}");
             let matches: Vec<_> = table.matches().collect();
             assert_eq!(matches.len(), table.length());
@@ -287,12 +287,12 @@ mod tests {
 
     #[test]
     fn a_table_takes_what_the_longest_value_takes_and_no_more() {
-        let value = vec![b'x'; MAX_VALUE];
-        let cells = MAX_VALUE / 4;
-        assert!(Table::new(&[], &value[..cells - 1]).is_some());
-        assert!(Table::new(&[], &value[..cells]).is_none());
-        assert!(Table::new(&value[..1023], &value[..cells / 1024 - 1]).is_some());
-        assert!(Table::new(&value[..1023], &value[..cells / 1024]).is_none());
-        assert!(Table::new(&value, &value).is_none());
+        let value = vec![b'x'; Ceilings::OLD.value];
+        let cells = Ceilings::OLD.value / 4;
+        assert!(Table::new(Ceilings::OLD, &[], &value[..cells - 1]).is_some());
+        assert!(Table::new(Ceilings::OLD, &[], &value[..cells]).is_none());
+        assert!(Table::new(Ceilings::OLD, &value[..1023], &value[..cells / 1024 - 1]).is_some());
+        assert!(Table::new(Ceilings::OLD, &value[..1023], &value[..cells / 1024]).is_none());
+        assert!(Table::new(Ceilings::OLD, &value, &value).is_none());
     }
 }

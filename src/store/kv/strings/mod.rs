@@ -7,5 +7,6 @@ pub(super) mod bits;
 pub(super) mod counters;
 pub(super) mod get;
 pub(super) mod lcs;
+mod long_reply;
 pub(super) mod multi_key;
 pub(super) mod ranges;

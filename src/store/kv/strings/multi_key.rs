@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::assign::{Flags, assign};
+use super::long_reply::{ReturnsStrings, Strings};
 use crate::command::{
     CommandError, CommandInfo, GROW, GROW_COUNTED, Group, KeyAccess, KeyPositions, READ_FAST, command,
 };
@@ -12,7 +13,7 @@ use crate::kv::encoding::meter::{FIND, copying};
 use crate::kv::encoding::*;
 use crate::kv::limits::MAX_REPLY;
 use crate::kv::reply;
-use crate::kv::store::{Db, DbMut, Entry};
+use crate::kv::store::{Db, DbMut, Entry, Text};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -39,7 +40,7 @@ const COMMANDS: &[CommandInfo] = &[
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
-        Row::read::<MGet>(),
+        Row::returning_strings::<MGet>(),
         Row::growing::<MSet>(),
         Row::growing::<MSetNx>(),
         Row::growing::<MSetEx>(),
@@ -75,14 +76,25 @@ impl Operation for MGet {
 impl Read for MGet {
     /// A key of another type is null, as in Redis.
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let start = out.len();
         reply::array(out, keys.len());
         for Key(key) in keys {
-            reply::bulk_or_null(out, db.get(key).and_then(|entry| entry.value().as_string()));
+            let text = db.get(key).and_then(|entry| entry.value().as_text());
+            ceilings.check_reply(text.map_or(0, Text::len))?;
+            reply::text_or_null(out, text);
             // One long value named a thousand times would be a reply of gigabytes.
-            reply::check_length(out, start)?;
+            ceilings.check_reply(out.len() - start)?;
         }
         Ok(())
+    }
+}
+
+impl ReturnsStrings for MGet {
+    fn view(db: Db<'_>, keys: Keys<'_>) -> Strings {
+        let mut all = keys.fold(Strings::default(), |all, Key(key)| all.and(db, key, |len| 0..len));
+        reply::array(&mut all.head, keys.len());
+        all
     }
 }
 

@@ -1,17 +1,18 @@
 //! STRLEN, GETRANGE, APPEND and SETRANGE: commands for a part of a string.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 
+use super::long_reply::{ReturnsStrings, Strings};
 use crate::command::{
     CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, READ, READ_FAST, command,
 };
-use crate::kv::encoding::meter::{FIND, STORE, copying};
+use crate::kv::encoding::meter::{FIND, copying};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_VALUE;
 use crate::kv::reply;
-use crate::kv::store::{Classes, Db, DbMut, Value};
+use crate::kv::store::{Classes, Db, DbMut, Text, Value};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -40,7 +41,7 @@ pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
         Row::read::<StrLen>(),
-        Row::read::<GetRange>(),
+        Row::returning_strings::<GetRange>(),
         Row::growing::<Append>(),
         Row::growing::<SetRange>(),
     ],
@@ -64,7 +65,7 @@ impl Operation for StrLen {
 
 impl Read for StrLen {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::count(out, db.string(key)?.unwrap_or_default().len());
+        reply::count(out, db.text(key)?.unwrap_or_default().len());
         Ok(())
     }
 }
@@ -77,8 +78,8 @@ impl Operation for GetRange {
     const MAY_JOIN: bool = true;
     type Arguments<'a> = (Key<'a>, i64, i64);
 
-    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), ..): Self::Arguments<'a>) -> u64 {
-        FIND + copying(meter.len(key))
+    fn cost<'a>(meter: &mut Meter<'a>, (Key(key), start, end): Self::Arguments<'a>) -> u64 {
+        FIND + copying(meter.part(key, |len| range(len, start, end).len()))
     }
 
     fn work(_: Db<'_>, _: &[u8]) -> u64 {
@@ -88,8 +89,17 @@ impl Operation for GetRange {
 
 impl Read for GetRange {
     fn run(db: Db<'_>, (Key(key), start, end): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::bulk(out, range(db.string(key)?.unwrap_or_default(), start, end));
+        let text = db.text(key)?.unwrap_or_default();
+        let range = range(text.len(), start, end);
+        db.ceilings().check_reply(range.len())?;
+        reply::part(out, text, range);
         Ok(())
+    }
+}
+
+impl ReturnsStrings for GetRange {
+    fn view(db: Db<'_>, (Key(key), start, end): Self::Arguments<'_>) -> Strings {
+        Strings::default().and(db, key, |len| range(len, start, end))
     }
 }
 
@@ -101,9 +111,7 @@ impl Operation for Append {
     type Arguments<'a> = (Key<'a>, Blob<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), Blob(tail)): Self::Arguments<'a>) -> u64 {
-        let len = MAX_VALUE.min(meter.len(key) + tail.len());
-        meter.writes(key, len);
-        STORE + copying(len)
+        meter.patching(key, meter.len(key) as u64, tail.len())
     }
 }
 
@@ -111,11 +119,11 @@ impl Write for Append {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), Blob(tail)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let old = db.string(key)?.map(<[u8]>::len);
+        let old = db.text(key)?.map(Text::len);
         let len = old.unwrap_or(0) + tail.len();
         match old {
             None => db.put(key, Value::String(tail), 0),
-            Some(_) if len > MAX_VALUE => return Err(CommandError::ValueTooLong),
+            Some(_) if len > db.ceilings().value => return Err(CommandError::ValueTooLong),
             Some(_) => db.append(key, tail),
         }
         db.notify(Classes::STRING, "append", key);
@@ -144,11 +152,11 @@ impl Write for SetRange {
         (Key(key), offset, Blob(part)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let mut len = db.string(key)?.unwrap_or_default().len();
+        let mut len = db.text(key)?.unwrap_or_default().len();
         // An empty part neither creates nor extends the string.
         if !part.is_empty() {
             let end = usize::try_from(offset).ok().and_then(|offset| offset.checked_add(part.len()));
-            let end = end.filter(|&end| end <= MAX_VALUE).ok_or(CommandError::ValueTooLong)?;
+            let end = end.filter(|&end| end <= db.ceilings().value).ok_or(CommandError::ValueTooLong)?;
             db.overwrite(key, end - part.len(), part);
             db.notify(Classes::STRING, "setrange", key);
             len = len.max(end);
@@ -164,21 +172,14 @@ fn setrange(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 }
 
 /// The bytes from `start` to `end`, both included; negative ones count from the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+fn range(len: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && start > end {
-        return &[];
+        return 0..0;
     }
-    let len = value.len() as i64;
+    let len = len as i64;
     let from_end = |at: i64| if at < 0 { len.saturating_add(at).max(0) } else { at };
     let (start, end) = (from_end(start), from_end(end).min(len - 1));
-    if start > end {
-        return &[];
-    }
-    usize::try_from(start)
-        .ok()
-        .zip(usize::try_from(end).ok())
-        .and_then(|(s, e)| value.get(s..=e))
-        .unwrap_or_default()
+    if start > end { 0..0 } else { start as usize..end as usize + 1 }
 }
 
 #[cfg(test)]
@@ -204,10 +205,10 @@ mod tests {
             (2, -100, b""),
         ];
         for (start, end, expected) in cases {
-            assert_eq!(range(b"hello", start, end), expected, "{start} {end}");
+            assert_eq!(&b"hello"[range(5, start, end)], expected, "{start} {end}");
         }
         for (start, end) in [(0, -1), (0, 0), (-1, -1), (i64::MIN, i64::MAX), (1, 0)] {
-            assert_eq!(range(b"", start, end), b"", "{start} {end}");
+            assert_eq!(range(0, start, end), 0..0, "{start} {end}");
         }
     }
 }

@@ -95,6 +95,11 @@ impl<'a> Db<'a> {
         self.collection(key, Kind::Stream).map(StreamRef)
     }
 
+    /// The list at `key`, without counting a hit or a miss.
+    pub(crate) fn peek_list(self, key: &[u8]) -> Option<ListRef<'a>> {
+        typed(self.peek(key), Kind::List).ok().map(ListRef)
+    }
+
     /// Like [`stream`](Self::stream), but counts no hit or miss.
     pub(crate) fn peek_stream(self, key: &[u8]) -> Result<StreamRef<'a>, CommandError> {
         typed(self.peek(key), Kind::Stream).map(StreamRef)

@@ -10,13 +10,13 @@
 
 use alloc::vec::Vec;
 
-use crate::kv::limits::MAX_VALUE;
+use crate::kv::limits::MAX_BULK_LEN;
 
 const HAS_SCORE: usize = 1;
 const HAS_VALUE: usize = 2;
 
 /// The longest packed element, in bytes.
-pub(super) const MAX_ELEMENT: usize = 2 * MAX_VALUE + 32;
+pub(super) const MAX_ELEMENT: usize = 2 * MAX_BULK_LEN + 32;
 
 /// An element of a list, a member of a set or a sorted set, or a field of a hash.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
@@ -79,7 +79,7 @@ fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
 /// A length, and the number of its bytes.
 #[cold]
 fn long_length(bytes: &[u8]) -> Option<(u32, u8)> {
-    let digits = 1 + bytes.iter().take(4).position(|byte| *byte < 0x80)?;
+    let digits = 1 + bytes.iter().take(5).position(|byte| *byte < 0x80)?;
     Some((bytes[..digits].iter().rev().fold(0, |sum, byte| sum << 7 | u32::from(byte & 0x7f)), digits as u8))
 }
 
@@ -106,7 +106,8 @@ impl Elements<'_> {
     /// The number of elements in untrusted bytes, or `None` if they are malformed.
     pub(super) fn verify(bytes: &[u8]) -> Option<usize> {
         let mut elements = Elements(bytes);
-        let is_valid = |it: Element<'_>| it.name.len().max(it.value.len()) <= MAX_VALUE && !it.score.is_nan();
+        let is_valid =
+            |it: Element<'_>| it.name.len().max(it.value.len()) <= MAX_BULK_LEN && !it.score.is_nan();
         let len = elements.try_fold(0, |len, element| is_valid(element).then_some(len + 1))?;
         elements.0.is_empty().then_some(len)
     }
@@ -161,8 +162,15 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_element_comes_back_and_a_cut_one_is_malformed() {
-        let long = vec![7; MAX_VALUE];
+    fn the_length_of_the_longest_name_comes_back() {
+        let (head, mut bytes) = (MAX_BULK_LEN << 2 | HAS_VALUE | HAS_SCORE, Vec::new());
+        pack_length(head, &mut bytes);
+        assert_eq!(length(&bytes), Some((head, &[][..])));
+    }
+
+    #[test]
+    fn a_long_element_comes_back_and_a_cut_one_is_malformed() {
+        let long = vec![7; 8 << 20];
         let element = Element { name: &long, value: &long, score: 0.5 };
         let bytes = packed(element);
         assert!(Elements(&bytes).eq([element]) && bytes.len() <= MAX_ELEMENT);

@@ -177,6 +177,14 @@ impl<'a> Collection<'a> {
         }
     }
 
+    /// About the bytes of its longest element, or 0 if a step can copy each.
+    pub(crate) fn long_element(self) -> usize {
+        match self.stored {
+            Stored::Small(_) => 0,
+            Stored::Large(large) => large.elements.longest_leaf(2 * crate::kv::MAX_VALUE),
+        }
+    }
+
     /// The number of its elements, without expired fields.
     #[inline]
     pub(crate) fn len(self) -> usize {

@@ -80,6 +80,15 @@ impl Node {
         }
     }
 
+    /// The bytes of the longest leaf below these nodes, or 0 if none has more than `least`.
+    fn longest(nodes: &[Self], least: usize) -> usize {
+        let of = |node: &Self| match &node.below {
+            Below::Leaf(bytes) => bytes.len(),
+            Below::Inner(children) => Self::longest(children, least),
+        };
+        nodes.iter().filter(|node| node.sum.bytes > least).map(of).max().unwrap_or(0)
+    }
+
     fn children(&self) -> &[Self] {
         match &self.below {
             Below::Leaf(_) => &[],
@@ -114,6 +123,10 @@ pub(super) struct Rope {
 }
 
 impl Rope {
+    pub(super) fn longest_leaf(&self, least: usize) -> usize {
+        Node::longest(&self.children, least)
+    }
+
     pub(super) fn of(leaves: Vec<Node>) -> Self {
         let mut rope = Self { sum: Sum::of(&leaves), children: leaves };
         rope.fit_root();

@@ -25,6 +25,7 @@ use super::KvStore;
 use super::database::{Database, DbIndex};
 use crate::budget::OVERDRAFT;
 use crate::kv::level;
+use crate::kv::limits::{Ceilings, MAX_VALUE};
 use crate::replica::{MemoryLimit, Rank};
 use crate::rng::Rng;
 
@@ -89,6 +90,7 @@ impl KvStore {
 
     pub(in crate::kv) fn set_limit(&mut self, limit: MemoryLimit) {
         self.limit = limit;
+        self.ceilings = Ceilings::at(self.level, &limit);
         if self.has(level::NOMINATIONS) && self.eviction.limit != limit.bytes {
             self.eviction =
                 Eviction { limit: limit.bytes, ceiling: self.bytes(), victims: Victims::default() };
@@ -103,10 +105,23 @@ impl KvStore {
             self.shrink(self.limit.bytes, BY_SHORT_COMMAND, |store| store.remove_next(evicts));
             return self.is_within_limit();
         }
+        let takes_large_writes = self.has(level::CEILINGS);
+        // One write can pass the overdraft. The next ones then only have to keep the size, as after a lowered limit.
+        if takes_large_writes
+            && self.eviction.ceiling <= self.limit.bytes
+            && self.bytes() > self.limit.bytes.saturating_add(OVERDRAFT)
+        {
+            self.eviction.ceiling = self.bytes();
+        }
         let ceiling = self.eviction.ceiling.max(self.limit.bytes);
         // The leader nominates only as much as the writes add.
         let target = if self.limit.evicts { self.limit.bytes } else { ceiling };
         let most = (BY_SHORT_COMMAND + len / SMALLEST_KEY).min(BY_LONG_COMMAND);
+        // A task applies such a command, and has the time to catch up.
+        let (target, most) = match takes_large_writes && len > MAX_VALUE {
+            true => (self.limit.bytes, len / SMALLEST_KEY),
+            false => (target, most),
+        };
         self.shrink(target, most, |store| store.evict_by_policy() || store.evict_unnominated());
         self.is_within_limit() || (self.has_evictable() && self.bytes() <= ceiling.saturating_add(OVERDRAFT))
     }

@@ -34,6 +34,8 @@ pub(in crate::kv::store) struct LongRecord {
     pub(super) digest: u128,
     /// A third variant of `Record` would cost every key 8 bytes. Here it fills padding.
     pub(super) large: Option<Box<Large>>,
+    /// The value of a string that is not among the `bytes`.
+    pub(super) pages: Option<Box<super::Pages>>,
 }
 
 impl LongRecord {
@@ -43,7 +45,7 @@ impl LongRecord {
         bytes.extend_from_slice(head);
         bytes.extend_from_slice(&[0; GAP]);
         bytes.extend_from_slice(CRLF);
-        let mut record = Self { bytes, head: head.len(), reply: 0, digest: 0, large: None };
+        let mut record = Self { bytes, head: head.len(), reply: 0, digest: 0, large: None, pages: None };
         record.append(value);
         record
     }

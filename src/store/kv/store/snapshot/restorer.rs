@@ -5,6 +5,7 @@ use core::hint::black_box;
 use core::{fmt, mem};
 
 use super::{HEAD, PLAIN, WITH_LEVEL};
+use crate::kv::limits::{Ceilings, MAX_VALUE};
 use crate::kv::store::collection::{Assembly, MAX_LEAF};
 use crate::kv::store::database::{DATABASES, Database, DbIndex};
 use crate::kv::store::deadlines::Deadlines;
@@ -52,6 +53,7 @@ pub struct KvRestorer {
     pub(in crate::kv) hasher: KeyHasher,
     version: u32,
     level: u64,
+    has_long_elements: bool,
     eviction: Eviction,
     tombstones: Tombstones,
     pub(super) sources: Option<Sources>,
@@ -87,6 +89,7 @@ impl KvRestorer {
             hasher: KeyHasher::new(0),
             version: PLAIN,
             level: 0,
+            has_long_elements: false,
             eviction: Eviction::default(),
             tombstones: Tombstones::default(),
             sources: None,
@@ -214,6 +217,7 @@ impl KvRestorer {
     }
 
     fn take_leaf(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
+        self.has_long_elements |= part.len() > MAX_VALUE;
         let is_last = self.large.as_mut().and_then(|(_, leaves)| leaves.push(part, &self.hasher));
         let is_last = is_last.ok_or(RestoreError::Malformed("a leaf of a collection"))?;
         match self.large.take_if(|_| is_last) {
@@ -225,10 +229,12 @@ impl KvRestorer {
     }
 
     #[inline]
-    fn add(&mut self, record: Record) -> Result<Awaits, RestoreError> {
+    fn add(&mut self, mut record: Record) -> Result<Awaits, RestoreError> {
         let place = self.hasher.place(record.key());
         let Growing { records_left, builder, deadlines, database } = &mut self.databases[self.current];
-        database.digest = database.digest.wrapping_add(record.digest(self.hasher.digest_seed, place));
+        let digest = record.digest(self.hasher.digest_seed, place);
+        record.cache_digest(digest);
+        database.digest = database.digest.wrapping_add(digest);
         *records_left -= 1;
         if let Some(passed) = &mut self.passed {
             passed.push((DbIndex::new(self.current).unwrap_or_default(), record));
@@ -302,6 +308,8 @@ impl Restorer for KvRestorer {
         let mut store = KvStore::new(self.hasher.seed);
         (store.hasher, store.level, store.eviction) = (self.hasher, self.level, self.eviction);
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
+        (store.ceilings, store.has_long_elements) =
+            (Ceilings::at(store.level, &store.limit), self.has_long_elements);
         store.tombstones = self.tombstones;
         store.databases = self.databases.into_iter().map(Growing::finish).collect();
         Ok(store)

@@ -84,7 +84,7 @@ impl<'a> StoredKey<'a> {
     /// Its type.
     pub fn key_type(self) -> KeyType {
         match self.record.value() {
-            Value::String(_) => KeyType::String,
+            Value::String(_) | Value::Paged(_) => KeyType::String,
             Value::Collection(collection) => match collection.kind() {
                 Kind::List => KeyType::List,
                 Kind::Set => KeyType::Set,
@@ -98,6 +98,11 @@ impl<'a> StoredKey<'a> {
     /// Its value, if it is a string.
     pub fn string(self) -> Option<&'a [u8]> {
         self.record.value().as_string()
+    }
+
+    /// The same, without leaving a copy of a long one in the store.
+    pub(crate) fn text(&self) -> Option<crate::kv::store::Text<'a>> {
+        self.record.value().as_text()
     }
 
     /// Its value, if it is a stream.

@@ -113,9 +113,14 @@ impl KvView {
             out.extend_from_slice(&(record.len() as u32).to_le_bytes());
             0
         });
-        let to = from.saturating_add(end.saturating_sub(out.len()));
-        for piece in record.range(from..to).into_iter().filter(|piece| !piece.is_empty()) {
+        let mut to = from;
+        for piece in record
+            .range(from..from.saturating_add(end.saturating_sub(out.len())))
+            .into_iter()
+            .filter(|piece| !piece.is_empty())
+        {
             out.extend_from_slice(piece);
+            to += piece.len();
         }
         if to < record.len() {
             self.written = Some(to);
