@@ -9,6 +9,7 @@
 //!         | 0x73                                   remove keys for maxmemory
 //!         | 0x74 · library                         FUNCTION LOAD, from level 1 on
 //!         | 0x75 · name                            FUNCTION DELETE; without a name, FUNCTION FLUSH
+//!         | 0x76                                   first, if the script was a long one; from level 2 on
 //! ```
 
 use alloc::vec::Vec;
@@ -17,6 +18,7 @@ use core::mem;
 use bytes::{Bytes, BytesMut};
 
 use super::encoding::{Done, Packer, Refused, Unpacker, fields};
+use super::limits::{Ceilings, MAX_REPLY, old};
 use super::store::{KvStore, Libraries, Library, Shelf, Sources};
 use super::{Prefix, level, reply, table};
 use crate::command::{Call, CommandError};
@@ -33,6 +35,7 @@ const FORGET: u8 = 0x72;
 const MAKE_ROOM: u8 = 0x73;
 const LOAD: u8 = 0x74;
 const UNLOAD: u8 = 0x75;
+const LONG: u8 = 0x76;
 
 /// The most steps of pattern matching for one key of KEYS: some milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
@@ -41,6 +44,14 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     let mut fields =
         Unpacker::new(packed).all_bytes().filter(|all| all.len() > 0).ok_or(Refused::Arguments(OPCODE))?;
     let (start, effects) = (out.len(), fields.len() - 1);
+    if packed.len() > MAX_REPLY
+        && let Err(error) = store.ceilings.check_reply(fields.last().map_or(0, <[u8]>::len))
+        && !store.ceilings.is_old
+    {
+        return super::encoding::fail(error, start, out);
+    }
+    // The script ran without the lower ceiling of a session, and so must its effects.
+    store.ceilings.is_kept = false;
     for effect in fields.by_ref().take(effects) {
         // The script has had its reply.
         _ = perform(store, at, effect, out);
@@ -68,6 +79,7 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
         }
         [UNLOAD] if store.has(level::FUNCTIONS) => store.sources.libraries = Libraries::default(),
         [UNLOAD, name @ ..] if store.has(level::FUNCTIONS) => _ = store.sources.libraries.remove(name),
+        [LONG] if store.has(level::CEILINGS) => {}
         [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);
@@ -79,6 +91,10 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
 
 /// About how many nanoseconds effects take.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
+    // Its first writes may make the later ones costly, which the data does not show yet.
+    if packed.starts_with(&[1, LONG]) {
+        return old::WORK + packed.len() as u64;
+    }
     fields(packed).map(|effect| table::work(store, effect)).sum::<u64>() + packed.len() as u64
 }
 
@@ -135,12 +151,32 @@ pub(crate) struct Draft<'a> {
     pub(super) store: &'a mut KvStore,
     at: Context,
     had_room: Option<bool>,
+    /// The size of the data before the script.
+    size: u64,
+    /// The most bytes of one reply, if that is less than the ceiling.
+    longest_reply: usize,
     pub(crate) effects: &'a mut Effects,
 }
 
 impl<'a> Draft<'a> {
     pub(crate) fn new(store: &'a mut KvStore, at: Context, effects: &'a mut Effects) -> Self {
-        Self { store, at, had_room: None, effects }
+        Self { size: store.bytes(), longest_reply: usize::MAX, store, at, had_room: None, effects }
+    }
+
+    pub(crate) fn ceilings(&self) -> Ceilings {
+        self.store.ceilings
+    }
+
+    /// Refuses replies that would take too long for a step.
+    pub(crate) fn stay_brief(&mut self) {
+        self.longest_reply = MAX_REPLY;
+    }
+
+    /// Lets all nodes apply the effects beside their steps. Call it first.
+    pub(crate) fn mark_long(&mut self) {
+        if self.store.has(level::CEILINGS) {
+            self.record(Bytes::from_static(&[LONG]));
+        }
     }
 
     /// Performs an effect that is no command, and so cannot fail.
@@ -155,9 +191,18 @@ impl<'a> Draft<'a> {
             Call::Write(command) => {
                 let done = perform(self.store, self.at, &command, out);
                 self.effects.push(command);
+                if !planted!("script-grows-without-a-ceiling") {
+                    self.store.ceilings.check_growth(self.store.bytes().saturating_sub(self.size))?;
+                }
                 done
             }
-            Call::Read(query) => table::read_whole(self.store, self.at, &query, out),
+            Call::Read(query) => {
+                let all = self.store.ceilings;
+                self.store.ceilings.message = all.message.min(self.longest_reply);
+                let done = table::read_whole(self.store, self.at, &query, out);
+                self.store.ceilings = all;
+                done
+            }
         };
         match done {
             Err(Refused::Limit(text)) => return Err(CommandError::Limit(text)),
@@ -170,7 +215,7 @@ impl<'a> Draft<'a> {
     /// About how many nanoseconds an encoded command takes.
     pub(crate) fn work(&self, call: &Call) -> u64 {
         let (Call::Write(packed) | Call::Read(packed)) = call;
-        table::work(self.store, packed).saturating_add(packed.len() as u64)
+        crate::replica::StateMachine::work(self.store, packed).saturating_add(packed.len() as u64)
     }
 
     /// Answers KEYS however many there are, so not within a step. It ends early once the reply `is_unwanted`.
@@ -190,7 +235,7 @@ impl<'a> Draft<'a> {
                 reply::bulk(out, entry.key());
                 found += 1;
             }
-            reply::check_length(out, start)
+            db.ceilings().check_reply(out.len() - start)
         });
         let keys = out.split_off(start);
         listed?;

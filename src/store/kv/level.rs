@@ -12,3 +12,6 @@ pub(crate) const BLOCKING: u64 = 1;
 pub(crate) const NOMINATIONS: u64 = 1;
 /// Reads within a pipeline of writes, and their replies in pieces.
 pub(crate) const LOGGED_READS: u64 = 1;
+
+/// Settings of the cluster replace the fixed limits, and a transaction that meets one does nothing.
+pub(crate) const CEILINGS: u64 = 2;

@@ -9,6 +9,7 @@ use core::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::encoding::{Operation, READ_BIT, Refused, Words, fields, whole};
+use super::limits::MAX_VALUE;
 use super::pipeline::Asker;
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
@@ -18,6 +19,9 @@ use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
+
+/// A step takes a longer command apart no more often than it must.
+const LONG_COMMAND: usize = 1 << 20;
 
 impl KvStore {
     /// An empty store that knows all commands, for use without a cluster. [`empty`](StateMachine::empty) returns one
@@ -39,7 +43,7 @@ impl StateMachine for KvStore {
     }
 
     /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6. At level 2 a
-    /// transaction that meets a limit does nothing, and WATCH notices a key that came and went.
+    /// transaction that meets a limit does nothing, limits are settings, and WATCH notices a key that came and went.
     ///
     /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
     /// agree on any bytes in the log, and none has to halt at a client's malformed command.
@@ -88,7 +92,9 @@ impl StateMachine for KvStore {
 
     /// Runs an encoded command, or answers an encoded read as of its entry.
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+        self.ceilings.is_kept = true;
         run(self, context, command, Asker::Whole, out);
+        self.ceilings.is_kept = false;
     }
 
     #[inline]
@@ -121,33 +127,29 @@ impl StateMachine for KvStore {
     }
 
     fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
-        if let Some((&Get::OPCODE, arguments)) = query.split_first()
-            && let Ok(key) = whole::<Get>(arguments)
-        {
-            return Get::run_or_share(self.db(DbIndex::DEFAULT), key, out);
+        match answer_get(self, query, false, out) {
+            Some(Answer::Shared(reply)) => return Some(reply),
+            Some(_) => {}
+            None => self.query(context, query, out),
         }
-        if let Some((prefix, [Get::OPCODE, arguments @ ..])) = Prefix::split(query)
-            && prefix.level() <= self.level
-            && let Ok(key) = whole::<Get>(arguments)
-        {
-            return Get::run_or_share(prefix.db(self), key, out);
-        }
-        self.query(context, query, out);
         None
     }
 
     #[inline]
     fn query_in_pieces(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Answer {
-        if query.first() != Some(&Get::OPCODE)
-            && let Some(answer) = answer_listings(self, context, query, out)
-        {
-            return answer;
-        }
-        self.query_or_share(context, query, out).into()
+        let answer =
+            answer_get(self, query, true, out).or_else(|| answer_listings(self, context, query, out));
+        answer.unwrap_or_else(|| {
+            self.query(context, query, out);
+            Answer::Appended
+        })
     }
 
     fn work(&self, command: &[u8]) -> u64 {
         match table::split(command) {
+            _ if self.has_long_elements || command.len() > LONG_COMMAND => {
+                work_beside_long_values(self, command)
+            }
             Some((operation, arguments)) => (operation.work)(self.db(DbIndex::DEFAULT), arguments),
             None => work_of_several(self, command),
         }
@@ -163,7 +165,7 @@ impl StateMachine for KvStore {
     }
 
     fn words(command: &[u8]) -> Vec<Bytes> {
-        words(command)
+        if command.len() < 1 << 20 { words(command) } else { first_words(command) }
     }
 
     fn view(&self) -> KvView {
@@ -263,7 +265,9 @@ impl StateMachine for KvStore {
     }
 
     fn feeds(command: &[u8], visit: &mut dyn FnMut(&[u8])) {
-        blocking::feeds(command, visit);
+        if command.len() <= LONG_COMMAND {
+            blocking::feeds(command, visit);
+        }
     }
 
     fn size(&self) -> StateSize {
@@ -275,6 +279,7 @@ impl StateMachine for KvStore {
 #[inline(always)]
 fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
     store.time.log_ms = at.unix_ms;
+    store.has_long_elements |= command.len() > MAX_VALUE;
     if !store.has_room_for(command, out) {
         return Answer::Appended;
     }
@@ -290,6 +295,19 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
     };
     done.unwrap_or_else(|refused| refused.reply(out));
     Answer::Appended
+}
+
+/// Answers GET without a copy of a long value. `None` for any other query.
+#[inline(always)]
+fn answer_get(store: &KvStore, query: &[u8], in_pieces: bool, out: &mut Vec<u8>) -> Option<Answer> {
+    let (db, arguments) = match query {
+        [Get::OPCODE, arguments @ ..] => (store.db(DbIndex::DEFAULT), arguments),
+        _ => {
+            let (prefix, query) = Prefix::split(query).filter(|(it, _)| it.level() <= store.level)?;
+            (prefix.db(store), query.strip_prefix(&[Get::OPCODE])?)
+        }
+    };
+    Some(Get::answer(db, whole::<Get>(arguments).ok()?, in_pieces, out))
 }
 
 /// Answers a read that is an entry by itself.
@@ -337,6 +355,49 @@ fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
         Some((&transaction::WATCH, query)) => table::work(store, query),
         _ => table::work(store, command),
     }
+}
+
+/// The work of a command, if even a single element may take long. Usually that is not worth a lookup.
+#[cold]
+fn work_beside_long_values(store: &KvStore, command: &[u8]) -> u64 {
+    let cost = |packed| table::cost_now(store, packed, u64::MAX).max(work_of_long_element(store, packed));
+    match command.split_first() {
+        _ if command.len() > MAX_VALUE => 4 * command.len() as u64,
+        Some((&(pipeline::WRITES | pipeline::READS), all)) => {
+            fields(all).map(cost).fold(0, u64::saturating_add)
+        }
+        Some((&(transaction::WRITES | transaction::READS), all)) if command.len() <= LONG_COMMAND => {
+            let each = transaction::unpack(all, store.level).into_iter().flat_map(|it| it.commands);
+            each.map(|it| work_of_long_element(store, it)).fold(transaction::work(store, all), u64::max)
+        }
+        _ => work_of_several(store, command).max(cost(command)),
+    }
+}
+
+/// Estimates take the average element. This is the work of the longest, in the first key or in one that is awaited.
+fn work_of_long_element(store: &KvStore, command: &[u8]) -> u64 {
+    let (db, mut longest) = (Prefix::strip(command).0.db(store), 0);
+    let mut look = |key: &[u8]| {
+        let collection = db.peek(key).and_then(|entry| entry.value().as_collection());
+        longest = longest.max(collection.map_or(0, |it| it.long_element()));
+    };
+    table::first_key(command).into_iter().for_each(&mut look);
+    blocking::awaits(command, &mut |topic, _| look(&topic[1..]));
+    2 * longest as u64
+}
+
+/// The name and the first key of a command, whose end may be missing.
+fn first_words(packed: &[u8]) -> Vec<Bytes> {
+    let name = match packed.first().map(|opcode| opcode & !READ_BIT) {
+        Some(transaction::WRITES | scripted::TRANSACTION) => "EXEC",
+        Some(pipeline::WRITES) => "PIPELINE",
+        _ => table::find(packed).map_or("EVAL", |(_, operation, _)| operation.name),
+    };
+    [Some(name.as_bytes()), table::first_key(packed), Some(b"...")]
+        .into_iter()
+        .flatten()
+        .map(Bytes::copy_from_slice)
+        .collect()
 }
 
 /// The arguments of an encoded command. Several commands can have the same encoding, such as INCR

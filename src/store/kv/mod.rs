@@ -95,8 +95,8 @@ pub(crate) use blocking::{anchor, anchored, probe, timeout};
 pub(crate) use effects::{Draft, Effects};
 pub(crate) use keys::keyspace::TOO_MANY_TO_LIST;
 pub use limits::{
-    MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY,
-    MAX_SCAN_KEYS, MAX_VALUE,
+    Ceilings, MAX_BULK_LEN, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
+    MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE,
 };
 pub use machine::words;
 
@@ -113,6 +113,7 @@ pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,
     StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,
 };
+pub(crate) use table::within_old_limits;
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::discarded;
 pub use transaction::{transaction, versions, watch};

@@ -136,7 +136,7 @@ pub(super) fn run(
         store.placed = places[n % AHEAD];
         // As before each entry, so that expired keys do not pile up when commands are joined.
         store.remove_expired(EXPIRED_BY_ENTRY);
-        if reads.bytes_of_writes(out) > MOST_POPPED && store.has_limits_midway() && is_pop(packed) {
+        if reads.bytes_of_writes(out) > MOST_POPPED && store.ceilings.is_old && is_pop(packed) {
             reply::error(out, POPPED_TOO_MUCH);
         } else if store.has_room_for(packed, out) {
             table::write(store, at, packed, true, out).unwrap_or_else(|refused| refused.reply(out));

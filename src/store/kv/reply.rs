@@ -2,9 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::limits::MAX_REPLY;
 use super::number::{Decimal, write_double};
-use crate::command::CommandError;
+use super::store::Text;
 
 /// The error of a command that `maxmemory` refuses.
 #[doc(hidden)]
@@ -103,7 +102,29 @@ pub(super) fn bulk(out: &mut Vec<u8>, value: &[u8]) {
 fn long_head(out: &mut Vec<u8>, len: usize) {
     // Otherwise the last two bytes would double the buffer of a long value, and copy it.
     out.reserve(len + 32);
+    bulk_head(out, len);
+}
+
+/// The head of a string of `len` bytes, which must follow with the end of their line.
+pub(super) fn bulk_head(out: &mut Vec<u8>, len: usize) {
     line(out, b'$', Decimal::unsigned(len as u64).as_bytes());
+}
+
+/// Some bytes of a stored string.
+pub(super) fn part(out: &mut Vec<u8>, text: Text<'_>, range: core::ops::Range<usize>) {
+    long_head(out, range.len());
+    text.chunks(range).for_each(|chunk| out.extend_from_slice(chunk));
+    out.extend_from_slice(b"\r\n");
+}
+
+/// A stored string, or null if there is none.
+#[inline]
+pub(super) fn text_or_null(out: &mut Vec<u8>, text: Option<Text<'_>>) {
+    match text {
+        Some(Text::Flat(bytes)) => bulk(out, bytes),
+        Some(paged) => part(out, paged, 0..paged.len()),
+        None => null(out),
+    }
 }
 
 /// A string, or null if there is none.
@@ -118,14 +139,6 @@ pub(super) fn bulk_or_null(out: &mut Vec<u8>, value: Option<&[u8]>) {
 /// An error; `text` begins with its code and is one line.
 pub(super) fn error(out: &mut Vec<u8>, text: &[u8]) {
     line(out, b'-', text);
-}
-
-/// Fails if the reply that begins at `start` is longer than [`MAX_REPLY`].
-pub(super) fn check_length(out: &[u8], start: usize) -> Result<(), CommandError> {
-    if out.len().saturating_sub(start) > MAX_REPLY {
-        return Err(CommandError::Limit("ERR reply exceeds maximum allowed size"));
-    }
-    Ok(())
 }
 
 fn line(out: &mut Vec<u8>, kind: u8, text: &[u8]) {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::encoding::{Done, Family, Meter, Refused, Row, Run, Unpacker};
+use super::encoding::{CHEAP, Done, Family, Meter, Refused, Row, Run, Unpacker};
 use super::prefix::Prefix;
 use super::store::{DbIndex, KvStore};
 use super::{
@@ -236,6 +236,17 @@ pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
     find(packed).map_or(0, |(prefix, operation, arguments)| (operation.work)(prefix.db(store), arguments))
 }
 
+/// What an encoded command costs with the data as it is. Above `most`, the estimate takes the time to be exact.
+pub(super) fn cost_now(store: &KvStore, packed: &[u8], most: u64) -> u64 {
+    let db = store.db(DbIndex::DEFAULT);
+    match cost(&mut Meter::worst(), packed) {
+        worst @ ..=CHEAP => worst,
+        _ => Some(cost(&mut Meter::of(db), packed))
+            .filter(|it| *it <= most)
+            .unwrap_or_else(|| cost(&mut Meter::exactly(db), packed)),
+    }
+}
+
 /// What an encoded command costs at most, as far as the meter knows the data.
 pub(super) fn cost<'a>(meter: &mut Meter<'a>, packed: &'a [u8]) -> u64 {
     find(packed).map_or(0, |(prefix, operation, arguments)| {
@@ -253,7 +264,8 @@ impl CommandInfo {
 
 /// Checks the arguments of a command, whose first is its name, and encodes it for database 0.
 ///
-/// The cluster's level is not known here, so a command gets the oldest encoding that it has. That of FLUSHALL
+/// The cluster's level is not known here, so a command gets the oldest encoding that it has, and a value
+/// may have [`MAX_VALUE`](super::MAX_VALUE) bytes. The encoding of FLUSHALL
 /// is FLUSHDB, which leaves other databases as they are. [`Commands::parse_at`](crate::gateway::Commands::parse_at) takes
 /// the level.
 ///
@@ -267,7 +279,18 @@ impl CommandInfo {
 /// ```
 pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
     let name = args.first().ok_or(CommandError::Empty)?;
-    CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode_oldest(args)
+    within_old_limits(
+        CommandInfo::find(name).ok_or_else(|| CommandError::unknown(args))?.encode_oldest(args)?,
+    )
+}
+
+/// Refuses a command whose arguments need level 2.
+#[inline(never)]
+pub(crate) fn within_old_limits(call: Call) -> Result<Call, CommandError> {
+    let (Call::Write(packed) | Call::Read(packed)) = &call;
+    split(packed)
+        .map_or(Ok(()), |(operation, arguments)| (operation.fits)(arguments, super::Ceilings::OLD))
+        .map(|()| call)
 }
 
 #[cfg(test)]
@@ -502,6 +525,6 @@ mod tests {
             4194804, 4195304, 4980000, 187500, 6000,
         ];
         assert_eq!(costs, expected);
-        assert_eq!(crate::kv::encoding::meter::MOST, 50_000_000);
+        assert_eq!(crate::kv::limits::old::WORK, 50_000_000);
     }
 }

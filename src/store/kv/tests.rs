@@ -1,5 +1,6 @@
 //! The room as a whole: commands in, exact replies out.
 
+mod ceilings;
 mod commands;
 mod databases;
 mod dates;
@@ -57,7 +58,9 @@ impl Client {
     /// Runs one command and returns its reply. A random one draws the index of the last write.
     pub(super) fn run(&mut self, args: &[Bytes]) -> Vec<u8> {
         let mut out = b"before".to_vec();
-        match parse(args).map(|call| call.drawing(|| self.index)) {
+        match (if self.store.ceilings.is_old { parse(args) } else { parse_long(args) })
+            .map(|call| call.drawing(|| self.index))
+        {
             Ok(Call::Write(packed)) => {
                 self.index += 1;
                 self.store.apply(self.context(), &packed, &mut out);
@@ -112,6 +115,11 @@ impl Client {
     fn context(&self) -> Context {
         Context::at(self.index, self.ms)
     }
+}
+
+/// Parses without the limits of levels 0 and 1.
+fn parse_long(args: &[Bytes]) -> Result<Call, super::CommandError> {
+    parse(args).or_else(|error| super::CommandInfo::find(&args[0]).ok_or(error)?.encode_oldest(args))
 }
 
 /// The encoded form of a valid command.

@@ -9,17 +9,20 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 
 use bytes::{Bytes, BytesMut};
 
 use super::effects::Draft;
-use super::encoding::meter::MOST;
-use super::encoding::{Done, Fields, Meter, Operation, Packer, Parser, READ_BIT, Refused, Unpacker, whole};
+use super::encoding::meter::FIND;
+use super::encoding::{
+    Done, Fields, Meter, Operation, Packer, Parser, READ_BIT, Refused, Unpacker, fields, whole,
+};
 use super::keys::presence::Versions;
-use super::limits::MAX_REPLY;
+use super::limits::{Ceilings, MAX_REPLY, TOO_MUCH_WORK, old};
 use super::reply::{self, OOM};
 use super::store::{DbIndex, KvStore};
-use super::{Prefix, scripted, table};
+use super::{Prefix, level, scripted, table};
 use crate::command::{Call, CommandError};
 use crate::replica::Context;
 
@@ -33,9 +36,16 @@ pub(super) const WATCH: u8 = 0xc9;
 /// A [bounded](Operation::IS_BOUNDED) command has fewer bytes than the first, and its reply than the second.
 const BOUNDED: (usize, usize) = (256 << 10, 512);
 
-const REPLIES_TOO_LONG: &str = "ERR the replies exceed 16 MiB together: divide the transaction";
+/// For each of its bytes, a bounded command counts at most so many bytes of growth, and so many nanoseconds.
+const PER_BYTE: (u64, u64) = (64, 1_000);
 
-/// Once a transaction has written this many bytes of replies, most of them in vain, its reads do not run. Costs go
+/// From so many nanoseconds on, a step does not estimate a transaction any further.
+const CERTAINLY_HEAVY: u64 = 8_000_000;
+
+/// The keys of so many commands are prefetched together.
+const AHEAD: usize = 32;
+
+/// Before level 2: once a transaction has written this many bytes of replies, most of them in vain, its reads do not run. Costs go
 /// by the average element of a collection, and one element can be far longer.
 const MOST_WRITTEN: usize = 16 * MAX_REPLY;
 
@@ -43,7 +53,7 @@ const MOST_WRITTEN: usize = 16 * MAX_REPLY;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Transaction<'a> {
     watched: Watched<'a>,
-    commands: Fields<'a>,
+    pub(super) commands: Fields<'a>,
 }
 
 /// Keys with the versions that they must have.
@@ -95,8 +105,7 @@ pub fn transaction(watched: &[(Bytes, u64)], calls: &[Call]) -> Call {
 ///
 /// # Errors
 ///
-/// A key is longer than [`MAX_KEY`](super::MAX_KEY), or there are more than
-/// [`MAX_KEYS`](super::MAX_KEYS).
+/// A key is longer than [`MAX_KEY`](super::MAX_KEY).
 pub fn versions(keys: &[Bytes]) -> Result<Call, CommandError> {
     Versions::encode(Parser::over(keys).take()?, &mut BytesMut::new())
 }
@@ -132,7 +141,8 @@ pub(super) fn unpack(packed: &[u8], level: u64) -> Option<Transaction<'_>> {
     unpack_with(packed, level, |_| false)
 }
 
-fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
+/// The watched keys, and the bytes of the commands.
+fn split(packed: &[u8]) -> Option<(Watched<'_>, &[u8])> {
     let mut from = Unpacker::new(packed);
     let len = usize::try_from(from.varint()?).ok()?;
     let watched = Watched { rest: from.rest(), len };
@@ -140,12 +150,18 @@ fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> 
         from.key()?;
         from.varint()?;
     }
-    let commands = from.all_bytes()?;
+    Some((watched, from.rest()))
+}
+
+fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
+    let (watched, commands) = split(packed)?;
+    let commands = Unpacker::new(commands).all_bytes()?;
     // The table contains no transaction, so nesting cannot overflow the stack.
     let is_command = |packed| {
-        table::find_at(packed, level)
-            .is_some_and(|(_, operation, arguments)| (operation.admits)(arguments, false))
-            || is_script(packed)
+        table::find_at(packed, level).is_some_and(|(_, operation, arguments)| {
+            (operation.admits)(arguments, false)
+                && (level >= level::CEILINGS || (operation.fits)(arguments, Ceilings::OLD).is_ok())
+        }) || is_script(packed)
     };
     commands.clone().all(is_command).then_some(Transaction { watched, commands })
 }
@@ -167,8 +183,8 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
     if !transaction.may_run(store, out) {
         return Ok(());
     }
-    if !store.has_limits_midway() && !planted!("limit-strikes-midway") {
-        transaction.run_all_or_nothing(store, at, out);
+    if !store.ceilings.is_old && !planted!("limit-strikes-midway") {
+        transaction.run_all_or_nothing(store, at, packed.len() as u64, out);
     } else {
         transaction.each(out, |packed, out| match packed.first() {
             Some(opcode) if opcode & READ_BIT != 0 => table::read(store, at, packed, false, out),
@@ -182,8 +198,16 @@ pub(super) fn run(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec
 #[inline(never)]
 pub(super) fn answer(store: &KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
     let transaction = unpack(packed, store.level).ok_or(Refused::Arguments(READS))?;
-    if transaction.may_run(store, out) {
-        transaction.each(out, |packed, out| table::read(store, at, packed, false, out));
+    match transaction.may_run(store, out) {
+        true if store.ceilings.is_old => {
+            transaction.each(out, |packed, out| table::read(store, at, packed, false, out))
+        }
+        true => {
+            _ = transaction.run_within_ceilings(&mut &*store, true, out, |store, packed, out| {
+                table::read(store, at, packed, false, out)
+            })
+        }
+        false => {}
     }
     Ok(())
 }
@@ -198,8 +222,9 @@ impl Transaction<'_> {
             return false;
         }
         // Most transactions are cheap even in the worst case, and need no lookups.
-        let is_too_much = cost(Meter::worst(), self.commands) > MOST
-            && cost(Meter::of_transaction(db), self.commands) > MOST;
+        let is_too_much = store.ceilings.is_old
+            && cost(Meter::worst(), self.commands, old::WORK) > old::WORK
+            && cost(Meter::of_transaction(db), self.commands, old::WORK) > old::WORK;
         if is_too_much {
             let text = b"ERR the transaction is too much work for one, and nothing of it was done: divide it";
             reply::error(out, text);
@@ -207,38 +232,72 @@ impl Transaction<'_> {
         !is_too_much
     }
 
-    /// Runs all commands and appends an array of their replies, or takes them back at a limit.
-    fn run_all_or_nothing(self, store: &mut KvStore, at: Context, out: &mut Vec<u8>) {
+    /// Runs all commands, which have `len` bytes, or takes them back at a limit.
+    fn run_all_or_nothing(self, store: &mut KvStore, at: Context, len: u64, out: &mut Vec<u8>) {
         let is_bounded = |packed: &[u8]| {
             packed.len() < BOUNDED.0 && table::find(packed).is_some_and(|(_, row, it)| (row.is_bounded)(it))
         };
-        let (start, mut rest) = (out.len(), self.commands);
-        let (mut checkpoint, mut has_written) = (None, false);
-        reply::array(out, rest.len());
-        while let Some(packed) = rest.next() {
-            let done = if scripted::is_read(packed) {
+        let (ceilings, mut rest) = (store.ceilings, self.commands);
+        let is_short = len * PER_BYTE.0 <= ceilings.growth
+            && len * PER_BYTE.1 <= ceilings.work
+            && rest.len() < ceilings.reply() / BOUNDED.1;
+        // A checkpoint makes the writes copy what they change, and most transactions need none.
+        let checkpoint = (!(is_short && rest.all(is_bounded))).then(|| store.checkpoint());
+        let has_run = self.run_within_ceilings(store, checkpoint.is_some(), out, |store, packed, out| {
+            if scripted::is_read(packed) {
                 table::read_whole(store, at, packed, out)
             } else {
-                if !core::mem::replace(&mut has_written, true) {
-                    // A checkpoint makes the writes copy what they change, and most transactions need none.
-                    let has_room = out.len() - start + (1 + rest.len()) * BOUNDED.1 <= MAX_REPLY;
-                    let is_safe = has_room && is_bounded(packed) && rest.clone().all(is_bounded);
-                    checkpoint = (!is_safe).then(|| store.checkpoint());
-                }
                 table::write(store, at, packed, false, out)
-            };
-            let too_long = || (out.len() - start > MAX_REPLY).then_some(REPLIES_TOO_LONG);
-            if let Some(limit) = done.err().and_then(Refused::limit).or_else(too_long) {
-                test_assert!(checkpoint.is_some() || !has_written, "a bounded command has met a limit");
-                checkpoint.into_iter().for_each(|it| store.roll_back(it));
-                out.truncate(start);
-                return reply::error(out, discarded(limit).as_bytes());
             }
-            done.unwrap_or_else(|refused| refused.reply(out));
-        }
+        });
+        test_assert!(has_run || checkpoint.is_some(), "a bounded command has met a limit");
+        checkpoint.into_iter().filter(|_| !has_run).for_each(|it| store.roll_back(it));
     }
 
-    /// Runs each command whatever becomes of the others: those that only read, and all before level 2.
+    /// Appends an array of the replies, or the error of the first limit. Returns whether all commands have run.
+    fn run_within_ceilings<S: Borrow<KvStore>>(
+        self,
+        store: &mut S,
+        is_metered: bool,
+        out: &mut Vec<u8>,
+        mut run: impl FnMut(&mut S, &[u8], &mut Vec<u8>) -> Done,
+    ) -> bool {
+        let (ceilings, size) = (S::borrow(store).ceilings, S::borrow(store).bytes());
+        let (start, mut rest, mut work_left) = (out.len(), self.commands, ceilings.work);
+        reply::array(out, rest.len());
+        let mut run_next = |packed: &[u8], rest: Fields<'_>| {
+            if rest.len().is_multiple_of(AHEAD) {
+                Prefix::strip(packed)
+                    .0
+                    .db(S::borrow(store))
+                    .prefetch(rest.take(AHEAD).filter_map(table::first_key));
+            }
+            if is_metered {
+                // Each command counts with the data that it finds.
+                let cost = table::cost_now(S::borrow(store), packed, work_left / (1 + rest.len() as u64));
+                work_left = work_left.checked_sub(cost).ok_or(CommandError::Limit(TOO_MUCH_WORK))?;
+            }
+            match run(store, packed, out) {
+                Err(Refused::Limit(text)) => return Err(CommandError::Limit(text)),
+                Err(refused) => refused.reply(out),
+                Ok(()) => {}
+            }
+            if is_metered && !planted!("transaction-grows-without-a-ceiling") {
+                ceilings.check_growth(S::borrow(store).bytes().saturating_sub(size))?;
+            }
+            ceilings.check_reply(out.len() - start)
+        };
+        while let Some(packed) = rest.next() {
+            if let Err(limit) = run_next(packed, rest) {
+                out.truncate(start);
+                reply::error(out, discarded(limit.limit().unwrap_or_default()).as_bytes());
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Runs each command whatever becomes of the others, as levels 0 and 1 do.
     fn each(self, out: &mut Vec<u8>, mut run: impl FnMut(&[u8], &mut Vec<u8>) -> Done) {
         let (start, mut written) = (out.len(), 0);
         reply::array(out, self.commands.len());
@@ -284,12 +343,12 @@ impl Draft<'_> {
     }
 }
 
-/// The total cost of commands. Counting stops above the limit.
-fn cost<'a>(mut meter: Meter<'a>, commands: Fields<'a>) -> u64 {
+/// The total cost of commands. Counting stops above `most`.
+fn cost<'a>(mut meter: Meter<'a>, commands: impl Iterator<Item = &'a [u8]>, most: u64) -> u64 {
     let mut sum = 0_u64;
     for packed in commands {
         sum = sum.saturating_add(table::cost(&mut meter, packed));
-        if sum > MOST {
+        if sum > most {
             break;
         }
     }
@@ -298,6 +357,7 @@ fn cost<'a>(mut meter: Meter<'a>, commands: Fields<'a>) -> u64 {
 
 /// About how many nanoseconds a transaction takes.
 pub(super) fn work(store: &KvStore, packed: &[u8]) -> u64 {
-    let Some(Transaction { commands, .. }) = unpack(packed, store.level) else { return 0 };
-    cost(Meter::of_transaction(store.db(DbIndex::DEFAULT)), commands)
+    let Some((watched, commands)) = split(packed) else { return 0 };
+    let sum = cost(Meter::of_transaction(store.db(DbIndex::DEFAULT)), fields(commands), CERTAINLY_HEAVY);
+    if sum > CERTAINLY_HEAVY { sum.max(old::WORK) } else { sum + watched.len as u64 * FIND }
 }

@@ -2,7 +2,7 @@
 //!
 //! A short one is written at once. A long one becomes a [`View`], which shares the collection's leaves and
 //! is read in pieces. Where a reply is part of another one or is stored, it has to be written at once, and
-//! [`MAX_REPLY`] limits it.
+//! a ceiling limits it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,7 +11,7 @@ use core::ops::Range;
 use super::write_entry;
 use crate::command::CommandError;
 use crate::kv::encoding::{Done, Operation, Refused, Replied, Row, Run, admitted, fail, whole};
-use crate::kv::limits::MAX_REPLY;
+use crate::kv::limits::{Ceilings, MAX_REPLY};
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Collection, Db, Element, Shared, StreamEntry};
 use crate::replica::{Answer, View};
@@ -26,10 +26,9 @@ const FRAME: usize = "$0\r\n\r\n".len();
 /// The most ranks in a piece of a hash with expired fields. These take time and give no bytes.
 const SPARSE_RANKS: usize = 1024;
 
-const TOO_LONG: CommandError = CommandError::Limit(
-    "ERR reply exceeds maximum allowed size, which is 16 MiB in a transaction, a script or ONCE: \
-     send the command by itself, or read a part",
-);
+/// The error before level 2.
+const TOO_LONG: &str = "ERR reply exceeds maximum allowed size, which is 16 MiB in a transaction, a script or ONCE: \
+     send the command by itself, or read a part";
 
 /// A read whose reply is a [`Listing`].
 pub(crate) trait Lists: Operation {
@@ -39,7 +38,12 @@ pub(crate) trait Lists: Operation {
 impl Row {
     /// The row of a read whose reply is a listing.
     pub(crate) const fn listing<T: Lists>() -> Self {
-        Self { in_pieces: Some(in_pieces::<T>), ..Self::reading::<T>(Run::Read(at_once::<T>)) }
+        // A step writes only a short one.
+        Self {
+            in_pieces: Some(in_pieces::<T>),
+            work: |db, packed| T::work(db, packed).min(1_000_000),
+            ..Self::reading::<T>(Run::Read(at_once::<T>))
+        }
     }
 }
 
@@ -47,13 +51,15 @@ impl Row {
 fn at_once<T: Lists>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     let start = out.len();
     match T::list(db, admitted::<T>(packed, is_joined)?) {
-        Ok(listing) if is_joined => listing.write_within(SHORT, out).map_err(|_| Refused::Opcode(T::OPCODE)),
-        listing => listing.and_then(|it| it.write(out)).or_else(|error| fail(error, start, out)),
+        Ok(listing) if is_joined => listing.write_within(SHORT, out).ok_or(Refused::Opcode(T::OPCODE)),
+        listing => {
+            listing.and_then(|it| it.write(db.ceilings(), out)).or_else(|error| fail(error, start, out))
+        }
     }
 }
 
 fn in_pieces<T: Lists>(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Refused> {
-    let answer = T::list(db, whole::<T>(packed)?).and_then(|listing| listing.answer(out));
+    let answer = T::list(db, whole::<T>(packed)?).and_then(|listing| listing.answer(db.ceilings(), out));
     Ok(answer.unwrap_or_else(|error| {
         error.reply(out);
         Answer::Appended
@@ -153,25 +159,27 @@ impl<'a> Listing<'a> {
         Self { is_reversed, ..self }
     }
 
-    /// Appends the whole reply, or nothing if it is longer than [`MAX_REPLY`].
-    pub(crate) fn write(&self, out: &mut Vec<u8>) -> Replied {
-        // Adding up lengths is much quicker than writing 16 MiB in vain.
+    /// Appends the whole reply, or nothing if it is too long.
+    pub(crate) fn write(&self, ceilings: Ceilings, out: &mut Vec<u8>) -> Replied {
+        let (most, too_long) = (ceilings.reply(), CommandError::Limit(ceilings.too_long(TOO_LONG)));
+        // Adding up lengths is much quicker than writing in vain.
         let least = self.ranks.len().saturating_mul(FRAME);
-        let add = |sum: usize, element| Some(sum + self.form.bytes(element)).filter(|sum| *sum <= MAX_REPLY);
-        if least > MAX_REPLY || self.collection.walk(self.ranks.clone(), false).try_fold(least, add).is_none()
-        {
-            return Err(TOO_LONG);
+        let add = |sum: usize, element| Some(sum + self.form.bytes(element)).filter(|sum| *sum <= most);
+        if least > most || self.collection.walk(self.ranks.clone(), false).try_fold(least, add).is_none() {
+            return Err(too_long);
         }
-        self.write_within(MAX_REPLY, out)
+        self.write_within(most, out).ok_or(too_long)
     }
 
     /// Appends the reply if it is short. Otherwise returns a view of it.
-    fn answer(self, out: &mut Vec<u8>) -> Result<Answer, CommandError> {
-        if self.write_within(SHORT, out).is_ok() {
+    fn answer(self, ceilings: Ceilings, out: &mut Vec<u8>) -> Result<Answer, CommandError> {
+        // A piece has whole elements, and a step could not copy such long ones. Their read is a heavy one.
+        let are_long = || self.collection.long_element() > 0;
+        if self.write_within(SHORT, out).is_some() || (are_long() && self.write(ceilings, out).is_ok()) {
             return Ok(Answer::Appended);
         }
         let Some(shared) = self.collection.to_owned() else {
-            return self.write(out).map(|()| Answer::Appended);
+            return self.write(ceilings, out).map(|()| Answer::Appended);
         };
         let mut head = Vec::new();
         self.write_head(&mut head);
@@ -180,20 +188,20 @@ impl<'a> Listing<'a> {
     }
 
     /// Appends the whole reply, or nothing if it is longer than about `most` bytes.
-    fn write_within(&self, most: usize, out: &mut Vec<u8>) -> Replied {
+    fn write_within(&self, most: usize, out: &mut Vec<u8>) -> Option<()> {
         if self.ranks.len() > most / FRAME {
-            return Err(TOO_LONG);
+            return None;
         }
         let (start, form) = (out.len(), self.form);
         self.write_head(out);
         for element in self.collection.walk(self.ranks.clone(), self.is_reversed) {
             if out.len() + form.bytes(element) > start + most {
                 out.truncate(start);
-                return Err(TOO_LONG);
+                return None;
             }
             form.write(element, out);
         }
-        Ok(())
+        Some(())
     }
 
     fn write_head(&self, out: &mut Vec<u8>) {

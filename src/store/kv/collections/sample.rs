@@ -6,10 +6,11 @@ use core::iter::repeat_with;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Form, by_kind, check_work};
+use super::{Form, by_kind};
 use crate::command::CommandError;
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{Collection, Db, Element, Kind};
 use crate::rng::Rng;
@@ -48,16 +49,17 @@ pub(crate) fn wanted(count: i64, len: usize) -> usize {
 
 /// Draws the elements that `count` asks for, unless that is too much work.
 pub(crate) fn choose(
+    ceilings: Ceilings,
     from: Collection<'_>,
     Draw(draw): Draw,
     count: i64,
 ) -> Result<Vec<Element<'_>>, CommandError> {
     let (mut rng, len, slots) = (Rng::new(draw), from.len(), from.slots());
     let (wanted, may_repeat) = (wanted(count, len), count < 0);
-    check_work(wanted, 0)?;
+    ceilings.check_held(wanted, 0)?;
     let chosen: Vec<_> = if wanted == len && !may_repeat {
         // Redis returns a whole sorted set from its highest score down.
-        check_work(slots - len, 0)?;
+        ceilings.check_work(slots - len, 0)?;
         from.walk(0..slots, from.kind() == Kind::SortedSet).collect()
     } else if 2 * len >= slots && 2 * wanted <= len {
         // At least one draw in four finds an element that lives and was not drawn before.
@@ -67,7 +69,7 @@ pub(crate) fn choose(
     } else {
         // Fields are ordered by a keyed hash, so the expired ones are spread evenly among the others.
         let size = POOL.max(2 * wanted).min(len);
-        check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
+        ceilings.check_work(((slots - len) as u64 * size as u64 / len.max(1) as u64) as usize, 0)?;
         let mut pool: Vec<_> = from.iter().take(size).collect();
         let size = pool.len();
         let pick = |at: usize| {
@@ -79,7 +81,7 @@ pub(crate) fn choose(
         };
         (0..wanted).map_while(pick).collect()
     };
-    check_work(
+    ceilings.check_held(
         wanted,
         chosen.iter().fold(0, |sum, it| (it.name.len() + it.value.len()).saturating_add(sum)),
     )?;
@@ -162,7 +164,7 @@ impl Read for Sample {
         (draw, kind, Key(key), count, shape): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        let chosen = choose(db.collection(key, kind)?, draw, count)?;
+        let chosen = choose(db.ceilings(), db.collection(key, kind)?, draw, count)?;
         match shape {
             Shape::Name => reply::bulk_or_null(out, chosen.first().map(|it| it.name)),
             Shape::Names => Form::Names.write_all(&chosen, out),
@@ -188,7 +190,7 @@ mod tests {
         for count in [1_i64, 100, 101, 200, 500, -7, -500] {
             let mut seen = BTreeSet::new();
             for draw in 0..4_000 / count.unsigned_abs() {
-                let chosen = choose(set, Draw(draw), count).unwrap();
+                let chosen = choose(crate::kv::Ceilings::OLD, set, Draw(draw), count).unwrap();
                 let names: BTreeSet<_> = chosen.iter().map(|it| it.name).collect();
                 assert_eq!(if count < 0 { chosen.len() } else { names.len() }, wanted(count, 200));
                 seen.extend(names);

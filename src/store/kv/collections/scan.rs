@@ -117,8 +117,8 @@ impl Page<'_> {
 }
 
 impl<'a> Argument<'a> for Page<'a> {
-    fn check(self) -> Result<(), CommandError> {
-        self.pattern.map_or(Ok(()), Blob::check)
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        self.pattern.map_or(Ok(()), |it| it.check(longest))
     }
 
     fn room(self) -> usize {

@@ -15,7 +15,7 @@ use crate::time::Millis;
 const PIECE_ELEMENTS: usize = 4096;
 pub(super) const PIECE_BYTES: usize = 512 << 10;
 
-/// A field and its value travel in one request, which has at most 16 MiB.
+/// Before level 2: the most bytes of a field with its value.
 const MAX_ELEMENT: usize = 15 << 20;
 
 /// The last deadline that HPEXPIREAT takes.
@@ -64,16 +64,19 @@ pub struct Collection {
     heads: Vec<(u32, u32, u64)>,
     /// Why it cannot be imported, in the plural.
     pub flaw: Option<&'static str>,
+    /// Whether it has more than level 1 takes.
+    pub(super) has_long: bool,
 }
 
 impl Collection {
     pub const fn new(kind: Kind) -> Self {
-        Self { kind, bytes: Vec::new(), heads: Vec::new(), flaw: None }
+        Self { kind, bytes: Vec::new(), heads: Vec::new(), flaw: None, has_long: false }
     }
 
     pub fn push(&mut self, Element { name, value, score, expires_at }: Element<'_>) {
-        if name.len().max(value.len()) > MAX_VALUE || name.len() + value.len() > MAX_ELEMENT {
-            self.flaw = Some("collections with an element longer than 8 MiB");
+        self.has_long |= name.len().max(value.len()) > MAX_VALUE || name.len() + value.len() > MAX_ELEMENT;
+        if name.len().max(value.len()) > crate::kv::MAX_BULK_LEN {
+            self.flaw = Some("collections with an element longer than 512 MiB");
         } else if expires_at > Some(LAST_DEADLINE) {
             self.flaw = Some("hashes with a field that expires after the year 4199");
         }

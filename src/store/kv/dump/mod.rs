@@ -50,10 +50,22 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Why RESTORE refuses it before level 2.
+    pub(crate) fn old_flaw(self) -> Option<&'static str> {
+        match self {
+            Self::String(value) if value.len() > crate::kv::MAX_VALUE => Some("values longer than 8 MiB"),
+            Self::Collection(all) if all.has_long => Some("collections with an element longer than 8 MiB"),
+            Self::Stream(all) if all.has_long => Some("streams with an entry longer than 8 MiB"),
+            _ => None,
+        }
+    }
+
     /// Why it cannot be imported, in the plural.
     pub const fn flaw(self) -> Option<&'a str> {
         match self {
-            Self::String(value) if value.len() > crate::kv::MAX_VALUE => Some("values longer than 8 MiB"),
+            Self::String(value) if value.len() > crate::kv::MAX_BULK_LEN => {
+                Some("values longer than 512 MiB")
+            }
             Self::Library(text) if text.len() > 1 << 20 => Some("function libraries longer than 1 MiB"),
             Self::String(_) | Self::Library(_) => None,
             Self::Collection(all) => all.flaw,
@@ -78,7 +90,14 @@ pub fn show(key: StoredKey<'_>, visit: Visit<'_>) {
         KeyType::Set => Kind::Set,
         KeyType::SortedSet => Kind::SortedSet,
         KeyType::Hash => Kind::Hash,
-        _ => return show(key.string().map_or(Value::Other("keys of a newer type"), Value::String)),
+        _ => {
+            return show(
+                key.text()
+                    .map(|it| it.contiguous())
+                    .as_deref()
+                    .map_or(Value::Other("keys of a newer type"), Value::String),
+            );
+        }
     });
     for it in key.elements() {
         all.push(Element {

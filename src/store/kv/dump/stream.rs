@@ -32,6 +32,8 @@ pub struct Stream {
     pub groups: Vec<Group>,
     /// Why it cannot be imported, in the plural.
     pub flaw: Option<&'static str>,
+    /// Whether it has more than level 1 takes.
+    pub(super) has_long: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -60,7 +62,16 @@ impl Default for Stream {
 impl Stream {
     pub fn new() -> Self {
         let (words, last) = (Collection::new(Kind::List), StreamId::default());
-        Self { ids: Vec::new(), words, last, max_deleted: last, added: 0, groups: Vec::new(), flaw: None }
+        Self {
+            ids: Vec::new(),
+            words,
+            last,
+            max_deleted: last,
+            added: 0,
+            groups: Vec::new(),
+            flaw: None,
+            has_long: false,
+        }
     }
 
     pub(super) fn of(stored: StoredStream<'_>) -> Self {
@@ -86,8 +97,9 @@ impl Stream {
         let (before, mut size) = (self.words.len(), 0);
         for word in words {
             size += word.len() + PER_WORD;
-            if size > MAX_VALUE {
-                self.flaw = Some("streams with an entry longer than 8 MiB");
+            self.has_long |= size > MAX_VALUE;
+            if size > crate::kv::MAX_BULK_LEN {
+                self.flaw = Some("streams with an entry longer than 512 MiB");
                 break;
             }
             self.words.push(Element::named(word));

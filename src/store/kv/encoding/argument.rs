@@ -4,7 +4,7 @@ use super::float::Extended;
 use super::packing::{Packer, Unpacker};
 use super::words::Words;
 use crate::command::CommandError;
-use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY};
 
 /// An argument of an operation, borrowed from a client's words or from packed bytes.
 pub(crate) trait Argument<'a>: Copy {
@@ -15,7 +15,7 @@ pub(crate) trait Argument<'a>: Copy {
     const KEY_AT: Option<usize> = None;
 
     /// Checks Quorate's own limits. This runs after parsing, so the errors of Redis come first.
-    fn check(self) -> Result<(), CommandError> {
+    fn check(self, _longest: usize) -> Result<(), CommandError> {
         Ok(())
     }
 
@@ -40,7 +40,7 @@ pub(crate) struct Key<'a>(pub(crate) &'a [u8]);
 impl<'a> Argument<'a> for Key<'a> {
     const KEY_AT: Option<usize> = Some(0);
 
-    fn check(self) -> Result<(), CommandError> {
+    fn check(self, _: usize) -> Result<(), CommandError> {
         if self.0.len() > MAX_KEY { Err(CommandError::KeyTooLong) } else { Ok(()) }
     }
 
@@ -61,20 +61,20 @@ impl<'a> Argument<'a> for Key<'a> {
     }
 }
 
-/// A value or a pattern of at most [`MAX_VALUE`] bytes.
+/// A value or a pattern of at most [`MAX_BULK_LEN`] bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Blob<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Blob<'a> {
     /// Checks the limit at once, for the value of an option.
     pub(crate) fn checked(bytes: &'a [u8]) -> Result<Self, CommandError> {
-        Self(bytes).check().map(|()| Self(bytes))
+        Self(bytes).check(MAX_BULK_LEN).map(|()| Self(bytes))
     }
 }
 
 impl<'a> Argument<'a> for Blob<'a> {
-    fn check(self) -> Result<(), CommandError> {
-        if self.0.len() > MAX_VALUE { Err(CommandError::ValueTooLong) } else { Ok(()) }
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        if self.0.len() > longest { Err(CommandError::ValueTooLong) } else { Ok(()) }
     }
 
     fn room(self) -> usize {
@@ -211,8 +211,8 @@ macro_rules! tuple {
             const KEY_AT: Option<usize> = first_key_at(&[$(($member::KEY_AT, $member::WIDTH)),+]);
 
             #[inline]
-            fn check(self) -> Result<(), CommandError> {
-                $(self.$at.check()?;)+
+            fn check(self, longest: usize) -> Result<(), CommandError> {
+                $(self.$at.check(longest)?;)+
                 Ok(())
             }
 

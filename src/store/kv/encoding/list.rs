@@ -7,7 +7,6 @@ use super::packing::{Packer, Unpacker};
 use super::parser::{Parse, Parser};
 use super::words::Words;
 use crate::command::CommandError;
-use crate::kv::limits::MAX_KEYS;
 
 /// At least `MIN` items, packed one after the other without a count. So a list is the last
 /// argument. All items are validated when the list is made, and read again by the iterator.
@@ -57,11 +56,8 @@ impl<'a, T: Parse<'a>, const MIN: usize> Parse<'a> for List<'a, T, MIN> {
 impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Argument<'a> for List<'a, T, MIN> {
     const KEY_AT: Option<usize> = T::KEY_AT;
 
-    fn check(mut self) -> Result<(), CommandError> {
-        if T::KEY_AT.is_some() && self.len > MAX_KEYS {
-            return Err(CommandError::TooManyKeys);
-        }
-        self.try_for_each(T::check)
+    fn check(mut self, longest: usize) -> Result<(), CommandError> {
+        self.try_for_each(|item| item.check(longest))
     }
 
     /// Exact for a list that was unpacked: frozen costs depend on that.

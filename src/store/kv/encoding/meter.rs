@@ -1,4 +1,4 @@
-//! What commands cost, to refuse transactions that would block the node for too long.
+//! What commands cost, to find the heavy ones, and to hold a transaction to its ceiling of work.
 //!
 //! Costs are in nanoseconds, measured with a million keys for release 0.1.0. Every node must come
 //! to the same result, because a transaction that one node refuses must not run on another. So
@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 
 use super::Pairs;
 use super::argument::{Argument, Blob, Key};
-use crate::kv::limits::{MAX_LISTED_KEYS, MAX_VALUE};
-use crate::kv::store::{Collection, Db, DbIndex, Entry, SortedSetRef, StreamRef};
+use crate::kv::limits::{Ceilings, MAX_LISTED_KEYS, MAX_VALUE};
+use crate::kv::store::{Collection, Db, DbIndex, Entry, ListRef, PAGED_FROM, SortedSetRef, StreamRef};
 
-/// The most work of a transaction. No client is served while it runs.
-pub(crate) const MOST: u64 = 50_000_000;
+/// So many elements of a list are searched for an estimate.
+const PROBED: usize = 1024;
 
 /// The cost of finding a key.
 pub(crate) const FIND: u64 = 500;
@@ -63,6 +63,8 @@ pub(crate) struct Meter<'a> {
     written: Option<BTreeMap<&'a [u8], Written>>,
     /// After a SWAPDB: for each database, the one that has its keys before the transaction.
     origins: Option<Vec<DbIndex>>,
+    /// How far a search in a list may be tried.
+    depth: usize,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -77,17 +79,43 @@ struct Written {
 impl<'a> Meter<'a> {
     /// For the worst case, without reading the data.
     pub(crate) const fn worst() -> Self {
-        Self { db: None, written: None, origins: None }
+        Self { db: None, written: None, origins: None, depth: 0 }
     }
 
     /// For the next command.
     pub(crate) const fn of(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: None, origins: None }
+        Self { db: Some(db), written: None, origins: None, depth: PROBED }
+    }
+
+    /// The same, although the estimate may take as long as the command.
+    pub(crate) const fn exactly(db: Db<'a>) -> Self {
+        Self { db: Some(db), written: None, origins: None, depth: usize::MAX }
     }
 
     /// For the commands of a transaction, one after the other.
     pub(crate) const fn of_transaction(db: Db<'a>) -> Self {
-        Self { db: Some(db), written: Some(BTreeMap::new()), origins: None }
+        Self { db: Some(db), written: Some(BTreeMap::new()), origins: None, depth: 0 }
+    }
+
+    pub(crate) fn ceilings(&self) -> Ceilings {
+        self.db.map_or(Ceilings::OLD, Db::ceilings)
+    }
+
+    /// The list at `key`, and how many of its elements an estimate may read.
+    pub(crate) fn list_to_probe(&self, key: &[u8]) -> Option<(ListRef<'a>, usize)> {
+        Some((self.db?.peek_list(key)?, self.depth))
+    }
+
+    /// How many bytes of `key` count for a command that needs `part` of its length. Before level 2 all do.
+    pub(crate) fn part(&self, key: &[u8], part: impl Fn(usize) -> usize) -> usize {
+        let len = self.len(key);
+        // Earlier commands of a transaction may have shortened it.
+        if self.ceilings().is_old || self.written.is_some() { len } else { part(len) }
+    }
+
+    /// The cost of giving `key` another deadline.
+    pub(crate) fn retiming(&self, key: &[u8]) -> u64 {
+        STORE + copying(self.part(key, |len| len.min(PAGED_FROM)))
     }
 
     /// Follows the next command to its database.
@@ -176,11 +204,12 @@ impl<'a> Meter<'a> {
         pairs.len() as u64 * STORE + copying(pairs.room())
     }
 
-    /// The cost of overwriting `part` bytes of a value. A value that a view shares is copied first.
+    /// The cost of overwriting `part` bytes of a value. Before level 2 it counts a copy of the whole.
     pub(crate) fn patching(&mut self, key: &'a [u8], at: u64, part: usize) -> u64 {
-        let end = usize::try_from(at).unwrap_or(MAX_VALUE).saturating_add(part).min(MAX_VALUE);
-        let len = self.len(key).max(end);
+        let (Ceilings { value: longest, is_old, .. }, old) = (self.ceilings(), self.len(key));
+        let len = usize::try_from(at).unwrap_or(longest).saturating_add(part).min(longest).max(old);
         self.writes(key, len);
-        STORE + copying(len)
+        // Earlier commands of a transaction may have removed it.
+        STORE + copying(if is_old || self.written.is_some() { len } else { (len - old).max(part) })
     }
 }

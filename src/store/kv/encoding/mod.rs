@@ -21,8 +21,8 @@ pub(super) use lifetime::{Lifetime, LifetimeOption, TimeUnit};
 pub(super) use list::List;
 pub(super) use meter::Meter;
 pub(super) use operation::{
-    Awaited, Blocks, Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, fail,
-    metered, positional, whole,
+    Awaited, Blocks, CHEAP, Done, Family, Operation, Parsed, Read, Replied, Row, Run, Write, admitted, fail,
+    metered, positional, read, whole,
 };
 pub(super) use packing::{Fields, Packer, READ_BIT, Refused, Unpacker, fields};
 pub(super) use parser::{Parse, Parser};

@@ -13,11 +13,12 @@ use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
 use super::words::Words;
 use crate::command::{Call, CommandError, CommandInfo};
+use crate::kv::limits::Ceilings;
 use crate::kv::store::{Db, DbMut};
 use crate::replica::Answer;
 
 /// A worst case below this cost is not worth refining with a lookup.
-const CHEAP: u64 = 20_000;
+pub(crate) const CHEAP: u64 = 20_000;
 
 /// The result of parsing a client's words.
 pub(crate) type Parsed = Result<Call, CommandError>;
@@ -53,6 +54,9 @@ pub(crate) trait Operation: 'static {
     /// Whether its first argument is a `Draw`, which [`Call::drawing`] fills in.
     const DRAWS: bool = false;
 
+    /// Whether even a short command may not [fit](Self::fits).
+    const IS_ALWAYS_CHECKED: bool = false;
+
     /// The arguments, in the order in which they are packed.
     type Arguments<'a>: Argument<'a>;
 
@@ -62,6 +66,11 @@ pub(crate) trait Operation: 'static {
     /// Rejects unpacked arguments that their types allow, but that no parser produces.
     fn is_valid(_: Self::Arguments<'_>) -> bool {
         true
+    }
+
+    /// Checks the arguments against the ceilings of the store.
+    fn fits(arguments: Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
+        arguments.check(ceilings.value)
     }
 
     /// The command as a client would send it. Override it if clients use another order.
@@ -88,7 +97,7 @@ pub(crate) trait Operation: 'static {
     /// Checks the limits of the arguments, and encodes them.
     #[inline]
     fn encode(arguments: Self::Arguments<'_>, space: &mut BytesMut) -> Parsed {
-        arguments.check()?;
+        arguments.check(crate::kv::MAX_BULK_LEN)?;
         let packed = arguments.pack(Packer::new(space, Self::OPCODE, arguments.room())).finish();
         Ok(if Self::OPCODE & READ_BIT == 0 { Call::Write(packed) } else { Call::Read(packed) })
     }
@@ -188,6 +197,7 @@ pub(crate) type InPieces = fn(Db<'_>, &[u8], &mut Vec<u8>) -> Result<Answer, Ref
 /// An operation in the table.
 pub(crate) struct Row {
     pub(crate) opcode: u8,
+    pub(crate) name: &'static str,
     pub(crate) level: u64,
     pub(crate) key_at: Option<usize>,
     pub(crate) draws: bool,
@@ -201,6 +211,8 @@ pub(crate) struct Row {
     pub(crate) prolongs: fn(&[u8]) -> bool,
     /// Whether it would run. The flag is that of [`Run`].
     pub(crate) admits: fn(&[u8], bool) -> bool,
+    /// See [`Operation::fits`].
+    pub(crate) fits: fn(&[u8], Ceilings) -> Replied,
     pub(crate) words: fn(&[u8]) -> Option<Words>,
     /// 0 for malformed arguments, which are rejected at once.
     pub(crate) cost: for<'a> fn(&mut Meter<'a>, &'a [u8]) -> u64,
@@ -241,6 +253,7 @@ impl Row {
     const fn of<T: Operation>(run: Run) -> Self {
         Self {
             opcode: T::OPCODE,
+            name: T::NAME,
             level: T::LEVEL,
             key_at: <T::Arguments<'static>>::KEY_AT,
             draws: T::DRAWS,
@@ -251,6 +264,7 @@ impl Row {
             grows: false,
             prolongs: |_| false,
             admits: |packed, is_joined| admitted::<T>(packed, is_joined).is_ok(),
+            fits: fitting::<T>,
             words: |packed| whole::<T>(packed).ok().map(T::words),
             cost: |meter, packed| whole::<T>(packed).map_or(0, |arguments| T::cost(meter, arguments)),
             work: T::work,
@@ -258,12 +272,36 @@ impl Row {
     }
 }
 
+#[inline(always)]
+fn fitting<T: Operation>(packed: &[u8], ceilings: Ceilings) -> Replied {
+    if T::IS_ALWAYS_CHECKED || packed.len() > ceilings.value {
+        check_fit::<T>(packed, ceilings)
+    } else {
+        Ok(())
+    }
+}
+
+#[cold]
+fn check_fit<T: Operation>(packed: &[u8], ceilings: Ceilings) -> Replied {
+    whole::<T>(packed).map_or(Ok(()), |arguments| T::fits(arguments, ceilings))
+}
+
+/// Builds without level 2 cannot unpack such arguments.
+fn unfit(error: &CommandError, opcode: u8, ceilings: Ceilings) -> Refused {
+    error.limit().filter(|_| !ceilings.is_old).map_or(Refused::Arguments(opcode), Refused::Limit)
+}
+
 fn write<T: Write>(db: &mut DbMut<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    fitting::<T>(packed, db.ceilings()).map_err(|error| unfit(&error, T::OPCODE, db.ceilings()))?;
     let start = out.len();
     T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))
 }
 
-fn read<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+#[inline(always)]
+pub(crate) fn read<T: Read>(db: Db<'_>, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    if T::IS_ALWAYS_CHECKED {
+        check_fit::<T>(packed, db.ceilings()).map_err(|error| unfit(&error, T::OPCODE, db.ceilings()))?;
+    }
     let start = out.len();
     T::run(db, admitted::<T>(packed, is_joined)?, out).or_else(|error| fail(error, start, out))
 }

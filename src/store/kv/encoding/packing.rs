@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::kv::limits::{MAX_KEY, MAX_VALUE};
+use crate::kv::limits::{MAX_BULK_LEN, MAX_KEY};
 use crate::kv::reply;
 use crate::replica::ENVELOPE_ROOM;
 
@@ -151,7 +151,7 @@ impl<'a> Unpacker<'a> {
     }
 
     pub(crate) fn value(&mut self) -> Option<&'a [u8]> {
-        self.bytes(MAX_VALUE)
+        self.bytes(MAX_BULK_LEN)
     }
 
     /// The next `N` bytes.

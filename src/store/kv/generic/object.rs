@@ -187,6 +187,7 @@ const LIST_BYTES: usize = 8 << 10;
 /// the key's history: most values keep an encoding for large ones when they shrink.
 fn encoding(value: Value<'_>) -> &'static str {
     let all = match value {
+        Value::Paged(_) => return "raw",
         Value::String(text) if parse_i64(text).is_some() => return "int",
         Value::String(text) => return if text.len() <= 44 { "embstr" } else { "raw" },
         Value::Collection(all) => all,

@@ -7,13 +7,12 @@ use bytes::{Bytes, BytesMut};
 
 use crate::command::CommandError::{self, Text};
 use crate::command::{Categories, CommandInfo, GROW, Group, KeyAccess, KeyPositions, READ, command};
-use crate::kv::collections::check_work;
 use crate::kv::dump::rdb::{Payload, Room, write_payload};
 use crate::kv::dump::{self, stream};
 use crate::kv::encoding::meter::{STORE, combining};
 use crate::kv::encoding::rest::Rest;
 use crate::kv::encoding::*;
-use crate::kv::limits::{MAX_ELEMENTS, MAX_REPLY, MAX_VALUE};
+use crate::kv::limits::{Ceilings, MAX_ELEMENTS};
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Classes, Db, DbMut, Element, Kind, Pending, StreamMut, Value};
@@ -38,7 +37,9 @@ pub(super) const FAMILY: Family = Family {
 };
 
 /// The most [`Room`] that a payload may take.
-const MAX_WEIGHT: u64 = MAX_ELEMENTS as u64 * Room::ELEMENT;
+const MAX_WEIGHT: u64 = 1 << 30;
+const TOO_LARGE: CommandError =
+    CommandError::Limit("ERR the payload has more than one command may unpack: use 'quorate import'");
 const BAD_FORMAT: CommandError = Text("ERR Bad data format");
 
 struct Dump;
@@ -56,27 +57,25 @@ impl Operation for Dump {
 
 impl Read for Dump {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let (start, Some(entry)) = (out.len(), db.get(key)) else {
             reply::null(out);
             return Ok(());
         };
-        check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
+        ceilings.check_work(entry.value().as_collection().map_or(0, |all| all.slots()), 0)?;
         // Its index is not dumped, and may be half of it.
-        if entry.value().size() > 3 * MAX_REPLY {
-            return Err(CommandError::Limit("ERR reply exceeds maximum allowed size"));
-        }
+        ceilings.check_reply(entry.value().size().div_ceil(3))?;
         dump::show(db.stored(entry), &mut |it| reply::bulk(out, &write_payload(&[it.value])));
-        reply::check_length(out, start)
+        ceilings.check_reply(out.len() - start)
     }
 }
 
 /// The length of a compressed payload says little about its work. So the client's node weighs it for the log.
 fn restore(args: &[Bytes], space: &mut BytesMut) -> Parsed {
-    const TOO_LARGE: &str = "ERR the payload has more than 1000000 strings or 64 MB: use 'quorate import'";
     let ((key, words), mut room) = (Parser::new(args).take()?, Room(Some(MAX_WEIGHT)));
     // Errors are reported when it runs, because BUSYKEY comes first.
     _ = args.get(3).and_then(|bytes| Payload::open(bytes)).map(|it| it.value(&mut room, &mut |_| {}));
-    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(CommandError::Limit(TOO_LARGE))?, words), space)
+    Restore::encode((key, MAX_WEIGHT - room.0.ok_or(TOO_LARGE)?, words), space)
 }
 
 struct Restore;
@@ -85,18 +84,26 @@ impl Operation for Restore {
     const OPCODE: u8 = 0x5b;
     const LEVEL: u64 = 1;
     const NAME: &'static str = "RESTORE";
+    const IS_ALWAYS_CHECKED: bool = true;
     /// The key, the weight of the payload, and the client's other words.
     type Arguments<'a> = (Key<'a>, u64, Rest<'a>);
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), weight, words): Self::Arguments<'a>) -> u64 {
         let bytes = weight as usize + words.room();
-        meter.writes(key, bytes.min(MAX_VALUE));
+        meter.writes(key, bytes.min(meter.ceilings().value));
         meter.adds(key, (weight / Room::ELEMENT) as usize, bytes);
         STORE + 4 * bytes as u64
     }
 
     fn is_valid((_, weight, _): Self::Arguments<'_>) -> bool {
         weight <= MAX_WEIGHT
+    }
+
+    fn fits((_, weight, words): Self::Arguments<'_>, ceilings: Ceilings) -> Replied {
+        if ceilings.is_old && weight > MAX_ELEMENTS as u64 * Room::ELEMENT {
+            return Err(TOO_LARGE);
+        }
+        ceilings.check_growth(weight).and(words.check(ceilings.value))
     }
 
     fn words((key, _, words): Self::Arguments<'_>) -> Words {
@@ -167,7 +174,7 @@ fn options(mut words: Rest<'_>) -> Result<(bool, TimeUnit), CommandError> {
 
 /// Replaces a key, or fails without a change.
 fn put(db: &mut DbMut<'_>, key: &[u8], value: dump::Value<'_>) -> Replied {
-    if let Some(kind) = value.flaw() {
+    if let Some(kind) = value.flaw().or_else(|| value.old_flaw().filter(|_| db.ceilings().is_old)) {
         return Err(CommandError::Quoting(format!("ERR this server cannot keep {kind}").into()));
     }
     match value {

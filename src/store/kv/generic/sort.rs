@@ -9,9 +9,9 @@ use super::sorting::{BY_ELEMENT, Order, Query, limited, values};
 use crate::command::{
     Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, Search, command,
 };
-use crate::kv::encoding::meter::{FIND, MOST, STORE, combining, copying, walking};
+use crate::kv::encoding::meter::{FIND, STORE, combining, copying, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_ELEMENTS;
+use crate::kv::limits::{MAX_ELEMENTS, old};
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind};
 
@@ -72,7 +72,7 @@ impl Operation for Sort {
         let weights = if matches!(Pattern::new(by), Pattern::Key { .. }) { elements } else { 0 };
         let lookups = weights.min(MAX_ELEMENTS) + if gets.len() > 0 { len } else { 0 };
         // The lengths of the values that patterns find are unknown here, so a transaction may have few of them.
-        let found = if lookups > 0 { MOST / 100 } else { 0 };
+        let found = if lookups > 0 { old::WORK / 100 } else { 0 };
         found + lookups as u64 * FIND + combining(elements) + walking(len) + copying(meter.size(key))
     }
 

@@ -6,7 +6,7 @@ use core::ops::Range;
 
 use super::pattern::Pattern;
 use crate::command::CommandError;
-use crate::kv::collections::{Score, check_work};
+use crate::kv::collections::Score;
 use crate::kv::encoding::{Blob, Byte, Key, List, Words};
 use crate::kv::store::{Collection, Db, Kind};
 
@@ -98,7 +98,7 @@ impl<'d> Sorting<'d> {
     fn spend(&mut self, elements: usize, bytes: usize) -> Result<(), CommandError> {
         (self.elements, self.bytes) =
             (self.elements.saturating_add(elements), self.bytes.saturating_add(bytes));
-        check_work(self.elements, self.bytes)
+        self.db.ceilings().check_held(self.elements, self.bytes)
     }
 
     /// Many elements can name the same long value, so each one that is found counts.

@@ -105,6 +105,7 @@ impl<const AS_HASH: bool> Operation for Locate<AS_HASH> {
 
 impl<const AS_HASH: bool> Read for Locate<AS_HASH> {
     fn run(db: Db<'_>, (Key(key), members): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let (set, start) = (db.sorted_set(key)?, out.len());
         reply::array(out, members.len());
         for Blob(member) in members {
@@ -114,7 +115,7 @@ impl<const AS_HASH: bool> Read for Locate<AS_HASH> {
                 None if AS_HASH => reply::null(out),
                 None => reply::null_array(out, db.protocol()),
             }
-            reply::check_length(out, start)?;
+            ceilings.check_reply(out.len() - start)?;
         }
         Ok(())
     }

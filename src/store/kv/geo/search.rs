@@ -11,10 +11,10 @@ use super::{row, write_distance, write_point};
 use crate::command::{
     CommandError, CommandInfo, GROW, GROW_COUNTED, Group, KeyAccess, KeyPositions, KeySpec, READ,
 };
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{combining, touching};
 use crate::kv::encoding::rest::{Rest, is};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind, SortedSetRef};
 
@@ -110,14 +110,18 @@ impl Query<'_> {
     }
 
     /// The places of the result, each with its distance in the query's unit.
-    fn find<'s>(&self, set: SortedSetRef<'s>) -> Result<Vec<(Element<'s>, f64)>, CommandError> {
+    fn find<'s>(
+        &self,
+        ceilings: Ceilings,
+        set: SortedSetRef<'s>,
+    ) -> Result<Vec<(Element<'s>, f64)>, CommandError> {
         let (mut found, mut bytes) = (Vec::new(), 0);
         let Some((shape, unit)) = self.shape else { return Ok(found) };
         for (seen, member) in
             (1..).zip(self.candidates(set).into_iter().flat_map(|ranks| set.walk(ranks, false)))
         {
             bytes += member.name.len();
-            check_work(seen, bytes)?;
+            ceilings.check_work(seen, bytes)?;
             found.extend(
                 shape.reach(self.centre, Point::of_score(member.score)).map(|metres| (member, metres / unit)),
             );
@@ -162,10 +166,11 @@ impl Operation for Search {
 
 impl Read for Search {
     fn run(db: Db<'_>, (Blob(name), Key(key), words): Asked<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let set = db.sorted_set(key)?;
         let query = Query::parse(name, words, Some(set))?;
         let (found, start, [with_distance, with_score, with_point]) =
-            (query.find(set)?, out.len(), query.with);
+            (query.find(ceilings, set)?, out.len(), query.with);
         reply::array(out, found.len());
         for (member, distance) in found {
             if let extras @ 1.. = query.with.iter().filter(|it| **it).count() {
@@ -181,7 +186,7 @@ impl Read for Search {
             if with_point {
                 write_point(out, Point::of_score(member.score));
             }
-            reply::check_length(out, start)?;
+            ceilings.check_reply(out.len() - start)?;
         }
         Ok(())
     }
@@ -220,7 +225,8 @@ impl Write for Store {
         let query = Query::parse(name, words, Some(set))?;
         let stored =
             |(member, score)| if query.stores_distances { Element { score, ..member } } else { member };
-        let built = db.build(Kind::SortedSet, query.find(set)?.into_iter().map(stored).collect());
+        let built =
+            db.build(Kind::SortedSet, query.find(db.ceilings(), set)?.into_iter().map(stored).collect());
         reply::count(out, built.len());
         db.store(key, built, if is(name, Self::NAME) { "geosearchstore" } else { "georadiusstore" });
         Ok(())

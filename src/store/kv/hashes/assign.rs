@@ -7,7 +7,6 @@ use bytes::{Bytes, BytesMut};
 use super::Entries;
 use super::options::{self, Condition, show_fields};
 use crate::command::{CommandError, CommandInfo, GROW_FAST, Group, KeyAccess, KeyPositions, command};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -81,7 +80,7 @@ impl Write for HSet {
         (Key(key), replies_ok, entries): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        check_work(entries.len(), entries.room())?;
+        db.ceilings().check_work(entries.len(), entries.room())?;
         let new = db.edit_hash(key, |hash| {
             hash.notify("hset");
             entries.map(|(Blob(name), Blob(value))| usize::from(hash.insert(name, value, 0))).sum()
@@ -126,7 +125,7 @@ impl Write for HSetEx {
     /// Writes all fields or none.
     fn run(db: &mut DbMut<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (Key(key), condition, lifetime, entries) = arguments;
-        check_work(entries.len(), entries.room())?;
+        db.ceilings().check_work(entries.len(), entries.room())?;
         let deadline = options::deadline(db, lifetime, "hsetex")?;
         let is_over = deadline != 0 && db.time().is_over(deadline);
         let names = || entries.map(|(Blob(name), _)| name);

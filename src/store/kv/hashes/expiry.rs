@@ -9,7 +9,6 @@ use super::get::returning;
 use super::options::{self, Condition, Expiry, only_fields, show_fields};
 use super::type_first;
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, Pack, READ_FAST, WRITE_FAST, command};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -78,11 +77,12 @@ pub(super) fn set_deadlines(
     deadline: Millis,
     mut report: impl FnMut(Outcome),
 ) -> Replied {
-    check_work(names.len(), 0)?;
+    let ceilings = db.ceilings();
+    ceilings.check_work(names.len(), 0)?;
     // A field is written again with its value, as often as it is named.
     let (hash, time) = (db.hash(key)?, db.time());
     let lengths = names.filter_map(|Blob(name)| hash.get(name)).map(|field| field.value.len());
-    check_work(0, lengths.fold(0, usize::saturating_add))?;
+    ceilings.check_work(0, lengths.fold(0, usize::saturating_add))?;
     let (success, event) = match deadline {
         0 => (Outcome::Changed, "hpersist"),
         _ if time.is_over(deadline) => (Outcome::Deleted, "hdel"),
@@ -215,7 +215,7 @@ impl Read for HTtl {
     /// Seconds are rounded up, unlike those of TTL.
     fn run(db: Db<'_>, (Key(key), unit, names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let hash = db.hash(key)?;
-        check_work(names.len(), 0)?;
+        db.ceilings().check_work(names.len(), 0)?;
         reply::array(out, names.len());
         for Blob(name) in names {
             let time = match hash.get(name).map(|field| field.deadline) {

@@ -6,10 +6,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::Names;
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, command};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{FIND, copying, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_ELEMENT_BYTES;
+use crate::kv::limits::{Ceilings, MAX_ELEMENT_BYTES};
 use crate::kv::reply;
 use crate::kv::store::Db;
 
@@ -88,31 +87,35 @@ impl Operation for HMGet {
         names.len() <= super::MAX_JOINED
     }
 
-    fn work(_: Db<'_>, packed: &[u8]) -> u64 {
-        whole::<Self>(packed).map_or(0, |(_, names)| touching(names.len()))
+    fn work(db: Db<'_>, packed: &[u8]) -> u64 {
+        whole::<Self>(packed).map_or(0, |(Key(key), names)| match names.len() {
+            few @ ..=4 => touching(few),
+            many => returning(&Meter::of(db), key, many),
+        })
     }
 }
 
 impl Read for HMGet {
     fn run(db: Db<'_>, (Key(key), names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let hash = db.hash(key)?;
-        write_values(out, names, |name| hash.get(name).map(|field| field.value))
+        write_values(db.ceilings(), out, names, |name| hash.get(name).map(|field| field.value))
     }
 }
 
 /// Writes an array with the value that `find` returns for each name.
 pub(super) fn write_values<'n, 'v>(
+    ceilings: Ceilings,
     out: &mut Vec<u8>,
     names: Names<'n>,
     mut find: impl FnMut(&'n [u8]) -> Option<&'v [u8]>,
 ) -> Replied {
-    check_work(names.len(), 0)?;
+    ceilings.check_work(names.len(), 0)?;
     let start = out.len();
     reply::array(out, names.len());
     for Blob(name) in names {
         reply::bulk_or_null(out, find(name));
         // One long value named a thousand times would be a reply of gigabytes.
-        reply::check_length(out, start)?;
+        ceilings.check_reply(out.len() - start)?;
     }
     Ok(())
 }

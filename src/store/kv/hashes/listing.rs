@@ -116,8 +116,8 @@ fn all(part: Part, args: &[Bytes], space: &mut BytesMut) -> Parsed {
 mod tests {
     use alloc::collections::BTreeSet;
 
+    use crate::kv::collections::Draw;
     use crate::kv::collections::sample::{self, NO_MAGNITUDE};
-    use crate::kv::collections::{Draw, check_work};
     use crate::kv::hashes::tests::{client, plain};
     use crate::kv::store::{DbIndex, Kind};
 
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn a_huge_sample_is_refused() {
         let mut client = client();
-        let refusal = format!("-{}|", check_work(usize::MAX, 0).unwrap_err());
+        let refusal = format!("-{}|", crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).unwrap_err());
         client.say(&format!("hset long a {}", "x".repeat(1 << 20)));
         client.check(&[
             ("hrandfield h -9223372036854775807", &refusal),
@@ -203,6 +203,7 @@ mod tests {
                 let mut times = [0; 10];
                 for draw in 0..1_000 / count {
                     let fields = sample::choose(
+                        crate::kv::Ceilings::OLD,
                         hash,
                         Draw(draw as u64),
                         if may_repeat { -(count as i64) } else { count as i64 },

@@ -10,7 +10,6 @@ use super::options::{self, Condition, only_fields, show_fields};
 use super::type_first;
 use super::{Names, expiry};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, KeyPositions, WRITE_FAST, command};
-use crate::kv::collections::check_work;
 use crate::kv::collections::refusal::refuse;
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
@@ -81,7 +80,7 @@ impl Operation for HDel {
 
 impl Write for HDel {
     fn run(db: &mut DbMut<'_>, (Key(key), names): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        check_work(names.len(), 0)?;
+        db.ceilings().check_work(names.len(), 0)?;
         reply::count(out, remove(db, key, names.map(|Blob(name)| name))?);
         Ok(())
     }
@@ -129,7 +128,7 @@ impl Write for HGetEx {
 
         // A field that is named twice is gone the second time.
         let mut gone = BTreeSet::new();
-        write_values(out, names, |name| {
+        write_values(db.ceilings(), out, names, |name| {
             hash.get(name).filter(|_| !is_over || gone.insert(name)).map(|field| field.value)
         })?;
         if is_over {

@@ -12,6 +12,7 @@ use super::store::{Classes, Db, DbMut, Entry, Value};
 use crate::command::{
     CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, READ, command,
 };
+use crate::kv::limits::{Ceilings, old};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
@@ -45,17 +46,16 @@ const UNPACKING: u64 = 15_000;
 const SEEKING: u64 = 3_000;
 /// For more elements, it pays to unpack the registers first.
 const FEW: usize = 16;
-/// The most keys of a union, which are the work of the longest transaction.
-const MAX_SKETCHES: usize = 4096;
-
 /// The highest registers of these keys, and whether one of them is dense.
 fn union<'a>(
+    ceilings: Ceilings,
     keys: Keys<'_>,
     string: impl Fn(&[u8]) -> Result<Option<&'a [u8]>, CommandError>,
 ) -> Result<(Registers, bool), CommandError> {
-    if keys.len() > MAX_SKETCHES {
+    if keys.len() > ceilings.if_old(old::SKETCHES) {
         return Err(CommandError::Limit("ERR at most 4096 HyperLogLogs in one command: merge them in parts"));
     }
+    ceilings.check_work(keys.len(), keys.len().saturating_mul(2 * DENSE))?;
     let (mut all, mut is_dense) = (Registers::ZERO, false);
     for Key(key) in keys {
         let sketch = Sketch::of(string(key)?)?;
@@ -132,7 +132,7 @@ impl Read for Count {
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
         let count = match keys.last() {
             Some(Key(key)) if keys.len() == 1 => Sketch::of(db.string(key)?)?.count()?,
-            _ => union(keys, |key| db.string(key))?.0.estimate(),
+            _ => union(db.ceilings(), keys, |key| db.string(key))?.0.estimate(),
         };
         reply::integer(out, count);
         Ok(())
@@ -157,7 +157,7 @@ impl Operation for Merge {
 
 impl Write for Merge {
     fn run(db: &mut DbMut<'_>, mut keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
-        let (all, is_dense) = union(keys, |key| db.string(key))?;
+        let (all, is_dense) = union(db.ceilings(), keys, |key| db.string(key))?;
         let Key(key) = keys.next().ok_or(CommandError::Syntax)?;
         let mut sketch = Sketch::of(db.string(key)?)?;
         if is_dense {

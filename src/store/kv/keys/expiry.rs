@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE_FAST, command,
 };
-use crate::kv::encoding::meter::{FIND, STORE, copying};
+use crate::kv::encoding::meter::FIND;
 use crate::kv::encoding::*;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Entry};
@@ -120,7 +120,7 @@ impl Operation for Expire {
 
     /// A value that a view shares is copied when its deadline changes.
     fn cost<'a>(meter: &mut Meter<'a>, (_, _, Key(key)): Self::Arguments<'a>) -> u64 {
-        STORE + copying(meter.len(key))
+        meter.retiming(key)
     }
 
     fn is_valid((_, lifetime, _): Self::Arguments<'_>) -> bool {
@@ -159,7 +159,7 @@ impl Operation for Persist {
     type Arguments<'a> = Key<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
-        STORE + copying(meter.len(key))
+        meter.retiming(key)
     }
 }
 

@@ -68,14 +68,15 @@ impl Operation for ListKeys {
     type Arguments<'a> = Blob<'a>;
 
     fn cost<'a>(meter: &mut Meter<'a>, pattern: Blob<'a>) -> u64 {
-        matching(meter.keys().min(MAX_LISTED_KEYS), Some(pattern))
+        matching(meter.keys().min(meter.ceilings().if_old(MAX_LISTED_KEYS)), Some(pattern))
     }
 }
 
 impl Read for ListKeys {
     /// Reads all keys in one step, so their number is limited.
     fn run(db: Db<'_>, Blob(pattern): Blob<'_>, out: &mut Vec<u8>) -> Replied {
-        if db.len() > MAX_LISTED_KEYS {
+        let ceilings = db.ceilings();
+        if db.len() > ceilings.if_old(MAX_LISTED_KEYS) {
             if db.is_all_or_nothing() {
                 return Err(CommandError::Limit("ERR KEYS looks at no more than 30000 keys: use SCAN"));
             }
@@ -85,7 +86,7 @@ impl Read for ListKeys {
             return Ok(());
         }
         let start = out.len();
-        let (mut found, mut steps) = (0, MAX_STEPS);
+        let (mut found, mut steps) = (0, MAX_STEPS + if ceilings.is_old { 0 } else { 256 * db.len() as u64 });
         let mut live =
             db.entries_from(0).filter(|(_, entry)| db.is_live(*entry)).map(|(_, entry)| entry.key());
         loop {
@@ -98,7 +99,7 @@ impl Read for ListKeys {
                 let matches = glob::matches(pattern, key, &mut steps);
                 if matches.ok_or(CommandError::Limit("ERR KEYS pattern is too expensive: use SCAN"))? {
                     reply::bulk(out, key);
-                    reply::check_length(out, start)?;
+                    ceilings.check_reply(out.len() - start)?;
                     found += 1;
                 }
             }

@@ -3,9 +3,10 @@
 use alloc::vec::Vec;
 
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE, WRITE_FAST, command};
-use crate::kv::encoding::meter::{FIND, MOST, STORE, copying};
+use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::level;
+use crate::kv::limits::old;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbIndex, DbMut, KvStore};
 
@@ -52,8 +53,8 @@ impl Operation for Del {
         let finding = keys.len() as u64 * STORE;
         // Beyond the limit, the exact sum does not matter.
         let sum =
-            keys.try_fold(finding, |sum, Key(key)| (sum <= MOST).then(|| sum + copying(meter.len(key))));
-        sum.unwrap_or(MOST + 1)
+            keys.try_fold(finding, |sum, Key(key)| (sum <= old::WORK).then(|| sum + copying(meter.len(key))));
+        sum.unwrap_or(old::WORK + 1)
     }
 }
 
@@ -61,7 +62,15 @@ impl Write for Del {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::count(out, keys.filter(|Key(key)| db.delete(key)).count());
+        const AHEAD: usize = 16;
+        let (mut ahead, mut count) = (keys, 0);
+        for (at, Key(key)) in keys.enumerate() {
+            if at % AHEAD == 0 && ahead.len() > 1 {
+                db.as_read().prefetch(ahead.by_ref().take(AHEAD).map(|Key(key)| key));
+            }
+            count += usize::from(db.delete(key));
+        }
+        reply::count(out, count);
         Ok(())
     }
 }

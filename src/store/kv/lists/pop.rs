@@ -9,9 +9,10 @@ use crate::command::TimeoutAt::{First, Last};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, WRITE_FAST, command,
 };
-use crate::kv::collections::{check_popped, check_work};
+use crate::kv::collections::check_popped;
 use crate::kv::encoding::meter::{FIND, copying, touching, walking};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::store::{Db, DbMut, Kind, ListMut};
 use crate::kv::{blocking, reply};
 
@@ -116,14 +117,20 @@ impl Write for Pop {
 }
 
 /// Pops up to `count` elements, and appends them as an array.
-fn pop_many(list: &mut ListMut<'_, '_>, end: End, count: u64, out: &mut Vec<u8>) -> Replied {
+fn pop_many(
+    ceilings: Ceilings,
+    list: &mut ListMut<'_, '_>,
+    end: End,
+    count: u64,
+    out: &mut Vec<u8>,
+) -> Replied {
     let count = saturated(count).min(list.len());
-    check_work(count, 0)?;
+    ceilings.check_work(count, 0)?;
     let start = out.len();
     reply::array(out, count);
     for element in end.walk(list.view(), count) {
         reply::bulk(out, element);
-        check_popped(out, start)?;
+        check_popped(ceilings, out, start)?;
     }
     end.remove(list, count);
     Ok(())
@@ -156,13 +163,14 @@ impl Write for PopMany {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (end, Key(key), count): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let protocol = db.protocol();
         db.edit_list(key, |list| {
             if list.len() == 0 {
                 reply::null_array(out, protocol);
                 return Ok(());
             }
-            pop_many(list, end, count, out)
+            pop_many(ceilings, list, end, count, out)
         })?
     }
 }
@@ -191,6 +199,7 @@ impl Operation for PopFirst {
 impl Write for PopFirst {
     /// A key of another type is an error only if no list precedes it.
     fn run(db: &mut DbMut<'_>, (end, count, mut keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let Some(Key(key)) = keys.find(|Key(key)| db.get(key).is_some()) else {
             reply::null_array(out, db.protocol());
             return Ok(());
@@ -200,7 +209,7 @@ impl Write for PopFirst {
         if count == 0 {
             return Pop::run(db, (end, Key(key)), out);
         }
-        db.edit_list(key, |list| pop_many(list, end, count, out))?
+        db.edit_list(key, |list| pop_many(ceilings, list, end, count, out))?
     }
 }
 

@@ -6,7 +6,6 @@ use bytes::{Bytes, BytesMut};
 
 use super::end::End;
 use crate::command::{CommandInfo, GROW_FAST, Group, KeyAccess, KeyPositions, Pack, command};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -69,7 +68,7 @@ impl Write for Push {
         (end, creates, Key(key), elements): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
-        check_work(elements.len(), 0)?;
+        db.ceilings().check_work(elements.len(), 0)?;
         db.edit_list(key, |list| {
             if creates || list.len() > 0 {
                 end.push(list, elements.map(|Blob(element)| element));

@@ -9,10 +9,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::end::{End, at_least, saturated};
 use crate::command::{CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, READ, WRITE, command};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{copying, reading, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_ELEMENTS;
+use crate::kv::limits::{Ceilings, MAX_ELEMENTS, old};
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, ListRef};
 
@@ -50,9 +49,6 @@ pub(super) const FAMILY: Family = Family {
     ],
 };
 
-/// The most elements that one command compares. It decides replies, so it is frozen with the opcodes.
-const MAX_SEARCHED: usize = 10_000_000;
-
 const TOO_FAR: &str = "ERR the command would search more than 10000000 elements, and nothing was done: \
     search from the nearer end, or divide the list";
 const RANK_IS_ZERO: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... \
@@ -60,6 +56,9 @@ const RANK_IS_ZERO: &str = "ERR RANK can't be zero: use 1 to start from the firs
 
 /// The cost of comparing one short element.
 const COMPARE: u64 = 4;
+
+/// The cost of a search through more elements is worth a look at the first ones.
+const WORTH_A_PROBE: usize = 16 << 10;
 
 /// A search for the elements that equal one.
 #[derive(Clone, Copy)]
@@ -94,15 +93,21 @@ impl<'a> Search<'a> {
     }
 
     /// The index of the last match.
-    fn last(self, list: ListRef<'_>) -> Result<Option<usize>, CommandError> {
+    fn last(self, ceilings: Ceilings, list: ListRef<'_>) -> Result<Option<usize>, CommandError> {
         let mut last = None;
-        self.run(list, MAX_SEARCHED, |index| last = Some(index))?;
+        self.run(list, ceilings.if_old(old::SEARCHED), |index| last = Some(index))?;
         Ok(last)
     }
 
     /// Only an element of the same length is compared byte by byte.
     fn cost(self, meter: &Meter<'_>, key: &[u8]) -> u64 {
-        let elements = self.elements.min(meter.elements(key)).min(MAX_SEARCHED);
+        let mut elements = self.elements.min(meter.elements(key)).min(meter.ceilings().if_old(old::SEARCHED));
+        // Most searches in a long list end near its head.
+        if let Some((list, depth)) = meter.list_to_probe(key).filter(|_| elements > WORTH_A_PROBE) {
+            let mut matches =
+                self.from.walk(list, elements.min(depth)).enumerate().filter(|(_, it)| *it == self.element);
+            elements = matches.nth(self.matches - 1).map_or(elements, |(nth, _)| nth + 1);
+        }
         let compared = elements.saturating_mul(self.element.len()).min(meter.size(key));
         touching(1) + elements as u64 * COMPARE + reading(compared)
     }
@@ -118,11 +123,12 @@ struct Position;
 impl Position {
     /// The search, and how many of its first matches are skipped.
     fn search<'a>(
+        ceilings: Ceilings,
         (_, Blob(element), rank, (_, count), maxlen): <Self as Operation>::Arguments<'a>,
     ) -> (Search<'a>, usize) {
         let skipped = saturated(rank.unsigned_abs() - 1);
         // One more than the limit is enough to refuse the command.
-        let matches = skipped.saturating_add(or_all(count).min(MAX_ELEMENTS + 1));
+        let matches = skipped.saturating_add(or_all(count).min(ceilings.if_old(MAX_ELEMENTS + 1)));
         let search = Search::new(element, End::of_sign(rank), matches);
         (Search { elements: or_all(maxlen), ..search }, skipped)
     }
@@ -136,7 +142,7 @@ impl Operation for Position {
     type Arguments<'a> = (Key<'a>, Blob<'a>, i64, (bool, u64), u64);
 
     fn cost<'a>(meter: &mut Meter<'a>, arguments @ (Key(key), ..): Self::Arguments<'a>) -> u64 {
-        let (search, skipped) = Self::search(arguments);
+        let (search, skipped) = Self::search(meter.ceilings(), arguments);
         let returned = (search.matches - skipped).min(search.elements).min(meter.elements(key));
         search.cost(meter, key) + walking(returned)
     }
@@ -154,13 +160,14 @@ impl Operation for Position {
 
 impl Read for Position {
     fn run(db: Db<'_>, arguments: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let (Key(key), _, _, (has_count, _), _) = arguments;
-        let ((search, mut skipped), mut indexes) = (Self::search(arguments), Vec::new());
-        search.run(db.list(key)?, MAX_SEARCHED, |index| match skipped {
+        let ((search, mut skipped), mut indexes) = (Self::search(ceilings, arguments), Vec::new());
+        search.run(db.list(key)?, ceilings.if_old(old::SEARCHED), |index| match skipped {
             0 => indexes.push(index),
             _ => skipped -= 1,
         })?;
-        check_work(indexes.len(), 0)?;
+        ceilings.check_work(indexes.len(), 0)?;
         if has_count {
             reply::array(out, indexes.len());
         } else if indexes.is_empty() {
@@ -198,8 +205,9 @@ impl Write for Insert {
         (Key(key), side, Blob(pivot), Blob(new)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
+        let ceilings = db.ceilings();
         db.edit_list(key, |list| {
-            match Search::new(pivot, End::Left, 1).last(list.view())? {
+            match Search::new(pivot, End::Left, 1).last(ceilings, list.view())? {
                 Some(index) => {
                     list.insert(side.choose(index, index + 1), new);
                     list.notify("linsert");
@@ -241,9 +249,10 @@ impl Write for Remove {
         (Key(key), count, Blob(element)): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
+        let ceilings = db.ceilings();
         db.edit_list(key, |list| {
             let (mut start, mut end) = (usize::MAX, 0);
-            Self::search(count, element).run(list.view(), MAX_SEARCHED, |index| {
+            Self::search(count, element).run(list.view(), ceilings.if_old(old::SEARCHED), |index| {
                 (start, end) = (start.min(index), end.max(index + 1))
             })?;
             let mut removed = 0;
@@ -353,7 +362,7 @@ mod tests {
         assert!(ends(Search::new(b"d", End::Right, 1), 3) && !ends(Search::new(b"d", End::Right, 2), 3));
         let missing = Search::new(b"z", End::Left, 1);
         assert!(ends(missing, 5) && !ends(missing, 4) && ends(Search { elements: 4, ..missing }, 4));
-        assert!(TOO_FAR.contains(&format!(" {MAX_SEARCHED} ")));
+        assert!(TOO_FAR.contains(&format!(" 10000000 ")));
     }
 
     #[test]

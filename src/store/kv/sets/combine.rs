@@ -8,9 +8,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::command::{
     CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, READ, command,
 };
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{FIND, combining, copying};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::number::parse_i64;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, Element, Kind, SetRef};
@@ -150,39 +150,43 @@ impl Operator {
     }
 
     /// The distinct members of the result.
-    fn apply(self, sets: Vec<SetRef<'_>>) -> Result<Vec<&[u8]>, CommandError> {
+    fn apply(self, ceilings: Ceilings, sets: Vec<SetRef<'_>>) -> Result<Vec<&[u8]>, CommandError> {
         match self {
-            Self::Intersection => intersection(sets, usize::MAX),
+            Self::Intersection => intersection(ceilings, sets, usize::MAX),
             Self::Union => {
-                check_passes(sets.iter().copied())?;
+                check_passes(ceilings, sets.iter().copied())?;
                 Ok(union(&sets).into_iter().map(|(_, member)| member).collect())
             }
-            Self::Difference => difference(&sets),
+            Self::Difference => difference(ceilings, &sets),
         }
     }
 }
 
 /// Refuses a command for which one pass over each of these sets is too much work.
-fn check_passes<'d>(sets: impl Iterator<Item = SetRef<'d>>) -> Result<(), CommandError> {
+fn check_passes<'d>(ceilings: Ceilings, sets: impl Iterator<Item = SetRef<'d>>) -> Result<(), CommandError> {
     let (members, bytes) = sets.fold((0, 0), |(members, bytes), set| {
         (set.len().saturating_add(members), set.collection().size().saturating_add(bytes))
     });
-    check_work(members, bytes)
+    ceilings.check_held(members, bytes)
 }
 
 /// Looks up the members of the smallest set in the others, until it has found `limit` of them.
-fn intersection(mut sets: Vec<SetRef<'_>>, limit: usize) -> Result<Vec<&[u8]>, CommandError> {
+fn intersection(
+    ceilings: Ceilings,
+    mut sets: Vec<SetRef<'_>>,
+    limit: usize,
+) -> Result<Vec<&[u8]>, CommandError> {
     sets.sort_by_key(|set| set.len());
     let Some((&smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
     let passes = others.len().max(1);
     if limit >= smallest.len() {
-        check_passes(core::iter::repeat_n(smallest, passes))?;
+        check_passes(ceilings, core::iter::repeat_n(smallest, passes))?;
     }
     let (mut found, mut lookups, mut bytes) = (Vec::new(), 0, 0);
     for member in smallest.iter() {
         // A limit may end the search early, so only the work so far can refuse it.
         (lookups, bytes) = (lookups + passes, member.len().saturating_mul(passes).saturating_add(bytes));
-        check_work(lookups, bytes)?;
+        ceilings.check_work(lookups, bytes)?;
         if others.iter().all(|set| set.contains(member)) {
             found.push(member);
             if found.len() == limit {
@@ -194,10 +198,10 @@ fn intersection(mut sets: Vec<SetRef<'_>>, limit: usize) -> Result<Vec<&[u8]>, C
 }
 
 /// Each further set costs its own size or that of the first, whichever is less.
-fn difference<'d>(sets: &[SetRef<'d>]) -> Result<Vec<&'d [u8]>, CommandError> {
+fn difference<'d>(ceilings: Ceilings, sets: &[SetRef<'d>]) -> Result<Vec<&'d [u8]>, CommandError> {
     let Some((&first, others)) = sets.split_first() else { return Ok(Vec::new()) };
     let (smaller, larger): (Vec<_>, Vec<_>) = others.iter().copied().partition(|set| set.len() < first.len());
-    check_passes(core::iter::repeat_n(first, larger.len().max(1)).chain(smaller.iter().copied()))?;
+    check_passes(ceilings, core::iter::repeat_n(first, larger.len().max(1)).chain(smaller.iter().copied()))?;
     let removed = union(&smaller);
     let is_kept = |member: &&[u8]| {
         removed.binary_search(&hashed(member)).is_err() && !larger.iter().any(|set| set.contains(member))
@@ -238,7 +242,8 @@ impl Operation for Combine {
 
 impl Read for Combine {
     fn run(db: Db<'_>, (operator, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let mut members = operator.apply(keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
+        let mut members =
+            operator.apply(db.ceilings(), keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
         if members.len() <= MAX_SORTED && members.iter().all(|member| parse_i64(member).is_some()) {
             members.sort_by_cached_key(|member| parse_i64(member));
         }
@@ -272,7 +277,8 @@ impl Operation for Store {
 
 impl Write for Store {
     fn run(db: &mut DbMut<'_>, (operator, Key(to), keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let members = operator.apply(keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
+        let members =
+            operator.apply(db.ceilings(), keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?)?;
         reply::count(out, members.len());
         let elements = members.into_iter().map(Element::named);
         let built = db.build(Kind::Set, elements.collect());
@@ -303,7 +309,7 @@ impl Read for SInterCard {
     fn run(db: Db<'_>, (limit, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let sets = keys.map(|Key(key)| db.set(key)).collect::<Result<_, _>>()?;
         let limit = usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        reply::count(out, intersection(sets, limit)?.len());
+        reply::count(out, intersection(db.ceilings(), sets, limit)?.len());
         Ok(())
     }
 }
@@ -407,7 +413,7 @@ mod tests {
         let mut client = client();
         add_all(&mut client, "large", 0..2_000);
         let (digest, many) = (client.store.digest(), " large".repeat(502));
-        let refusal = format!("-{}|", check_work(usize::MAX, 0).unwrap_err());
+        let refusal = format!("-{}|", crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).unwrap_err());
         for name in
             ["sinter", "sunion", "sdiff", "sinterstore a", "sunionstore a", "sdiffstore a", "sintercard 502"]
         {

@@ -67,13 +67,14 @@ impl Write for SPop {
         (draw, Key(key), mut count): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
+        let ceilings = db.ceilings();
         let (set, count, start) = (db.collection(key, Kind::Set)?, count.next(), out.len());
-        let members = sample::choose(set, draw, count.unwrap_or(1))?;
+        let members = sample::choose(ceilings, set, draw, count.unwrap_or(1))?;
         match count {
             Some(_) => Form::Set.write_all(&members, out),
             None => reply::bulk_or_null(out, members.first().map(|it| it.name)),
         }
-        check_popped(out, start)?;
+        check_popped(ceilings, out, start)?;
         if members.is_empty() {
             return Ok(());
         }
@@ -103,7 +104,7 @@ fn spop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 
 #[cfg(test)]
 mod tests {
-    use crate::kv::collections::{check_work, sample::NO_MAGNITUDE};
+    use crate::kv::collections::sample::NO_MAGNITUDE;
     use alloc::collections::BTreeSet;
 
     use super::*;
@@ -176,7 +177,7 @@ mod tests {
         let mut client = Client::at_level(1);
         client.say(&format!("sadd k {}", "x".repeat(100_000)));
         let digest = client.store.digest();
-        let refusal = format!("-{}|", check_work(usize::MAX, 0).unwrap_err());
+        let refusal = format!("-{}|", crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).unwrap_err());
         client.check(&[("srandmember k -9223372036854775807", &refusal), ("srandmember k -20000", &refusal)]);
         assert_eq!(client.store.digest(), digest);
     }

@@ -10,7 +10,7 @@ use core::cmp::Ordering;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::command::CommandError;
-use crate::kv::collections::check_work;
+use crate::kv::limits::Ceilings;
 use crate::kv::store::{Collection, Db, Element, Kind, SetRef, SortedSetRef, Value};
 
 /// A source of up to this many times the size of the first one is merged.
@@ -135,21 +135,24 @@ fn merge<'a>(
 }
 
 /// Refuses to match the members of `first` against all `sources`, if that is too much work.
-fn check_matching(first: Source<'_>, sources: &[Source<'_>]) -> Result<(), CommandError> {
-    check_sum(sources.iter().map(|source| {
-        if source.is_merged_with(first) {
-            (source.len().min(first.len()), source.size().min(first.size()))
-        } else {
-            (first.len(), first.size())
-        }
-    }))
+fn check_matching(ceilings: Ceilings, first: Source<'_>, sources: &[Source<'_>]) -> Result<(), CommandError> {
+    check_sum(
+        ceilings,
+        sources.iter().map(|source| {
+            if source.is_merged_with(first) {
+                (source.len().min(first.len()), source.size().min(first.size()))
+            } else {
+                (first.len(), first.size())
+            }
+        }),
+    )
 }
 
 /// Refuses the work for these numbers of members and of bytes, if it is too much.
-fn check_sum(parts: impl Iterator<Item = (usize, usize)>) -> Result<(), CommandError> {
+fn check_sum(ceilings: Ceilings, parts: impl Iterator<Item = (usize, usize)>) -> Result<(), CommandError> {
     let add = |sum: (usize, usize), (len, size)| (sum.0.saturating_add(len), sum.1.saturating_add(size));
     let (members, bytes) = parts.fold((0, 0), add);
-    check_work(members, bytes)
+    ceilings.check_held(members, bytes)
 }
 
 fn elements(members: Vec<Hashed<'_>>) -> Vec<Element<'_>> {
@@ -163,10 +166,11 @@ fn smallest_first(sources: &mut [Source<'_>]) {
 
 /// The members of any source, in no particular order.
 pub(super) fn union<'a>(
+    ceilings: Ceilings,
     sources: &mut [Source<'a>],
     aggregate: Aggregate,
 ) -> Result<Vec<Element<'a>>, CommandError> {
-    check_sum(sources.iter().map(|source| (source.len(), source.size())))?;
+    check_sum(ceilings, sources.iter().map(|source| (source.len(), source.size())))?;
     smallest_first(sources);
     let mut members = hashed(sources);
     members.iter_mut().for_each(|member| member.score = zero_if_nan(member.score));
@@ -182,12 +186,13 @@ pub(super) fn union<'a>(
 
 /// The members of all sources, in no particular order.
 pub(super) fn intersection<'a>(
+    ceilings: Ceilings,
     sources: &mut [Source<'a>],
     aggregate: Aggregate,
 ) -> Result<Vec<Element<'a>>, CommandError> {
     smallest_first(sources);
     let Some((&first, others)) = sources.split_first() else { return Ok(Vec::new()) };
-    check_matching(first, sources)?;
+    check_matching(ceilings, first, sources)?;
     let mut members = hashed(&[first]);
     members.iter_mut().for_each(|member| member.score = zero_if_nan(member.score));
     let keep =
@@ -204,16 +209,20 @@ pub(super) fn intersection<'a>(
 
 /// The size of the intersection, or `limit` if that is less. It is refused only when the work that
 /// was really needed is too much.
-pub(super) fn count_up_to(sources: &mut [Source<'_>], limit: usize) -> Result<usize, CommandError> {
+pub(super) fn count_up_to(
+    ceilings: Ceilings,
+    sources: &mut [Source<'_>],
+    limit: usize,
+) -> Result<usize, CommandError> {
     smallest_first(sources);
     let Some((first, others)) = sources.split_first() else { return Ok(0) };
     if limit >= first.len() {
-        return Ok(intersection(sources, Aggregate::Sum)?.len());
+        return Ok(intersection(ceilings, sources, Aggregate::Sum)?.len());
     }
     let (mut count, mut bytes) = (0, 0);
     for (seen, Element { name, .. }) in (1_usize..).zip(first.collection().iter()) {
         bytes += name.len();
-        check_work(seen.saturating_mul(sources.len()), bytes.saturating_mul(sources.len()))?;
+        ceilings.check_work(seen.saturating_mul(sources.len()), bytes.saturating_mul(sources.len()))?;
         count += usize::from(others.iter().all(|other| other.score(name).is_some()));
         if count == limit {
             break;
@@ -223,9 +232,12 @@ pub(super) fn count_up_to(sources: &mut [Source<'_>], limit: usize) -> Result<us
 }
 
 /// The members of the first source that no other has, in no particular order.
-pub(super) fn difference<'a>(sources: &[Source<'a>]) -> Result<Vec<Element<'a>>, CommandError> {
+pub(super) fn difference<'a>(
+    ceilings: Ceilings,
+    sources: &[Source<'a>],
+) -> Result<Vec<Element<'a>>, CommandError> {
     let Some((&first, others)) = sources.split_first() else { return Ok(Vec::new()) };
-    check_matching(first, sources)?;
+    check_matching(ceilings, first, sources)?;
     let (merged, searched): (Vec<_>, Vec<_>) = others.iter().partition(|other| other.is_merged_with(first));
     let mut members = hashed(&[first]);
     merge(&mut members, &merged, |_, found| found.is_none());

@@ -126,11 +126,12 @@ impl Formula<'_> {
     }
 
     fn evaluate(self, db: Db<'_>) -> Result<Vec<Element<'_>>, CommandError> {
+        let ceilings = db.ceilings();
         let mut sources = open(db, self.keys, self.weights())?;
         match self.operator {
-            Operator::Union => union(&mut sources, self.aggregate),
-            Operator::Intersection => intersection(&mut sources, self.aggregate),
-            Operator::Difference => difference(&sources),
+            Operator::Union => union(ceilings, &mut sources, self.aggregate),
+            Operator::Intersection => intersection(ceilings, &mut sources, self.aggregate),
+            Operator::Difference => difference(ceilings, &sources),
         }
     }
 
@@ -162,8 +163,8 @@ fn open<'d>(
 }
 
 impl<'a> Argument<'a> for Formula<'a> {
-    fn check(self) -> Result<(), CommandError> {
-        self.keys.check()
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        (Blob(self.weights), self.keys).check(longest)
     }
 
     fn room(self) -> usize {
@@ -278,7 +279,7 @@ impl Operation for InterCard {
 impl Read for InterCard {
     fn run(db: Db<'_>, (limit, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let limit = usize::try_from(limit).ok().filter(|&limit| limit > 0).unwrap_or(usize::MAX);
-        reply::count(out, count_up_to(&mut open(db, keys, core::iter::empty())?, limit)?);
+        reply::count(out, count_up_to(db.ceilings(), &mut open(db, keys, core::iter::empty())?, limit)?);
         Ok(())
     }
 }

@@ -191,9 +191,9 @@ pub(super) fn size(number: i64) -> usize {
 }
 
 impl<'a> Argument<'a> for Interval<'a> {
-    fn check(self) -> Result<(), CommandError> {
+    fn check(self, longest: usize) -> Result<(), CommandError> {
         let Self::Names(min, max) = self else { return Ok(()) };
-        (Blob(min.0), Blob(max.0)).check()
+        (Blob(min.0), Blob(max.0)).check(longest)
     }
 
     fn room(self) -> usize {

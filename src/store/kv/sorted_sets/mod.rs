@@ -21,8 +21,8 @@ use core::ops::Range;
 pub(super) use add::zadd;
 
 use crate::command::{CommandError, KeyPositions};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::Family;
+use crate::kv::limits::Ceilings;
 use crate::kv::store::SortedSetRef;
 
 pub(super) const FAMILIES: &[Family] = &[
@@ -44,12 +44,13 @@ fn stored(score: f64) -> f64 {
 }
 
 /// Refuses to handle the members of these ranks in one step, if they are too many or too long.
-fn check_run(set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
+fn check_run(ceilings: Ceilings, set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
     let len = ranks.len();
-    check_work(len, 0)?;
+    ceilings.check_work(len, 0)?;
     // The size of the whole set usually decides, and saves the walk.
-    check_work(len, set.collection().size())
-        .or_else(|_| check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum()))
+    ceilings
+        .check_work(len, set.collection().size())
+        .or_else(|_| ceilings.check_work(len, set.walk(ranks, false).map(|member| member.name.len()).sum()))
 }
 
 /// The positions of keys that start at `first`, behind their number.

@@ -13,6 +13,7 @@ use crate::kv::blocking;
 use crate::kv::collections::{Form, check_popped};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{Db, DbMut, Kind, SortedSetMut};
 
@@ -157,6 +158,7 @@ impl Write for ZPop {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (shape, end, count, keys): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let protocol = db.protocol();
         // Only the pairs of a count differ between the protocols.
         let layout = match shape {
@@ -176,7 +178,7 @@ impl Write for ZPop {
                 if shape != Shape::Triple {
                     Form::Scored(layout).write_head(at_most(count, set.len()), out);
                 }
-                pop(set, end, count, layout, out)
+                pop(ceilings, set, end, count, layout, out)
             })?;
         }
         reply::null_array(out, protocol);
@@ -199,17 +201,24 @@ fn at_most(count: u64, len: usize) -> usize {
 }
 
 /// Removes up to `count` members, and writes them with their scores in the `layout` of a protocol.
-fn pop(set: &mut SortedSetMut<'_, '_>, end: End, count: u64, layout: Protocol, out: &mut Vec<u8>) -> Replied {
+fn pop(
+    ceilings: Ceilings,
+    set: &mut SortedSetMut<'_, '_>,
+    end: End,
+    count: u64,
+    layout: Protocol,
+    out: &mut Vec<u8>,
+) -> Replied {
     let (view, count) = (set.view(), at_most(count, set.len()));
     let (ranks, event) = match end {
         End::Min => (0..count, "zpopmin"),
         End::Max => (view.len() - count..view.len(), "zpopmax"),
     };
-    check_run(view, ranks.clone())?;
+    check_run(ceilings, view, ranks.clone())?;
     let (form, start) = (Form::Scored(layout), out.len());
     for member in view.walk(ranks.clone(), end == End::Max) {
         form.write(member, out);
-        check_popped(out, start)?;
+        check_popped(ceilings, out, start)?;
     }
     if count > 0 {
         set.remove_ranks(ranks);

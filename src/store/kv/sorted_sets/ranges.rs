@@ -154,8 +154,8 @@ impl<'a> Selection<'a> {
 }
 
 impl<'a> Argument<'a> for Selection<'a> {
-    fn check(self) -> Result<(), CommandError> {
-        self.interval.check()
+    fn check(self, longest: usize) -> Result<(), CommandError> {
+        self.interval.check(longest)
     }
 
     fn room(self) -> usize {
@@ -266,7 +266,7 @@ impl Write for ZRangeStore {
         let (Key(to), Key(from), selection) = arguments;
         let set = db.sorted_set(from)?;
         let ranks = selection.ranks(set);
-        check_run(set, ranks.clone())?;
+        check_run(db.ceilings(), set, ranks.clone())?;
         let built = db.build(Kind::SortedSet, set.walk(ranks, false).collect());
         reply::count(out, built.len());
         db.store(to, built, "zrangestore");

@@ -11,9 +11,9 @@ use super::{MAX_JOINED, check_run};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, Pack, WRITE, WRITE_FAST, command,
 };
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{reading, touching};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, SortedSetRef};
 
@@ -111,11 +111,12 @@ impl Write for ZRemRange {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), interval): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         db.edit_sorted_set(key, |set| {
             let ranks = interval.ranks(set.view());
             reply::count(out, ranks.len());
             if !ranks.is_empty() {
-                check_removal(set.view(), ranks.clone())?;
+                check_removal(ceilings, set.view(), ranks.clone())?;
                 set.remove_ranks(ranks);
                 set.notify(match interval.by() {
                     By::Rank => "zremrangebyrank",
@@ -130,13 +131,13 @@ impl Write for ZRemRange {
 
 /// Refuses a removal that is too much work. The store handles the removed members or the others,
 /// whichever are fewer.
-fn check_removal(set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
+fn check_removal(ceilings: Ceilings, set: SortedSetRef<'_>, ranks: Range<usize>) -> Result<(), CommandError> {
     if ranks.len() <= set.len() / 2 {
-        return check_run(set, ranks);
+        return check_run(ceilings, set, ranks);
     }
-    check_work(set.len() - ranks.len(), 0)?;
-    check_run(set, 0..ranks.start)?;
-    check_run(set, ranks.end..set.len())
+    ceilings.check_work(set.len() - ranks.len(), 0)?;
+    check_run(ceilings, set, 0..ranks.start)?;
+    check_run(ceilings, set, ranks.end..set.len())
 }
 
 /// `ZREMRANGEBYRANK key start stop`, and the same for scores and names.

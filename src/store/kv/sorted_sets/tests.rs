@@ -4,7 +4,6 @@ mod model;
 
 use core::ops::Range;
 
-use crate::kv::collections::check_work;
 use crate::kv::encoding::Run;
 use crate::kv::reply::Protocol;
 use crate::kv::store::DbIndex;
@@ -40,7 +39,7 @@ pub(super) fn in_resp2(client: &mut Client, line: &str) -> String {
 }
 
 pub(super) fn is_too_much_work(reply: &str) -> bool {
-    check_work(usize::MAX, 0).is_err_and(|error| reply == format!("-{error}|"))
+    crate::kv::Ceilings::OLD.check_work(usize::MAX, 0).is_err_and(|error| reply == format!("-{error}|"))
 }
 
 #[test]

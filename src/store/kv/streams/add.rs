@@ -9,7 +9,6 @@ use crate::command::{CommandError, CommandInfo, GROW_FAST, KeyAccess};
 use crate::kv::collections::write_id;
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_VALUE;
 use crate::kv::reply;
 use crate::kv::store::{Db, DbMut, StreamId};
 
@@ -86,9 +85,6 @@ impl<'a> Addition<'a> {
         if id == Some((0, Some(0))) {
             return Err(CommandError::Text("ERR The ID specified in XADD must be greater than 0-0"));
         }
-        if words.map(|Blob(word)| word.len() + PER_STRING).sum::<usize>() > MAX_VALUE {
-            return Err(CommandError::Limit("ERR Elements are too large to be stored"));
-        }
         Ok(Self { creates, trim, id, fields: words })
     }
 
@@ -132,6 +128,10 @@ impl Write for Add {
 
     fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let (addition, now) = (Addition::parse(words)?, db.as_read().unix_ms());
+        if addition.fields.map(|Blob(word)| word.len() + PER_STRING).sum::<usize>() > db.ceilings().value {
+            const OLD: CommandError = CommandError::Limit("ERR Elements are too large to be stored");
+            return Err(if db.ceilings().is_old { OLD } else { CommandError::ValueTooLong });
+        }
         db.edit_stream(key, |stream| {
             if !addition.creates && !stream.view().exists() {
                 reply::null(out);

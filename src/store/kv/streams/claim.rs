@@ -4,11 +4,12 @@ use alloc::vec::Vec;
 
 use super::arguments::{Rest, id, saturated, start};
 use super::pending::is_idle;
-use super::shared::{ENOUGH_BYTES, MOST_ENTRIES, checked, group_of, prepend, quoting, row, showing};
+use super::shared::{checked, group_of, prepend, quoting, row, showing};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, WRITE_FAST};
-use crate::kv::collections::{check_work, write_entry, write_id};
+use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, Pending, StreamEntry, StreamId, StreamMut};
 use crate::time::Millis;
@@ -37,9 +38,6 @@ const TOO_LONG: &str = "ERR the reply would be longer than 16 MiB, and nothing w
 
 /// XAUTOCLAIM looks at so many pending entries for each that it may return.
 const ATTEMPTS: usize = 10;
-
-/// The most entries that XAUTOCLAIM claims or drops in one call.
-const MOST_CLAIMED: usize = MOST_ENTRIES / ATTEMPTS;
 
 fn show(out: &mut Vec<u8>, entry: StreamEntry<'_>, is_just_id: bool) {
     if is_just_id { write_id(out, entry.id()) } else { write_entry(out, entry) }
@@ -88,11 +86,13 @@ impl<'a> Request<'a> {
     }
 
     /// Fails if the reply would be too long with every entry that exists. Leaves `out` as it is.
-    fn check_length(&self, stream: &StreamMut<'_, '_>, out: &mut Vec<u8>) -> Replied {
+    fn check_length(&self, ceilings: Ceilings, stream: &StreamMut<'_, '_>, out: &mut Vec<u8>) -> Replied {
         let start = out.len();
         for entry in self.ids.iter().filter_map(|id| stream.view().get(*id)) {
             show(out, entry, self.is_just_id);
-            reply::check_length(out, start).map_err(|_| CommandError::Limit(TOO_LONG))?;
+            ceilings
+                .check_reply(out.len() - start)
+                .map_err(|_| CommandError::Limit(ceilings.too_long(TOO_LONG)))?;
         }
         out.truncate(start);
         Ok(())
@@ -125,13 +125,14 @@ impl Write for Claim {
         (Key(key), Blob(name), words): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
+        let ceilings = db.ceilings();
         let now = db.as_read().unix_ms();
         db.edit_stream(key, |stream| {
             let mut group = group_of(stream.view(), key, name, "")?;
             let request = Request::parse(words, now)?;
             // Each takes four searches.
-            check_work(4 * request.ids.len(), 0)?;
-            request.check_length(stream, out)?;
+            ceilings.check_work(4 * request.ids.len(), 0)?;
+            request.check_length(ceilings, stream, out)?;
             if request.last > group.last {
                 group.last = request.last;
                 stream.update_group(name, group);
@@ -187,7 +188,7 @@ impl<'a> Search<'a> {
                 return Err(CommandError::Syntax);
             }
         }
-        let count = saturated(count as u64).min(MOST_CLAIMED);
+        let count = saturated(count as u64);
         Ok(Self { group, consumer, least_idle, first, count, is_just_id })
     }
 }
@@ -202,6 +203,7 @@ impl Operation for AutoClaim {
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(key), words): Self::Arguments<'a>) -> u64 {
         let Ok(Search { group, count, .. }) = Search::parse(words) else { return FIND };
+        let count = count.min(meter.ceilings().stream_read().0 / ATTEMPTS);
         let pending =
             meter.in_stream(key, |it| it.group(group).map_or(0, |group| it.all_pending(group, None).len()));
         let (seen, count) = (pending.min(ATTEMPTS * count), pending.min(count));
@@ -214,7 +216,9 @@ impl Write for AutoClaim {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let (search, now) = (Search::parse(words)?, db.as_read().unix_ms());
+        let ceilings = db.ceilings();
+        let (mut search, now) = (Search::parse(words)?, db.as_read().unix_ms());
+        search.count = search.count.min(ceilings.stream_read().0 / ATTEMPTS);
         db.edit_stream(key, |stream| {
             let (old, start) = (stream.view(), out.len());
             let group = group_of(old, key, search.group, "")?;
@@ -222,7 +226,8 @@ impl Write for AutoClaim {
             for (seen, pending) in
                 old.pending_within(group, None, [search.first, StreamId::MAX]).walk().enumerate()
             {
-                let is_full = claimed.len() + gone.len() == search.count || out.len() - start >= ENOUGH_BYTES;
+                let is_full = claimed.len() + gone.len() == search.count
+                    || out.len() - start >= ceilings.stream_read().1;
                 if is_full || seen == ATTEMPTS * search.count {
                     cursor = pending.id;
                     break;

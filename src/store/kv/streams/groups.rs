@@ -9,10 +9,10 @@ use super::shared::{group_in, misused, subrow};
 use crate::command::{
     Categories, CommandError, CommandInfo, GROW, Group, KeyAccess, KeyPositions, WRITE, command, help,
 };
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
 use crate::kv::generic::subcommand;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, StreamMut};
 use crate::time::Millis;
@@ -119,7 +119,14 @@ impl<'a> Request<'a> {
         matches!(self.action, Action::Create | Action::CreateConsumer)
     }
 
-    fn run(&self, stream: &mut StreamMut<'_, '_>, key: &[u8], now: Millis, out: &mut Vec<u8>) -> Replied {
+    fn run(
+        &self,
+        ceilings: Ceilings,
+        stream: &mut StreamMut<'_, '_>,
+        key: &[u8],
+        now: Millis,
+        out: &mut Vec<u8>,
+    ) -> Replied {
         let (Self { group: name, argument, read, .. }, old) = (*self, stream.view());
         if !old.exists() && !self.creates_key {
             return Err(CommandError::Text(NO_KEY));
@@ -164,7 +171,7 @@ impl<'a> Request<'a> {
                 let group = found?;
                 let owner = old.consumer(group, argument).map(|consumer| consumer.number);
                 let pending = owner.map_or(0, |_| old.all_pending(group, owner).len());
-                check_work(pending, 0)?;
+                ceilings.check_work(pending, 0)?;
                 if let Some(owner) = owner {
                     stream.remove_consumer(group, argument, owner);
                     stream.notify("xgroup-delconsumer");
@@ -219,8 +226,9 @@ impl<const GROWS: bool> Write for Manage<GROWS> {
         (Blob(action), Key(key), words): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
+        let ceilings = db.ceilings();
         let (request, now) = (Request::parse(action, words)?, db.as_read().unix_ms());
-        db.edit_stream(key, |stream| request.run(stream, key, now, out))?
+        db.edit_stream(key, |stream| request.run(ceilings, stream, key, now, out))?
     }
 }
 

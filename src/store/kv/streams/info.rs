@@ -11,6 +11,7 @@ use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
 use crate::kv::generic::subcommand;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{ConsumerGroup, Db, StreamId, StreamRef};
 use crate::time::Millis;
@@ -77,6 +78,7 @@ struct Report<'a> {
     counters: Counters,
     out: &'a mut Vec<u8>,
     start: usize,
+    ceilings: Ceilings,
 }
 
 impl Report<'_> {
@@ -115,9 +117,9 @@ impl Report<'_> {
         mut write: impl FnMut(&mut Self, T) -> Replied,
     ) -> Replied {
         reply::array(self.out, len);
-        items
-            .take(len)
-            .try_for_each(|item| write(self, item).and_then(|()| reply::check_length(self.out, self.start)))
+        items.take(len).try_for_each(|item| {
+            write(self, item).and_then(|()| self.ceilings.check_reply(self.out.len() - self.start))
+        })
     }
 
     fn consumers(&mut self, group: ConsumerGroup, now: Millis) -> Replied {
@@ -169,7 +171,7 @@ impl Report<'_> {
                 None => reply::null(out),
             }
         }
-        reply::check_length(self.out, self.start)
+        self.ceilings.check_reply(self.out.len() - self.start)
     }
 
     fn full(&mut self, most: usize) -> Replied {
@@ -240,7 +242,8 @@ impl Operation for Describe {
 impl Read for Describe {
     fn run(db: Db<'_>, (Blob(name), Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let stream = existing(db.stream(key)?)?;
-        let mut report = Report { stream, counters: Counters::of(stream), start: out.len(), out };
+        let mut report =
+            Report { ceilings: db.ceilings(), stream, counters: Counters::of(stream), start: out.len(), out };
         match Subject::parse(name, words)? {
             Subject::Consumers(name) => report.consumers(group_in(stream, key, name)?, db.unix_ms()),
             Subject::Groups => report.groups(),

@@ -6,10 +6,10 @@ use super::arguments::{Rest, end, start};
 use super::remove::ids;
 use super::shared::{checked, group_of, prepend, row};
 use crate::command::{CommandError, CommandInfo, KeyAccess, READ, WRITE_FAST};
-use crate::kv::collections::{check_work, write_id};
+use crate::kv::collections::write_id;
 use crate::kv::encoding::meter::{FIND, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_ELEMENTS;
+use crate::kv::limits::{Ceilings, MAX_ELEMENTS};
 use crate::kv::number::Decimal;
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, PendingList, StreamId, StreamRef};
@@ -61,9 +61,10 @@ impl Write for Acknowledge {
         (Key(key), Blob(group), words): Self::Arguments<'_>,
         out: &mut Vec<u8>,
     ) -> Replied {
+        let ceilings = db.ceilings();
         db.edit_stream(key, |stream| {
             let count = match stream.view().group(group) {
-                Some(group) => ids(words)?.filter(|id| stream.acknowledge(group, *id)).count(),
+                Some(group) => ids(ceilings, words)?.filter(|id| stream.acknowledge(group, *id)).count(),
                 None => 0,
             };
             reply::count(out, count);
@@ -111,21 +112,28 @@ impl Filter<'_> {
         Some(stream.pending_within(group, owner, self.ids))
     }
 
-    fn write(self, stream: StreamRef<'_>, group: ConsumerGroup, now: Millis, out: &mut Vec<u8>) -> Replied {
+    fn write(
+        self,
+        ceilings: Ceilings,
+        stream: StreamRef<'_>,
+        group: ConsumerGroup,
+        now: Millis,
+        out: &mut Vec<u8>,
+    ) -> Replied {
         let (start, mut count) = (out.len(), 0);
         let all = self.list(stream, group).into_iter().flat_map(PendingList::walk);
         for (seen, pending) in (1..).zip(all) {
             if count == self.count {
                 break;
             }
-            check_work(seen, 0)?;
+            ceilings.check_work(seen, 0)?;
             if is_idle(pending, self.least_idle, now) {
                 reply::array(out, 4);
                 write_id(out, pending.id);
                 reply::bulk(out, stream.name_of(group, pending.owner));
                 reply::integer(out, now.saturating_sub(pending.delivered) as i64);
                 reply::integer(out, pending.deliveries as i64);
-                reply::check_length(out, start)?;
+                ceilings.check_reply(out.len() - start)?;
                 count += 1;
             }
         }
@@ -135,7 +143,13 @@ impl Filter<'_> {
 }
 
 /// The number of pending entries, the first and the last id, and how many each consumer has.
-fn summarize(stream: StreamRef<'_>, group: ConsumerGroup, protocol: Protocol, out: &mut Vec<u8>) -> Replied {
+fn summarize(
+    ceilings: Ceilings,
+    stream: StreamRef<'_>,
+    group: ConsumerGroup,
+    protocol: Protocol,
+    out: &mut Vec<u8>,
+) -> Replied {
     let (all, start) = (stream.all_pending(group, None), out.len());
     reply::array(out, 4);
     reply::count(out, all.len());
@@ -150,7 +164,7 @@ fn summarize(stream: StreamRef<'_>, group: ConsumerGroup, protocol: Protocol, ou
     for (owner, count) in stream.owners(group) {
         owners.push((stream.name_of(group, owner), count));
         // Each takes three searches.
-        check_work(3 * owners.len(), 0)?;
+        ceilings.check_work(3 * owners.len(), 0)?;
     }
     owners.sort_unstable();
     reply::array(out, owners.len());
@@ -158,7 +172,7 @@ fn summarize(stream: StreamRef<'_>, group: ConsumerGroup, protocol: Protocol, ou
         reply::array(out, 2);
         reply::bulk(out, name);
         reply::bulk(out, Decimal::unsigned(count as u64).as_bytes());
-        reply::check_length(out, start)
+        ceilings.check_reply(out.len() - start)
     })
 }
 
@@ -189,11 +203,12 @@ impl Operation for Inspect {
 
 impl Read for Inspect {
     fn run(db: Db<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let (Query { group, filter }, stream) = (Query::parse(words)?, db.stream(key)?);
         let group = group_of(stream, key, group, "")?;
         match filter {
-            Some(filter) => filter.write(stream, group, db.unix_ms(), out),
-            None => summarize(stream, group, db.protocol(), out),
+            Some(filter) => filter.write(ceilings, stream, group, db.unix_ms(), out),
+            None => summarize(ceilings, stream, group, db.protocol(), out),
         }
     }
 }

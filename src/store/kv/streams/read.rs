@@ -10,13 +10,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::arguments::{Rest, id};
 use super::lag::Counters;
-use super::shared::{ENOUGH_BYTES, MOST_ENTRIES, group_of, prepend, row, showing};
+use super::shared::{group_of, prepend, row, showing};
 use crate::codec::resp::Value;
 use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec, TimeoutAt};
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching};
 use crate::kv::encoding::*;
-use crate::kv::limits::{MAX_KEYS, MAX_REPLY};
+use crate::kv::limits::MAX_BULK_LEN;
 use crate::kv::reply::{self, Protocol};
 use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, StreamId, StreamMut, StreamRef};
 use crate::time::Millis;
@@ -51,9 +51,6 @@ pub(super) const FAMILY: Family = Family {
     #[cfg(test)]
     examples: &["xread count 2 block 5 streams a b 0 $", "xreadgroup group g c noack streams a b > 0"],
 };
-
-/// The entries and the bytes behind which a reply leaves the rest for the next call.
-const ONE_CALL: (usize, usize) = (MOST_ENTRIES, ENOUGH_BYTES);
 
 const UNBALANCED: &str =
     "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
@@ -102,7 +99,7 @@ impl<'a> Request<'a> {
             _ if has_group && reader.is_none() => {
                 Err(CommandError::Text("ERR Missing GROUP option for XREADGROUP"))
             }
-            len if len / 2 > MAX_KEYS => Err(CommandError::TooManyKeys),
+
             _ => Ok(Self { reader, count, block_ms, needs_ack, streams: words }),
         }
     }
@@ -169,7 +166,7 @@ impl<'a> Request<'a> {
     }
 
     fn cost(self, meter: &mut Meter<'a>) -> u64 {
-        let mut left = MOST_ENTRIES;
+        let mut left = meter.ceilings().stream_read().0;
         let each = self.streams().map(|(key, word)| {
             let stored = |stream: StreamRef<'_>| match self.source(stream, key, word) {
                 Ok(Source::Entries(ranks) | Source::New(_, ranks)) => ranks.len(),
@@ -230,7 +227,7 @@ impl Room {
 /// The words of a client behind the name, if they need no data to be refused.
 fn words_of(args: &[Bytes], has_group: bool) -> Result<Rest<'_>, CommandError> {
     let words = Parser::new(args).take()?;
-    Request::parse(words, has_group)?.streams().try_for_each(|(key, _)| Key(key).check())?;
+    Request::parse(words, has_group)?.streams().try_for_each(|(key, _)| Key(key).check(MAX_BULK_LEN))?;
     Ok(words)
 }
 
@@ -301,9 +298,11 @@ impl Operation for ReadStreams {
 
 impl Read for ReadStreams {
     fn run(db: Db<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         let request = Request::parse(words, false)?;
         request.has_reply(db)?;
-        let most = if db.is_all_or_nothing() { (usize::MAX, MAX_REPLY) } else { ONE_CALL };
+        let most =
+            if db.is_all_or_nothing() { (usize::MAX, ceilings.reply()) } else { ceilings.stream_read() };
         let start = out.len();
         request.reply(most, db.protocol(), out, |key, word, room, out| {
             let stream = db.stream(key)?;
@@ -314,7 +313,7 @@ impl Read for ReadStreams {
                 _ => None,
             })
         })?;
-        if db.is_all_or_nothing() { reply::check_length(out, start) } else { Ok(()) }
+        if db.is_all_or_nothing() { ceilings.check_reply(out.len() - start) } else { Ok(()) }
     }
 }
 
@@ -357,7 +356,7 @@ impl Write for ReadGroup {
         }
         let (protocol, now) = (db.protocol(), db.as_read().unix_ms());
         let [name, consumer] = request.reader.unwrap_or_default();
-        request.reply(ONE_CALL, protocol, out, |key, word, room, out| {
+        request.reply(db.ceilings().stream_read(), protocol, out, |key, word, room, out| {
             db.edit_stream(key, |stream| match request.source(stream.view(), key, word)? {
                 Source::New(mut group, ranks) if !ranks.is_empty() => {
                     let (counters, mut ids) = (Counters::of(stream.view()), Vec::new());

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use super::arguments::{Rest, id, saturated};
 use super::shared::{checked, row};
 use crate::command::{CommandError, CommandInfo, KeyAccess, WRITE, WRITE_FAST};
-use crate::kv::collections::check_work;
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
+use crate::kv::limits::Ceilings;
 use crate::kv::reply;
 use crate::kv::store::{DbMut, StreamId, StreamMut, StreamRef};
 
@@ -158,9 +158,12 @@ impl Write for Shorten {
 }
 
 /// Fails unless all words are ids, and few enough for one step.
-pub(super) fn ids(words: Rest<'_>) -> Result<impl Iterator<Item = StreamId>, CommandError> {
+pub(super) fn ids(
+    ceilings: Ceilings,
+    words: Rest<'_>,
+) -> Result<impl Iterator<Item = StreamId>, CommandError> {
     { words }.try_for_each(|Blob(word)| id(word).map(drop))?;
-    check_work(words.len(), 0)?;
+    ceilings.check_work(words.len(), 0)?;
     Ok(words.filter_map(|Blob(word)| id(word).ok()))
 }
 
@@ -183,10 +186,11 @@ impl Write for Delete {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
+        let ceilings = db.ceilings();
         db.edit_stream(key, |stream| {
             let (mut head, mut count) = (stream.view().head(), 0);
             if stream.view().exists() {
-                for id in ids(words)?.filter(|id| stream.remove(*id)) {
+                for id in ids(ceilings, words)?.filter(|id| stream.remove(*id)) {
                     (head.max_deleted, count) = (head.max_deleted.max(id), count + 1);
                 }
             }

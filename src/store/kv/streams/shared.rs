@@ -8,15 +8,8 @@ use super::arguments::{Rest, until_nul};
 use crate::command::{CommandError, CommandInfo, Group, KeyPositions, Pack, command};
 use crate::kv::encoding::meter::{copying, walking};
 use crate::kv::encoding::{Key, Meter, Operation, Parsed, Parser};
-use crate::kv::limits::{MAX_REPLY, MAX_VALUE};
+use crate::kv::limits::MAX_REPLY;
 use crate::kv::store::{ConsumerGroup, StreamRef};
-
-/// The most entries that XREAD, XREADGROUP or XAUTOCLAIM return. Their clients ask again for the others.
-pub(super) const MOST_ENTRIES: usize = 100_000;
-
-/// Such a reply takes no further entry once it is this long. The longest entry still fits [`MAX_REPLY`], with
-/// its key and the ids that XAUTOCLAIM adds.
-pub(super) const ENOUGH_BYTES: usize = (MAX_REPLY - MAX_VALUE) / 4 * 3;
 
 /// The row of a command whose first argument is its key.
 pub(super) const fn row(

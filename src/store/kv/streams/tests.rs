@@ -5,13 +5,14 @@ mod model;
 use bytes::{Bytes, BytesMut};
 
 use super::read::{LastIds, ReadGroup, ReadStreams, block_ms};
-use super::shared::MOST_ENTRIES;
 use crate::kv::encoding::Blocks;
 use crate::kv::encoding::{Operation, Parser};
 use crate::kv::store::DbIndex;
 use crate::kv::tests::{Client, packed};
 use crate::kv::{Call, MAX_REPLY, MAX_VALUE, Prefix, transaction};
 use crate::replica::{Answer, Context, MemoryLimit, StateMachine};
+
+const MOST_ENTRIES: usize = crate::kv::limits::old::STREAM_READ.0;
 
 /// A store with the stream `s` of the entries 1-0 to `len`-0, and its group `g`, which has read none.
 fn client(len: usize) -> Client {

@@ -238,7 +238,7 @@ fn questions_about_a_command_look_behind_its_prefix() {
     assert_ne!(call("1 randomkey"), drawn);
 
     let mut client = Client::at_level(1);
-    send(&mut client, call("1 setrange long 1000000 x"));
+    send(&mut client, call("1 setrange long 100000 x"));
     let shared = client.store.query_or_share(client.context(), &bytes("1 get long"), &mut Vec::new());
-    assert!(shared.is_some_and(|reply| reply.starts_with(b"$1000001\r\n")));
+    assert!(shared.is_some_and(|reply| reply.starts_with(b"$100001\r\n")));
 }

@@ -1,7 +1,7 @@
 //! Long listings: their views, and where they have to be written at once.
 
 use super::*;
-use crate::codec::resp::{downgrade_piece, is_whole_reply};
+use crate::codec::resp::{Downgrade, is_whole_reply};
 use crate::kv::prefix::Prefix;
 use crate::kv::{MAX_REPLY, pipeline, transaction, unanswered};
 use crate::replica::Answer;
@@ -44,7 +44,7 @@ fn ask(client: &Client, query: &[u8]) -> Result<Vec<u8>, Box<dyn View>> {
 fn pieces(mut view: Box<dyn View>) -> Vec<Vec<u8>> {
     let (mut all, mut piece) = (Vec::new(), Vec::new());
     while view.read(1_000, &mut piece) {
-        assert!(piece.len() < 1_050 && downgrade_piece(&piece, &mut Vec::new()).is_ok());
+        assert!(piece.len() < 1_050 && Downgrade::default().convert(&piece, &mut Vec::new()).is_ok());
         all.push(core::mem::take(&mut piece));
     }
     assert!(piece.is_empty());

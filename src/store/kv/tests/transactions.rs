@@ -168,7 +168,9 @@ fn with_backlog(level: u64) -> Client {
 /// Counterexample: the read failed, and the DEL ran.
 #[test]
 fn a_transaction_that_meets_a_limit_changes_nothing() {
-    let mut client = with_backlog(2);
+    let (mut client, mut limit) = (with_backlog(2), crate::replica::MemoryLimit::default());
+    limit.ceilings[0] = 8 << 20;
+    client.store.limit_memory(limit);
     client.store.keep_published(Some(b"AKE"));
     client.store.keep_invalidated(true);
     let before = read_all(client.store.view(), 1 << 20);
@@ -188,7 +190,7 @@ fn a_transaction_that_meets_a_limit_changes_nothing() {
         assert!(client.store.take_published().is_empty() && client.store.flushes().is_empty());
         client.store.take_invalidated(&mut |key, _| panic!("{key:?} has not changed"));
     }
-    // By itself, XREAD would leave 37 of them for its next call.
+    // By itself, XREAD would leave some for its next call.
     assert!(exec(&mut client, &[], &["xread count 100 streams stream 0", "del stream"]).contains("|*100|"));
     assert!(exec(&mut client, &[], &["incr jobs", "del jobs"]).ends_with("kind of value|:1|"));
 }

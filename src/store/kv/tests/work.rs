@@ -1,7 +1,7 @@
 //! How much work commands are: what a step counts, and what a transaction may not ask for.
 
 use super::*;
-use crate::kv::{CommandError, MAX_KEYS, transaction};
+use crate::kv::transaction;
 
 /// The most that a transaction may be.
 const MOST: u64 = 50_000_000;
@@ -138,19 +138,6 @@ fn work_is_counted_by_what_a_command_looks_at() {
     client.say("flushall");
     client.say("setex k 1000 v");
     assert!(work(&client, "randomkey") > 100_000, "it may have to look for one that lives");
-}
-
-#[test]
-fn a_command_has_so_many_keys_and_no_more() {
-    for (name, words_of_key) in [("del", 1), ("exists", 1), ("mget", 1), ("mset", 2), ("msetnx", 2)] {
-        let line = |keys: usize| words(&format!("{name}{}", " k".repeat(keys * words_of_key)));
-        assert!(parse(&line(MAX_KEYS)).is_ok());
-        assert_eq!(parse(&line(MAX_KEYS + 1)), Err(CommandError::TooManyKeys), "{name}");
-    }
-    let many = MAX_KEYS + 1;
-    let line = format!("msetex {many}{}", " k v".repeat(many));
-    let error = parse(&words(&line)).unwrap_err();
-    assert_eq!(format!("{error}"), "ERR too many keys: at most 16384 in one command");
 }
 
 /// A rate limiter trims a few members of a set of any size.
