@@ -100,6 +100,12 @@ impl<A: App> StateMachine for AppState<A> {
         }
     }
 
+    fn work(&self, command: &[u8]) -> u64 {
+        let is_heavy =
+            || Words::unpack(command).and_then(|words| find::<A>(&words)).is_some_and(|it| it.is_heavy);
+        if A::COMMANDS.iter().any(|it| it.is_heavy) && is_heavy() { 1_000_000_000 } else { 0 }
+    }
+
     fn next_deadline(&self) -> Option<Millis> {
         A::TIMER.and_then(|Timer { next, .. }| next(&self.app))
     }

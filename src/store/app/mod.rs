@@ -34,7 +34,8 @@
 //!
 //! Every node runs the same writes in the same order, and must come to the same state. So a handler
 //! reads no clock, draws no random numbers, and does not depend on the order of a `HashMap`. The time is
-//! in [`Call::at`]. A handler that fails has undone nothing: check first, then change.
+//! in [`Call::at`]. A handler that fails has undone nothing: check first, then change. Mark a slow
+//! one as [`heavy`](Command::heavy).
 //!
 //! An app is cloned for each snapshot, which stops the node for as long. With more than some 100,000
 //! entries, write a [`StateMachine`](crate::replica::StateMachine) instead, and a
@@ -81,6 +82,7 @@ pub trait App: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
 pub struct Command<A> {
     info: CommandInfo,
     run: Run<A>,
+    is_heavy: bool,
 }
 
 #[derive(Debug)]
@@ -94,28 +96,34 @@ impl<A> Command<A> {
     ///
     /// `arity` is the number of its arguments, which includes its name; if negative, the minimum.
     pub const fn write(name: &'static str, arity: i32, run: fn(&mut A, &Call<'_>) -> Answer) -> Self {
-        Self { info: CommandInfo::write(name, arity, pack_write), run: Run::Write(run) }
+        Self { info: CommandInfo::write(name, arity, pack_write), run: Run::Write(run), is_heavy: false }
     }
 
     /// A command that changes nothing. The node that the client is connected to answers it, after
     /// everything that was acknowledged before.
     pub const fn read(name: &'static str, arity: i32, run: fn(&A, &Call<'_>) -> Answer) -> Self {
-        Self { info: CommandInfo::read(name, arity, pack_read), run: Run::Read(run) }
+        Self { info: CommandInfo::read(name, arity, pack_read), run: Run::Read(run), is_heavy: false }
     }
 
     /// Describes the command in one line, for COMMAND DOCS.
     pub const fn with_summary(self, summary: &'static str) -> Self {
-        Self { info: self.info.with_summary(summary), run: self.run }
+        Self { info: self.info.with_summary(summary), ..self }
     }
 
     /// Says which arguments are keys, for clients of a Redis Cluster.
     pub const fn with_keys(self, keys: KeyPositions) -> Self {
-        Self { info: self.info.with_keys(keys), run: self.run }
+        Self { info: self.info.with_keys(keys), ..self }
+    }
+
+    /// Marks a command that may take more than a few milliseconds. It runs on a thread of its own, so that its node
+    /// keeps the leadership. Other commands wait, and do not time out.
+    pub const fn heavy(self) -> Self {
+        Self { is_heavy: true, ..self }
     }
 
     /// Marks a command that earlier builds do not know: see [the module](self).
     pub const fn from_level(self, level: u64) -> Self {
-        Self { info: self.info.from_level(level), run: self.run }
+        Self { info: self.info.from_level(level), ..self }
     }
 }
 

@@ -45,9 +45,9 @@ pub enum CommandError {
     Cursor,
     /// A key is longer than [`MAX_KEY`].
     KeyTooLong,
-    /// The command has more than [`MAX_KEYS`] keys.
+    /// The command has more than [`MAX_KEYS`] keys. No command of the store has this limit.
     TooManyKeys,
-    /// A value is longer than [`MAX_VALUE`](super::MAX_VALUE).
+    /// A value is longer than `proto-max-bulk-len`.
     ValueTooLong,
     /// The time for the command with this name is invalid or out of range.
     ExpireTime(&'static str),

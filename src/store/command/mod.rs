@@ -31,8 +31,8 @@ pub(crate) use syntax::{Argument, ArgumentKind};
 /// Longest key, in bytes.
 pub const MAX_KEY: usize = 64 << 10;
 
-/// Most keys of a command. All other commands wait while it runs.
+/// Most channels of a command. Its keys have no such limit.
 pub const MAX_KEYS: usize = 16 << 10;
 
-/// Longest value, in bytes. APPEND and SETRANGE cannot exceed it either.
+/// Longest value in bytes, before level 2 of the store. Then it is `proto-max-bulk-len`.
 pub const MAX_VALUE: usize = 8 << 20;

@@ -89,7 +89,13 @@ impl Caller {
     }
 
     /// Checks the limits that the settings have for keys and values.
-    pub(crate) fn check_lengths(&self, info: &CommandInfo, words: &[Bytes]) -> Result<(), CommandError> {
-        self.settings.check(info, words).map(drop)
+    pub(crate) fn check_lengths(
+        &self,
+        info: &CommandInfo,
+        words: &[Bytes],
+        ceilings: crate::kv::Ceilings,
+    ) -> Result<(), CommandError> {
+        let longest = if self.settings.follows_cluster() { ceilings.value } else { self.settings.max_value };
+        self.settings.check(info, words, longest).map(drop)
     }
 }

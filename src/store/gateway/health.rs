@@ -64,6 +64,13 @@ impl Health {
         let Self { heard, warnings, .. } = self;
         let slow_link = SLOW_LINK.min(process.reports.election_timeout / 5);
         for (id, it) in process.reports.vitals.iter().filter(|(id, _)| heard.contains(id)) {
+            if let Some((name, time @ 500_000..)) = &it.busy_with {
+                warnings.push(format!(
+                    "node {id} has been running {} for {} ms: other commands wait",
+                    name.escape_debug(),
+                    time / 1000
+                ));
+            }
             if it.sync_us >= SLOW_SYNC {
                 warnings
                     .push(format!("the disk of node {id} is slow: a sync takes {} ms", it.sync_us / 1000));

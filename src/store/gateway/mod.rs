@@ -66,7 +66,7 @@ mod topology;
 pub use acl::{Access, UserFile, UserFileError};
 pub(crate) use caller::Caller;
 pub use connection::{
-    Action, Actions, ClientMemory, Connection, Context, Event, Notice, Order, Push, Victims,
+    Action, Actions, ClientMemory, Connection, Context, Encoding, Event, Notice, Order, Push, Victims,
 };
 pub use health::Health;
 pub(crate) use process::is_sentinel_channel;

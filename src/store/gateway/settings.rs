@@ -9,7 +9,8 @@ use crate::time::Micros;
 /// Limits of a connection.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Longest value, in bytes.
+    /// Longest value, in bytes. If this and `max_command` have their defaults, and the node
+    /// [defers heavy work](crate::node::Node::defer_heavy_work), the store follows `proto-max-bulk-len` instead.
     pub max_value: usize,
     /// Longest key, in bytes.
     pub max_key: usize,
@@ -45,12 +46,21 @@ impl Default for Settings {
 }
 
 impl Settings {
+    pub(super) fn follows_cluster(&self) -> bool {
+        (self.max_value, self.max_command) == (MAX_VALUE, Self::default().max_command)
+    }
+
     /// Checks the keys and values of a command against the limits. Returns the hash slot of its first key, if
     /// redirects need it.
     #[inline(always)]
-    pub(super) fn check(&self, info: &CommandInfo, arguments: &[Bytes]) -> Result<u16, CommandError> {
+    pub(super) fn check(
+        &self,
+        info: &CommandInfo,
+        arguments: &[Bytes],
+        max_value: usize,
+    ) -> Result<u16, CommandError> {
         let longest = arguments.iter().map(Bytes::len).fold(0, usize::max);
-        if longest > self.max_value {
+        if longest > max_value {
             return Err(CommandError::ValueTooLong);
         }
         if self.redirect || longest > self.max_key {

@@ -23,6 +23,8 @@ pub(super) struct Calls<'a> {
     place: &'a Place,
     /// The work of the writes of a long script.
     work: u64,
+    /// The most bytes of the effects and the reply.
+    pub(super) most_bytes: usize,
     rng: Rng,
     /// It starts as the caller's. A script's SELECT ends with the script.
     pub(super) database: Prefix,
@@ -35,13 +37,24 @@ pub(super) struct Calls<'a> {
 
 impl<'a> Calls<'a> {
     pub(super) fn new(
-        draft: Draft<'a>,
+        mut draft: Draft<'a>,
         caller: &'a Caller,
         place: &'a Place,
         audience: &'a Audience,
         at: Context,
     ) -> Self {
+        let ceilings = draft.ceilings();
+        match place {
+            Place::Apart(_) => draft.mark_long(),
+            Place::Step => draft.stay_brief(),
+            Place::OnlyStep => {}
+        }
         Self {
+            most_bytes: if matches!(place, Place::Apart(_)) && !ceilings.is_old {
+                ceilings.message
+            } else {
+                MAX_EFFECTS
+            },
             draft,
             audience,
             caller,
@@ -67,7 +80,7 @@ impl<'a> Calls<'a> {
             }
             None => {}
         }
-        if self.draft.effects.len() > MAX_EFFECTS { Err(Abort::Size) } else { Ok(()) }
+        if self.draft.effects.len() > self.most_bytes { Err(Abort::Size) } else { Ok(()) }
     }
 
     fn select(&mut self, words: &[Bytes]) -> Result<(), CommandError> {
@@ -86,8 +99,10 @@ impl<'a> Calls<'a> {
         prefix: Prefix,
         out: &mut Vec<u8>,
     ) -> Result<(), Abort> {
-        let checked = self.caller.check_lengths(info, words);
+        let checked = self.caller.check_lengths(info, words, self.draft.ceilings());
         let call = checked.and_then(|()| info.encode(words, self.draft.level(), self.draft.effects.space()));
+        let call =
+            if self.draft.ceilings().is_old { call.and_then(crate::kv::within_old_limits) } else { call };
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 write::error(out, READ_ONLY);
@@ -130,13 +145,19 @@ impl<'a> Calls<'a> {
         let done = match (self.place, keys) {
             (Place::OnlyStep, _) => self.draft.run(call, out),
             (Place::Step, _) if self.draft.work(&call) > MOST_WORK_IN_STEP => return Err(Abort::Time),
-            // The thread of long scripts lists any number of keys.
-            (Place::Step, Some(_)) => return self.draft.run(call, out).or(Err(Abort::Time)),
-            (Place::Step, None) => self.draft.run(call, out),
+            // The thread of long scripts lists any number of keys, and takes longer replies.
+            (Place::Step, _) if matches!(call, Call::Read(_)) => {
+                return self.draft.run(call, out).or(Err(Abort::Time));
+            }
+            (Place::Step, _) => self.draft.run(call, out),
             (Place::Apart(Apart { stop, .. }), Some((prefix, pattern))) => {
                 self.draft.list_keys(prefix, pattern, || stop.is_set(), out)
             }
-            (Place::Apart(_), None) if matches!(call, Call::Read(_)) => self.draft.run(call, out),
+            (Place::Apart(Apart { most_work, .. }), None)
+                if *most_work == u64::MAX || matches!(call, Call::Read(_)) =>
+            {
+                self.draft.run(call, out)
+            }
             (Place::Apart(Apart { most_work, clock, .. }), None) => {
                 // The estimate is far too high where a search ends early, and the time where the thread was paused.
                 let (estimate, begun) = (self.draft.work(&call), clock());
@@ -153,7 +174,9 @@ impl<'a> Calls<'a> {
 
     /// PUBLISH, SPUBLISH or a subcommand of PUBSUB.
     fn message(&mut self, info: &CommandInfo, words: &[Bytes], out: &mut Vec<u8>) -> Result<(), Abort> {
-        self.caller.check_lengths(info, words).or_else(|error| self.fail(&error, out))?;
+        self.caller
+            .check_lengths(info, words, self.draft.ceilings())
+            .or_else(|error| self.fail(&error, out))?;
         match words {
             [_, subcommand, rest @ ..] if info.channels.is_none() => self.inspect(subcommand, rest, out)?,
             _ if !self.may_write => write::error(out, READ_ONLY),

@@ -30,12 +30,13 @@ use crate::pubsub::Audience;
 use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
 use calls::Calls;
 pub use functions::library_name;
-use place::{Apart, Place};
+use place::{Apart, MOST_BYTES_IN_STEP, Place};
 
 /// The longest text of a script, in bytes.
 pub const MAX_TEXT: usize = 1 << 20;
 
-/// The most bytes of the writes, the messages and the reply of a script together.
+/// The most bytes of the writes, the messages and the reply of a script together. From level 2 on, a long
+/// script has twice `proto-max-bulk-len`.
 pub const MAX_EFFECTS: usize = 15 << 20;
 
 /// What any script takes besides its interpreter, in nanoseconds.
@@ -232,8 +233,9 @@ impl<I: Interpreter> Engine<I> {
 
     /// For [`LongScript::run`](crate::replica::LongScript::run). KEYS then reads any number of keys.
     ///
-    /// Every node applies the writes of a script in one step, so they may take `most_work` nanoseconds. Each counts
-    /// as the time that it took by `clock`, which shows nanoseconds, and at most as its estimated work.
+    /// A node that applies the writes of a script in one step has `most_work` nanoseconds for that. Each counts
+    /// as the time that it took by `clock`, which shows nanoseconds, and at most as its estimated work. Pass `u64::MAX`
+    /// if all nodes [defer heavy work](crate::node::Node::defer_heavy_work).
     #[must_use]
     pub fn for_long_script(self, stop: StopFlag, most_work: u64, clock: fn() -> u64) -> Self {
         Self { place: Place::Apart(Apart { stop, most_work, clock }), ..self }
@@ -257,25 +259,36 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         if !scripted::is_read(&script) && !planted!("script-evicts-at-its-first-write") {
             calls.draft.make_room();
         }
-        let ended = match scripted::words(&script, calls.draft.level()) {
+        let is_long = matches!(self.place, Place::Step) && script.len() > MOST_BYTES_IN_STEP;
+        let ended = match Some(&script)
+            .filter(|_| !is_long)
+            .and_then(|it| scripted::words(it, calls.draft.level()))
+        {
+            None if is_long => Err(Abort::Time),
             Some((database, words)) => {
                 eval::command(&mut self.interpreter, &mut calls, database, &words, out)
             }
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
-        let limit = calls.limit;
+        let (limit, most_bytes) = (calls.limit, calls.most_bytes);
         let abort =
-            ended.err().or((self.effects.len() + out.len() - start > MAX_EFFECTS).then_some(Abort::Size));
+            ended.err().or((self.effects.len() + out.len() - start > most_bytes).then_some(Abort::Size));
         self.needs_more_time =
-            matches!((&self.place, abort), (Place::Step, Some(Abort::Time | Abort::Memory)));
+            matches!((&self.place, abort), (Place::Step, Some(Abort::Time | Abort::Memory | Abort::Size)));
         if let Some(abort) = abort {
             let what = match abort {
-                Abort::Time => "takes too long",
-                Abort::Memory => "needs too much memory",
+                Abort::Time => "takes too long (script-timeout-ms)",
+                Abort::Memory => "needs too much memory (command-max-growth)",
+                Abort::Size if most_bytes > MAX_EFFECTS => {
+                    "writes and returns too much (twice proto-max-bulk-len)"
+                }
                 Abort::Size => "writes and returns too much for one entry of the log (15 MiB)",
                 Abort::Work => "writes more than a node can apply within its election timeout",
                 Abort::Limit => match limit {
-                    Some(error) => &alloc::format!("meets a limit ({})", error.trim_start_matches("ERR ")),
+                    Some(error) => &alloc::format!(
+                        "meets a limit ({})",
+                        error.trim_start_matches("ERR ").trim_end_matches(", and nothing was done")
+                    ),
                     None => {
                         "decodes more than 200 nested tables or 1000 values at once, or passes more than 7600"
                     }
@@ -296,6 +309,9 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
     }
 
     fn run_stateless(&mut self, audience: &Audience, script: &Bytes) -> Option<Ran> {
+        if script.len() > MAX_EFFECTS {
+            return None;
+        }
         // A message belongs to no database, and its effect exists at every level.
         let ((_, words), mut reply) =
             (scripted::words(&scripted::unrestrict(script).1, u64::MAX)?, Vec::new());
@@ -338,7 +354,7 @@ fn transaction(
         if calls.limit.is_some() {
             return Err(Abort::Limit);
         }
-        if out.len() - start > MAX_EFFECTS {
+        if calls.draft.effects.len() + out.len() - start > calls.most_bytes {
             return Err(Abort::Size);
         }
         // Scripts may have made values longer than the cost of the transaction has foreseen.

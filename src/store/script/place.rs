@@ -2,9 +2,11 @@
 
 use crate::replica::StopFlag;
 
-/// A script that calls a command with more estimated work is a long one. It is that of the longest transaction, in
-/// nanoseconds.
-pub(super) const MOST_WORK_IN_STEP: u64 = 50_000_000;
+/// A script that calls a command with more estimated work is a long one. Nanoseconds.
+pub(super) const MOST_WORK_IN_STEP: u64 = 20_000_000;
+
+/// So is a request of more bytes.
+pub(super) const MOST_BYTES_IN_STEP: usize = 2 << 20;
 
 #[derive(Debug)]
 pub(super) enum Place {

@@ -117,6 +117,9 @@ pub enum Order {
     ReadDump,
     /// SHUTDOWN: stop the node cleanly. The reply is empty.
     Stop,
+    /// [Run](super::Encoding::run) this on another thread, which gives the outcome. Only if the node
+    /// [defers heavy work](crate::node::Node::defer_heavy_work).
+    Encode(super::Encoding),
 }
 
 /// The connections that CLIENT KILL names: those that match all of its filters.

@@ -30,6 +30,11 @@ impl Connection {
             Some(Row::Data(info)) if self.is_plain(info, step) => {
                 match self.request_of(info, arguments, step) {
                     Ok(request) => self.submit(request, step),
+                    Err(error)
+                        if error.limit().is_some() && !is_caught_up && self.may_miss_ceilings(step) =>
+                    {
+                        self.catch_up(arguments, step)
+                    }
                     Err(error) => self.reject(error.into()),
                 }
             }
@@ -111,6 +116,9 @@ impl Connection {
                 self.submit(request.then(Continuation::Resume), step);
             }
             (Ok(Response::Request(request)), _) => self.submit(request, step),
+            (Ok(Response::Encode(both)), _) => {
+                self.encode_apart(both.0, super::encoding::Awaiting::Transaction(both.1), step)
+            }
             (Ok(Response::Order(order)), _) => self.order(order, Continuation::Resume, step),
             (Ok(Response::Redirect(to, tracking)), _) => {
                 self.order(super::Order::Find(to), Continuation::Redirect(tracking), step)
@@ -196,7 +204,7 @@ impl Connection {
 
     /// A node that has just started, or whose cluster has, may not have applied the raise of the level yet.
     #[cold]
-    fn catch_up(&mut self, arguments: &[Bytes], step: &mut Step<'_>) {
+    pub(super) fn catch_up(&mut self, arguments: &[Bytes], step: &mut Step<'_>) {
         // The statistics count the command when it runs again.
         let catch_up = CatchUp::new(core::mem::take(&mut self.current), arguments);
         let barrier = NodeRequest::new(Kind::Write, Request::Barrier, 0);
@@ -251,19 +259,29 @@ impl Connection {
         arguments: &[Bytes],
         step: &mut Step<'_>,
     ) -> Result<(Call, u16), CommandError> {
-        let slot = self.settings.check(info, arguments)?;
+        let slot = self.settings.check(info, arguments, self.max_value)?;
+        if let Some(Some(call)) = self.encoded.as_deref() {
+            return Ok((call.clone(), slot));
+        }
         // A queued command may wait for long, and must not keep the memory of others alive.
-        let shared = if self.transaction.is_none() { step.out.space_for(arguments) } else { None };
+        let shared = if self.transaction.as_ref().is_none_or(|it| it.has_own_space()) {
+            step.out.space_for(arguments)
+        } else {
+            None
+        };
         let level = step.context.process.version.machine;
         let mut own = BytesMut::new();
         let space = shared.unwrap_or(&mut own);
-        let call = info.encode(arguments, level, space)?;
+        let mut call = info.encode(arguments, level, space)?;
+        if level < kv::level::CEILINGS && self.commands.has_scripts() {
+            call = kv::within_old_limits(call)?;
+        }
         Ok((self.prefix(info).wrap(call, space), slot))
     }
 
     /// The prefix of the next command.
     #[inline]
-    fn prefix(&self, info: &CommandInfo) -> Prefix {
+    pub(super) fn prefix(&self, info: &CommandInfo) -> Prefix {
         let database = self.database();
         if info.is_by_protocol { database.with_resp2(self.protocol == Protocol::Resp2) } else { database }
     }

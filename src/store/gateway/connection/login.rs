@@ -115,10 +115,31 @@ impl Connection {
         self.set_user(default.filter(|user| user.accepts(None) && !self.login.is_in_reserve), step);
     }
 
+    /// The longest command or transaction.
+    pub(super) fn request_limits(&self) -> RequestLimits {
+        let (usual, long) = (RequestLimits::default(), self.max_long_request);
+        RequestLimits {
+            bytes: self.settings.max_command.max(long),
+            arguments: usual.arguments.max(long / size_of::<Bytes>()),
+            ..usual
+        }
+    }
+
+    /// Takes over `proto-max-bulk-len`.
+    #[cold]
+    pub(super) fn follow_ceilings(&mut self, ceilings: &crate::kv::Ceilings) {
+        if self.commands.has_scripts() && self.settings.follows_cluster() {
+            (self.max_value, self.max_long_request) = (ceilings.value, ceilings.message);
+            if self.is_logged_in() {
+                self.inbound.parser.limit(self.request_limits());
+            }
+        }
+    }
+
     fn set_user(&mut self, user: Option<Arc<User>>, step: &Step<'_>) {
+        let full = self.request_limits();
         let (login, access) = (&mut self.login, &step.context.process.access);
         let timeout = if login.is_in_reserve { TIMEOUT_IN_RESERVE } else { TIMEOUT };
-        let full = RequestLimits { bytes: self.settings.max_command, ..RequestLimits::default() };
         self.inbound.parser.limit(if user.is_some() { full } else { Login::LIMITS });
         self.output_limit =
             if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };

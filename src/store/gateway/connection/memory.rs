@@ -13,8 +13,8 @@ use super::{Connection, Continuation};
 /// So much of each connection is not counted: the limit of clients bounds it, and an idle one must stay.
 const ALLOWANCE: usize = 16 << 10;
 
-/// The most input that is [read ahead](Connection::may_read_ahead).
-const READ_AHEAD: usize = 32 << 20;
+/// A longer request or reply may exceed the budget, one at a time. `proto-max-bulk-len` bounds it.
+const LONG: usize = 16 << 20;
 
 impl Connection {
     /// About how many bytes closing it would free: input, output, a transaction, watched keys and subscriptions.
@@ -37,7 +37,7 @@ impl Connection {
             + self.output.memory()
             + self.transaction.as_ref().map_or(0, |it| it.memory())
             + self.subscriber.as_ref().map_or(0, |it| it.memory())
-            + self.watched.keys().map(|(_, key)| key.len() + 2 * size_of::<Bytes>()).sum::<usize>()
+            + self.watched_bytes
             + self.continuations.values().map(of_continuation).sum::<usize>()
     }
 
@@ -48,11 +48,30 @@ impl Connection {
             + size_of_val(&self.inbound.arguments[..])
     }
 
+    /// How long the input of the current command will be at least.
+    #[doc(hidden)]
+    pub fn announced_bytes(&self) -> usize {
+        self.input_bytes().max(self.inbound.parser.taken() + self.inbound.parser.needed())
+    }
+
+    /// The part of its memory that is one long request, or one long reply.
+    fn long_bytes(&self) -> usize {
+        let command = match &self.held {
+            Some(Held::Request(request)) => request.bytes,
+            _ if self.inbound.parser.is_in_array() && self.wants_input() => self.input_bytes(),
+            _ => 0,
+        };
+        let request = command + self.transaction.as_ref().map_or(0, |it| it.memory());
+        let longest = self.output.pieces().map(|(_, bytes)| bytes).fold(request, usize::max);
+        // A transaction is kept twice, and each word has a handle.
+        if longest > LONG { longest.min(self.max_long_request.saturating_mul(3)) } else { 0 }
+    }
+
     /// Whether a driver with a [`ClientMemory`] should read although the connection [wants no
     /// input](Self::wants_input), if the socket takes no output. Many clients send a whole pipeline before they read,
     /// so each side would wait for the other.
     pub fn may_read_ahead(&self) -> bool {
-        self.phase == Phase::Open && !self.inbound.has_ended && self.input_bytes() < READ_AHEAD
+        self.phase == Phase::Open && !self.inbound.has_ended
     }
 }
 
@@ -116,12 +135,16 @@ impl ClientMemory {
     /// Takes time linear in the number of `all` connections.
     pub fn victims<'a>(&mut self, all: impl Iterator<Item = &'a Connection>) -> Vec<u64> {
         let mut all: Vec<_> = all.filter(|it| it.counted > 0).collect();
-        all.sort_by_key(|it| (it.counted, Reverse(it.id)));
+        let spared = all.iter().filter(|it| it.counted > LONG).map(|it| (it.long_bytes(), it.id)).max();
+        let counted = |it: &Connection| {
+            it.counted.saturating_sub(spared.filter(|(_, id)| *id == it.id).map_or(0, |it| it.0))
+        };
+        all.sort_by_key(|it| (counted(it), Reverse(it.id)));
         // Shared bytes count for the smallest of their holders, which would be the last to go.
         let (mut seen, mut used) = (BTreeMap::new(), 0);
         let add = |it: &&Connection| {
             let shared: usize = it.output.pieces().filter_map(|(end, bytes)| seen.insert(end, bytes)).sum();
-            used += it.counted.saturating_sub(shared);
+            used += counted(it).saturating_sub(shared);
             used
         };
         let sums: Vec<usize> = all.iter().map(add).collect();

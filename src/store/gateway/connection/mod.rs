@@ -9,7 +9,7 @@
 //!  pieces        takes a long reply from the node as the client reads
 //!  tracking      invalidates what its client caches             notice         what other connections tell it
 //!  monitor       MONITOR, SLOWLOG and CLIENT PAUSE              drain          sends its client to another node
-//!  continuation  commands of several requests: blocking, edit, listing, subscriber
+//!  continuation  commands of several requests: blocking, edit, encoding, listing, subscriber
 //!  queue, output, client_info    its state                      action         what it asks of the driver
 //! ```
 
@@ -41,6 +41,7 @@ use bytes::{Bytes, BytesMut};
 pub use action::{Action, Actions, Order, Victims};
 pub(super) use client_info::{ClientType, Filter};
 pub(super) use edit::{Edit, too_many_rules};
+pub use encoding::Encoding;
 pub(super) use login::Login;
 pub use memory::ClientMemory;
 pub(super) use notice::Content;
@@ -60,7 +61,7 @@ use crate::command::Call;
 use crate::kv::Prefix;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
-use continuation::{blocking, edit, listing, subscriber};
+use continuation::{blocking, edit, encoding, listing, subscriber};
 use output::Output;
 use queue::{Queue, Stamp};
 
@@ -147,6 +148,8 @@ pub(super) enum Response {
     Request(NodeRequest),
     /// The driver answers, and no later command runs meanwhile.
     Order(Order),
+    /// The node answers, once the driver has encoded the transaction.
+    Encode(Box<(Encoding, NodeRequest)>),
     /// CLIENT LIST, for which the driver describes all connections.
     ListClients(Filter),
     /// WAIT or a relative, which is answered after all earlier commands.
@@ -219,6 +222,8 @@ pub(super) enum Continuation {
     Leave(Box<subscriber::Subscriber>),
     /// It belongs to the barrier before a command that seems too new for the cluster.
     CatchUp(Box<continuation::CatchUp>),
+    /// It is the encoding of a long command.
+    Encode(Box<(Stamp, encoding::Awaiting)>),
     /// It belongs to a command that may block.
     Block(Box<blocking::Blocking>),
 }
@@ -235,6 +240,7 @@ impl Continuation {
             | Self::Subscribe(_)
             | Self::Leave(_)
             | Self::Block(_)
+            | Self::Encode(_)
             | Self::CatchUp(_) => true,
             Self::Exec(assembly) => assembly.selects.is_some() || assembly.subscribes,
             Self::Pass | Self::List(_) => false,
@@ -251,6 +257,10 @@ pub struct Connection {
     pub(super) login: login::Login,
     pub(super) settings: Settings,
     pub(super) commands: &'static Commands,
+    /// The longest value, by the settings or by `proto-max-bulk-len`.
+    pub(super) max_value: usize,
+    /// The longest request by that, or 0 if only the settings count.
+    pub(super) max_long_request: usize,
     deadlines: Deadlines,
     pub(super) protocol: Protocol,
     pub(super) modes: Modes,
@@ -259,6 +269,8 @@ pub struct Connection {
     inbound: Inbound,
     /// The command that was parsed last, which is also the one that may be held back.
     current: Stamp,
+    /// What the driver has made of that command, if it is long.
+    encoded: Option<Box<Option<Call>>>,
     /// A command that waits for earlier ones. No more commands are parsed meanwhile.
     held: Option<step::Held>,
     /// Whether later commands wait for the reply to a pending one, such as WATCH.
@@ -286,6 +298,7 @@ pub struct Connection {
     transaction: Option<transaction::Transaction>,
     /// The watched keys of all databases, with their versions at the time of WATCH.
     watched: BTreeMap<(Prefix, Bytes), u64>,
+    watched_bytes: usize,
     subscriber: Option<Box<subscriber::Subscriber>>,
     pub(super) tracking: Option<Box<Tracking>>,
     reads: Option<Box<tracking::Reads>>,

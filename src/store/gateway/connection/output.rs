@@ -6,7 +6,7 @@ use core::mem;
 
 use bytes::{Buf, Bytes};
 
-use crate::codec::resp::{ReplyError, downgrade_piece};
+use crate::codec::resp::{Downgrade, ReplyError};
 use crate::gateway::reply::{Protocol, Reply};
 
 /// Capacity that an empty buffer keeps.
@@ -27,6 +27,10 @@ pub(super) struct Output {
     allows_pieces: bool,
     /// Whether all that waits is one piece with a long reply.
     is_alone: bool,
+    /// The ends of the pieces that are RESP3 still. Such a piece is converted bit by bit, as it is written.
+    unconverted: VecDeque<usize>,
+    /// Where that conversion stands, and that of the pieces that the node gives.
+    downgrades: [Downgrade; 2],
     buffer: Vec<u8>,
     written: usize,
 }
@@ -42,6 +46,9 @@ impl Output {
         match reply {
             // Strings and integers are the same in both versions.
             Reply::Canonical(bytes) if matches!(bytes.first(), Some(b'$' | b'+' | b':')) => self.push(bytes),
+            Reply::Canonical(bytes) if bytes.len() > 4 * PIECE && self.allows_pieces => {
+                self.add_long(bytes, protocol)
+            }
             Reply::Encoded(bytes) => self.share(&bytes),
             other => other.render(protocol, self.end()),
         }
@@ -50,10 +57,46 @@ impl Output {
     /// Appends a piece of a long reply in the version `protocol`.
     pub(super) fn add_piece(&mut self, piece: Bytes, protocol: Protocol) -> Result<(), ReplyError> {
         match protocol {
-            Protocol::Resp2 => return downgrade_piece(&piece, self.end()),
+            Protocol::Resp2 if self.downgrades[1].passes(piece.len()) => self.push(piece),
+            Protocol::Resp2 => {
+                self.end();
+                if self.downgrades[1].convert(&piece, &mut self.buffer)? < piece.len() {
+                    return Err(ReplyError::Malformed);
+                }
+            }
             Protocol::Resp3 => self.push(piece),
         }
         Ok(())
+    }
+
+    /// Appends a reply that would take too long to copy.
+    #[cold]
+    fn add_long(&mut self, reply: Bytes, protocol: Protocol) {
+        self.share(&reply);
+        self.unconverted.extend((protocol == Protocol::Resp2).then_some(reply.as_ptr_range().end.addr()));
+        self.convert_first();
+    }
+
+    /// Makes sure that the first piece can be written.
+    fn convert_first(&mut self) {
+        let is_unconverted = |(piece, _): &&mut (Bytes, usize)| {
+            self.unconverted.front() == Some(&piece.as_ptr_range().end.addr())
+        };
+        let Some((rest, kept)) = self.pieces.front_mut().filter(is_unconverted) else { return };
+        let mut first = Vec::with_capacity(PIECE);
+        // Only a bulk string can be divided.
+        let len = [PIECE.min(rest.len()), rest.len()]
+            .into_iter()
+            .find_map(|len| self.downgrades[0].convert(&rest[..len], &mut first).ok().filter(|len| *len > 0));
+        let len = len.unwrap_or(rest.len());
+        rest.advance(len);
+        (self.in_pieces, self.kept) = (self.in_pieces - len + first.len(), self.kept + PIECE);
+        if rest.is_empty() {
+            self.kept -= *kept;
+            self.pieces.pop_front();
+            self.unconverted.pop_front();
+        }
+        self.pieces.push_front((first.into(), PIECE));
     }
 
     /// The buffer to append to.
@@ -149,6 +192,7 @@ impl Output {
             if piece.is_empty() {
                 self.kept -= *kept;
                 self.pieces.pop_front();
+                self.convert_first();
             }
             return;
         }
@@ -163,14 +207,14 @@ impl Output {
 
     /// Removes and returns all bytes.
     pub(super) fn take(&mut self) -> Vec<u8> {
-        let mut taken = mem::take(self.end());
-        taken.drain(..mem::take(&mut self.written));
-        if mem::take(&mut self.in_pieces) > 0 {
-            let parts: Vec<&[u8]> =
-                self.pieces.iter().map(|(piece, _)| &piece[..]).chain([&taken[..]]).collect();
-            (taken, self.kept) = (parts.concat(), 0);
-            self.pieces.clear();
+        self.end();
+        let mut front = Vec::new();
+        while let Some((piece, _)) = self.pieces.front() {
+            front.extend_from_slice(piece);
+            self.written(piece.len());
         }
+        let mut taken = mem::take(&mut self.buffer);
+        taken.splice(..mem::take(&mut self.written), front);
         taken
     }
 

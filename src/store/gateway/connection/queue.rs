@@ -22,7 +22,7 @@ const KEPT: usize = 64;
 
 /// What the statistics need to know about a command.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Stamp {
+pub(in crate::gateway) struct Stamp {
     /// `None` for an unknown command or malformed bytes.
     pub(super) command: Option<CommandId>,
     /// When it was parsed.

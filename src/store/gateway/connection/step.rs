@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::action::Action;
 use super::blocking::End;
 use super::client_info::{ClientInfo, Filter};
+use super::encoding::MAY_BE_LONG;
 use super::login::Login;
 use super::output::Output;
 use super::pipeline::{self, Pipelines};
@@ -70,6 +71,10 @@ impl Connection {
             client: ClientInfo::new(peer, now),
             settings: settings.clone(),
             commands,
+            max_value: settings.max_value,
+            max_long_request: 0,
+            encoded: None,
+            watched_bytes: 0,
             deadlines: Deadlines::default(),
             protocol: Protocol::Resp2,
             modes: Default::default(),
@@ -140,6 +145,10 @@ impl Connection {
             if self.modes.is_monitor && self.check_rights_again(b"*1\r\n$7\r\nMONITOR\r\n", step).is_some() {
                 self.close_after_replies();
             }
+        }
+        if let Some(ceilings) = step.context.process.ceilings.as_ref().filter(|it| it.value != self.max_value)
+        {
+            self.follow_ceilings(ceilings);
         }
         self.pump(step);
         if self.is_blocked {
@@ -241,7 +250,11 @@ impl Connection {
             self.current.marks = Stamp::SILENT;
             self.modes.replies = if self.modes.replies == Replies::Off { Replies::Off } else { Replies::On };
         }
-        self.run(&arguments, false, step);
+        if self.inbound.consumed.wrapping_sub(self.inbound.command_start) < MAY_BE_LONG {
+            self.run(&arguments, false, step);
+        } else {
+            self.run_long(&mut arguments, false, step);
+        }
         arguments.clear();
         arguments.shrink_to(ARGUMENTS_KEPT);
         self.inbound.arguments = arguments;
@@ -357,12 +370,13 @@ impl Connection {
                 self.client.note_activity(step.now);
                 self.run(&arguments, false, step);
             }
-            Some(Held::Retry(stamp, arguments)) => {
+            Some(Held::Retry(stamp, mut arguments)) => {
                 self.current = stamp;
-                self.run(&arguments, true, step);
+                self.run_long(&mut arguments, true, step);
             }
             held => self.held = held,
         }
+        self.encoded.take_if(|_| !matches!(self.held, Some(Held::Paused(..))));
         self.held.is_none()
     }
 

@@ -23,8 +23,9 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 use super::dispatch::takes_old_form;
+use super::encoding::{Encoding, is_long};
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
-use crate::codec::resp::{parse_integer, reply_length, write};
+use crate::codec::resp::{RequestLimits, parse_integer, reply_length, write};
 use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
 use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
@@ -34,27 +35,37 @@ use crate::gateway::topology;
 use crate::kv::{self, Prefix};
 use crate::replica::{Outcome, Request};
 
-/// The most commands of a transaction. It runs as one entry, and all others wait for it.
-const MAX_COMMANDS: usize = 16 << 10;
+/// From so many commands on, a transaction has blocks of memory for them.
+const MANY: usize = 64;
+
+/// So much of a word is kept for a second check of rights. No key and no channel is longer.
+const CHECKED_BYTES: usize = 128 << 10;
 
 /// After this many bytes of replies to server commands, EXEC answers no more of them. A few bytes
 /// can ask for half a megabyte, and all other clients wait meanwhile.
 const MAX_SERVER_REPLIES: usize = 1 << 20;
 
-/// The most keys that a connection can watch.
-const MAX_WATCHED: usize = 1 << 10;
+/// The most keys that a connection can watch. A step sorts them.
+const MAX_WATCHED: usize = 100_000;
 
 /// The commands since MULTI.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    queued: Vec<Queued>,
+    /// The commands for the node, and the hash slot of the first one.
+    calls: Vec<Call>,
+    slot: Option<u16>,
+    writes: bool,
+    /// The others, each behind so many of those.
+    others: Vec<(usize, Queued)>,
+    space: BytesMut,
     /// Bytes of the commands.
     bytes: usize,
     /// Whether a command could not be queued. EXEC then fails.
     failed: bool,
     /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
     user: Option<Arc<User>>,
-    words: Vec<u8>,
+    words: Vec<Vec<u8>>,
+    word_bytes: usize,
     /// The database of the next command.
     database: Prefix,
     /// Whether a command was encoded in a form that is right only at level 0.
@@ -78,8 +89,9 @@ enum Queued {
 /// The parts of the reply to EXEC, and the protocol version for it.
 #[derive(Debug)]
 pub(crate) struct Assembly {
-    /// `None` stands for a reply of the node.
-    parts: Vec<Option<Reply>>,
+    /// The number of the node's replies, and the others, each behind so many of those.
+    calls: usize,
+    parts: Vec<(usize, Reply)>,
     protocol: Protocol,
     /// The database after the transaction, if that is another one.
     pub(super) selects: Option<Prefix>,
@@ -115,33 +127,58 @@ pub(crate) struct OnceNumbers {
 impl Transaction {
     /// The number of queued commands.
     pub(super) fn len(&self) -> usize {
-        self.queued.len()
+        self.calls.len() + self.others.len()
+    }
+
+    pub(super) fn has_own_space(&self) -> bool {
+        self.len() >= MANY
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.queued.iter().any(|queued| matches!(queued, Queued::Call(Call::Write(_), _)))
+        self.writes
     }
 
     pub(super) fn subscribes(&self) -> bool {
-        self.queued.iter().any(|queued| matches!(queued, Queued::Server(it, _) if it.info.has(Flag::Pubsub)))
+        self.others
+            .iter()
+            .any(|(_, queued)| matches!(queued, Queued::Server(it, _) if it.info.has(Flag::Pubsub)))
     }
 
     /// Each command is kept as words, and encoded.
     pub(super) fn memory(&self) -> usize {
-        2 * self.words.len() + self.queued.capacity() * size_of::<Queued>()
+        self.word_bytes
+            + self.bytes
+            + self.calls.capacity() * size_of::<Call>()
+            + self.others.capacity() * size_of::<(usize, Queued)>()
+    }
+
+    /// Keeps the words of a command in blocks, none of which takes long to grow.
+    fn keep_words(&mut self, words: &[Bytes]) {
+        let mut block = self.words.pop_if(|last| last.len() < 60 << 10).unwrap_or_default();
+        let before = block.len();
+        write::array(&mut block, words.len());
+        words.iter().for_each(|word| write::bulk(&mut block, &word[..word.len().min(CHECKED_BYTES)]));
+        self.word_bytes += block.len() - before;
+        self.words.push(block);
     }
 
     /// Queues a command of `bytes` bytes, unless all queued ones together would exceed `most`.
-    fn push(&mut self, queued: Queued, bytes: usize, most: usize) -> Result<(), Reply> {
+    fn push(&mut self, queued: Queued, bytes: usize, most: RequestLimits) -> Result<(), Reply> {
         let together = self.bytes.saturating_add(bytes);
-        if self.queued.len() >= MAX_COMMANDS || together > most {
+        if self.len() >= most.arguments || together > most.bytes {
             return Err(too_long(most));
         }
         if let Queued::Select(Ok(database)) = queued {
             self.database = database;
         }
-        if self.len() != 2 || !planted!("multi-forgets-a-command") {
-            self.queued.push(queued);
+        match queued {
+            _ if self.len() == 2 && planted!("multi-forgets-a-command") => {}
+            Queued::Call(call, slot) => {
+                self.slot.get_or_insert(slot);
+                self.writes |= matches!(call, Call::Write(_));
+                self.calls.push(call);
+            }
+            other => self.others.push((self.calls.len(), other)),
         }
         self.bytes = together;
         Ok(())
@@ -156,7 +193,7 @@ impl Assembly {
             Some(b'_') if self.protocol == Protocol::Resp2 => {
                 Reply::of(|out| out.extend_from_slice(b"*-1\r\n"))
             }
-            Some(b'*') if self.parts.iter().any(Option::is_some) => self.interleave(node),
+            Some(b'*') if !self.parts.is_empty() => self.interleave(node),
             _ => Reply::Canonical(node.clone()),
         }
     }
@@ -167,9 +204,10 @@ impl Assembly {
         // A SUBSCRIBE has a confirmation for each channel, so the whole is not one value that could be converted.
         let protocol = if self.subscribes { self.protocol } else { Protocol::Resp3 };
         let whole = Reply::of(|out| {
-            write::array(out, self.parts.len());
-            for part in &self.parts {
-                match part {
+            write::array(out, self.calls + self.parts.len());
+            let mut parts = self.parts.iter().enumerate().peekable();
+            for place in 0..self.calls + self.parts.len() {
+                match parts.next_if(|(nth, (calls, _))| nth + calls == place).map(|(_, (_, reply))| reply) {
                     Some(Reply::Encoded(bytes)) => out.extend_from_slice(bytes),
                     Some(reply) => reply.render(protocol, out),
                     None => {
@@ -180,7 +218,10 @@ impl Assembly {
                             );
                             continue;
                         };
-                        Reply::Own(first.into()).render(protocol, out);
+                        match protocol {
+                            Protocol::Resp3 => out.extend_from_slice(first),
+                            Protocol::Resp2 => Reply::Own(first.into()).render(protocol, out),
+                        }
                         rest = after;
                     }
                 }
@@ -217,7 +258,7 @@ impl Connection {
     }
 
     pub(in crate::gateway) fn unwatch(&mut self) {
-        self.watched = BTreeMap::new();
+        (self.watched, self.watched_bytes) = (BTreeMap::new(), 0);
     }
 
     /// Makes EXEC fail, because a command was not queued.
@@ -238,7 +279,12 @@ impl Connection {
     fn revoked(&self, step: &Step<'_>) -> Option<String> {
         let has_changed =
             |it: &&Transaction| it.user.as_ref().map(Arc::as_ptr) != self.login.user().map(Arc::as_ptr);
-        self.check_rights_again(&self.transaction.as_ref().filter(has_changed)?.words, step)
+        self.transaction
+            .as_ref()
+            .filter(has_changed)?
+            .words
+            .iter()
+            .find_map(|block| self.check_rights_again(block, step))
     }
 
     /// The request for the versions of `keys`. If that fails, a transaction that has arrived behind it must not run.
@@ -249,7 +295,7 @@ impl Connection {
     ) -> Result<NodeRequest, Reply> {
         let query = match self.watched.len() + keys.len() {
             ..=MAX_WATCHED => (self.transactions()?.versions)(keys),
-            _ => Err(CommandError::Limit("ERR too many keys are watched: at most 1024 by one connection")),
+            _ => Err(CommandError::Limit("ERR too many keys are watched: at most 100000 by one connection")),
         };
         let query = query.inspect_err(|_| self.begin_refusal())?;
         let query = self.database().wrap(query, &mut BytesMut::new());
@@ -266,16 +312,24 @@ impl Connection {
 
     /// Queues an admitted command, and answers it.
     pub(super) fn enqueue(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
-        let queued = self.queued(row, arguments, step);
+        self.swap_space(step);
+        let (queued, most) = (self.queued(row, arguments, step), self.request_limits());
+        self.swap_space(step);
         let Some(transaction) = &mut self.transaction else { return };
         transaction.has_old_form |= takes_old_form(&row, arguments, step);
         let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
-        match queued.and_then(|queued| transaction.push(queued, bytes, self.settings.max_command)) {
+        match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
             Ok(()) => {
-                write::request(&mut transaction.words, arguments);
+                transaction.keep_words(arguments);
                 self.answer_now(Reply::of(|out| write::simple(out, "QUEUED")));
             }
             Err(error) => self.reject(error),
+        }
+    }
+
+    fn swap_space(&mut self, step: &mut Step<'_>) {
+        if let Some(it) = self.transaction.as_mut().filter(|it| it.has_own_space()) {
+            core::mem::swap(&mut it.space, &mut step.out.space);
         }
     }
 
@@ -337,6 +391,7 @@ impl Connection {
             .into_iter()
             .map(|((_, key), version)| (key, version))
             .collect();
+        self.unwatch();
         if transaction.failed && !planted!("exec-runs-after-a-failed-queue") {
             return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
@@ -345,44 +400,52 @@ impl Connection {
         }
         let subscribes = transaction.subscribes();
         let (database_before, mut has_stray_write) = (self.client.database, false);
-        let (mut calls, mut parts, mut slot, mut reply_bytes) = (Vec::new(), Vec::new(), None, 0);
-        for queued in transaction.queued {
-            parts.push(match queued {
-                Queued::Call(call, of_first_key) => {
-                    slot.get_or_insert(of_first_key);
-                    has_stray_write |= self.refusals.has_missing_database && matches!(call, Call::Write(_));
-                    calls.push(call);
-                    None
-                }
-                Queued::Select(database) => Some(self.select(database)),
-                Queued::Server(..) if reply_bytes > MAX_SERVER_REPLIES => Some(Reply::error(
+        let (calls, mut parts, mut reply_bytes, mut passed) = (transaction.calls, Vec::new(), 0, 0);
+        for (place, queued) in transaction.others {
+            let mut before = calls[core::mem::replace(&mut passed, place)..place].iter();
+            has_stray_write |=
+                self.refusals.has_missing_database && before.any(|call| matches!(call, Call::Write(_)));
+            let reply = match queued {
+                Queued::Call(..) => continue,
+                Queued::Select(database) => self.select(database),
+                Queued::Server(..) if reply_bytes > MAX_SERVER_REPLIES => Reply::error(
                     "ERR the replies before this one are too long together, and the command was not done",
-                )),
+                ),
                 Queued::Server(command, arguments) => {
                     let reply = self.run_in_exec(command, &arguments, step);
                     reply_bytes += reply.len();
-                    Some(reply)
+                    reply
                 }
-                Queued::Answer(reply) => Some(reply),
-            });
+                Queued::Answer(reply) => reply,
+            };
+            parts.push((place, reply));
         }
         // With this, the whole transaction is refused when it is submitted.
         self.refusals.has_missing_database |= has_stray_write;
         let selects = Some(self.client.database).filter(|database| *database != database_before);
         let memory = size_of_val(&parts[..]) + reply_bytes;
-        let assembly = Assembly { parts, protocol: self.protocol, selects, subscribes, memory };
+        let assembly =
+            Assembly { calls: calls.len(), parts, protocol: self.protocol, selects, subscribes, memory };
         if calls.is_empty() && watched.is_empty() && once.is_none() {
             return Ok(Response::Reply(assembly.interleave(b"")));
         }
         self.client.database = database_before;
-        let (call, slot) = ((self.transactions()?.join)(&watched, &calls), slot.unwrap_or_default());
+        let is_apart = is_long(transaction.bytes, calls.len()) && self.encodes_apart(step);
+        let call = match is_apart {
+            true if transaction.writes => Call::Write(Bytes::new()),
+            true => Call::Read(Bytes::new()),
+            false => (self.transactions()?.join)(&watched, &calls),
+        };
+        let slot = transaction.slot.unwrap_or_default();
         let request = match (call, once) {
             (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
             (call, None) => NodeRequest::of(call, slot, self.modes.reads_local && watched.is_empty()),
         };
-        Ok(Response::Request(
-            NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly)),
-        ))
+        let request = NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly));
+        Ok(match is_apart {
+            true => Response::Encode(Box::new((Encoding::of_transaction(watched, calls), request))),
+            false => Response::Request(request),
+        })
     }
 
     /// A SELECT within a transaction lasts only if the transaction has run. Subscriptions cannot be taken back.
@@ -412,7 +475,11 @@ impl Connection {
                 self.change_at_once(*change, step)
             }
             Ok(
-                Response::Request(_) | Response::Order(_) | Response::ListClients(_) | Response::Redirect(..),
+                Response::Request(_)
+                | Response::Encode(_)
+                | Response::Order(_)
+                | Response::ListClients(_)
+                | Response::Redirect(..),
             ) => Reply::error(NOT_IN_TRANSACTION),
         }
     }
@@ -442,17 +509,17 @@ impl Connection {
         });
         for (key, version) in keys.into_iter().zip(versions) {
             // A key that is watched twice keeps its first version.
-            self.watched.entry((self.client.database, key)).or_insert(version);
+            self.watched.entry((self.client.database, key)).or_insert_with_key(|(_, key)| {
+                self.watched_bytes += key.len() + 2 * size_of::<Bytes>();
+                version
+            });
         }
         Reply::ok()
     }
 }
 
-fn too_long(most: usize) -> Reply {
-    Reply::of(|out| {
-        let text = alloc::format!(
-            "ERR transaction is too long: at most {MAX_COMMANDS} commands of {most} bytes together"
-        );
-        write::error(out, &text);
-    })
+fn too_long(RequestLimits { arguments, bytes, .. }: RequestLimits) -> Reply {
+    Reply::error(&alloc::format!(
+        "ERR transaction is too long: at most {arguments} commands of {bytes} bytes together (proto-max-bulk-len)"
+    ))
 }

@@ -13,6 +13,7 @@ pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use waits::{Cause, Clocks};
 
 use super::acl::Access;
+use crate::kv::Ceilings;
 use crate::node::Node;
 use crate::raft::Version;
 use crate::replica::{StateMachine, Usage};
@@ -86,6 +87,10 @@ pub struct Process {
     /// Whether the driver performs [`Action::Observe`](super::Action::Observe) and
     /// [`Action::Tell`](super::Action::Tell).
     pub relays: bool,
+    /// The cluster's ceilings, if the node takes long requests.
+    #[doc(hidden)]
+    pub ceilings: Option<Ceilings>,
+    pub(super) ceilings_of: crate::raft::LogId,
     pub(super) asked_names: masters::AskedNames,
     pub(super) watchers: watchers::Watchers,
     /// The connections that track keys, their keys, and their prefixes.
@@ -137,6 +142,13 @@ impl Process {
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
             self.access.adopt(replica.catalog());
+        }
+        if node.defers_heavy_work()
+            && (self.ceilings.is_none() || self.ceilings_of != self.access.catalog().changed())
+        {
+            let catalog = self.access.catalog();
+            (self.ceilings, self.ceilings_of) =
+                (Some(Ceilings::of(&catalog.memory_limit())), catalog.changed());
         }
         if !alloc::sync::Arc::ptr_eq(&self.reports, node.reports()) {
             self.reports = node.reports().clone();

@@ -1,4 +1,4 @@
-//! CONFIG: the settings under Redis's names. Four belong to the cluster and are kept in its catalog. The
+//! CONFIG: the settings under Redis's names. Some belong to the cluster and are kept in its catalog. The
 //! others belong to this node, and the driver decides which of them may change.
 
 use alloc::format;
@@ -15,6 +15,7 @@ use crate::gateway::connection::{Connection, Context, Edit, Order, Response, Ste
 use crate::gateway::process::{Process, SlowLog};
 use crate::gateway::reply::{Reply, fields};
 use crate::gateway::settings::parse_size;
+use crate::kv::{Ceilings, MAX_BULK_LEN, MAX_VALUE, level};
 use crate::replica::{Catalog, MemoryLimit};
 
 #[rustfmt::skip]
@@ -98,6 +99,13 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
             _ if process.takes_orders && find(&process.settings, name.as_bytes()).is_some() => {
                 own.push((name, String::from_utf8_lossy(value).into_owned()));
             }
+            _ if connection.commands.has_scripts()
+                && Catalog::CEILINGS.iter().any(|it| it.strip_prefix("config/") == Some(name)) =>
+            {
+                return Err(failed(
+                    "it is fixed until the cluster is upgraded: start this build on all nodes, then send UPGRADE",
+                ));
+            }
             _ => return Err(failed("can't set immutable config")),
         }
         if !edits.is_empty() && !own.is_empty() {
@@ -140,6 +148,8 @@ fn cluster_edit(
     process: &Process,
 ) -> Result<Option<Edit>, &'static str> {
     let text = String::from_utf8_lossy(value).to_ascii_lowercase();
+    let has_ceilings = is_store && process.version.machine >= level::CEILINGS;
+    let ceiling = |at: usize, value: u64| Edit::Setting(Catalog::CEILINGS[at].as_bytes(), value.to_string());
     Ok(Some(match (name, &*text) {
         (REQUIREPASS, _) => Edit::User(DEFAULT.into(), Rule::require(value)),
         ("maxmemory", _) => match parse_size(&text).ok_or("argument must be a memory value")? {
@@ -164,6 +174,25 @@ fn cluster_edit(
                 .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?;
             Edit::Setting(Catalog::KEYSPACE_EVENTS, classes.text())
         }
+        ("proto-max-bulk-len", _) if has_ceilings => ceiling(
+            0,
+            parse_size(&text)
+                .filter(|it| (1 << 20..=MAX_BULK_LEN as u64).contains(it))
+                .ok_or("argument must be between 1048576 and 536870912 inclusive")?,
+        ),
+        ("command-max-growth", _) if has_ceilings => ceiling(
+            1,
+            parse_size(&text)
+                .filter(|it| !(1..1 << 20).contains(it))
+                .ok_or("argument must be 0 for the default, or at least 1mb")?,
+        ),
+        ("command-max-work-ms", _) if has_ceilings => ceiling(
+            2,
+            text.parse()
+                .ok()
+                .filter(|it| !(1..10).contains(it))
+                .ok_or("argument must be 0 for the default, or at least 10")?,
+        ),
         _ => return Ok(None),
     }))
 }
@@ -177,6 +206,16 @@ pub(super) fn find<'a>(table: &'a [Setting], name: &[u8]) -> Option<&'a Setting>
 fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
     let catalog = context.process.access.catalog();
     let limit = catalog.memory_limit();
+    let (ceilings, is_raised) = (
+        Ceilings::of(&limit),
+        context.process.version.machine >= level::CEILINGS || connection.max_long_request == 0,
+    );
+    let of_store =
+        [("command-max-growth", ceilings.growth), ("command-max-work-ms", ceilings.work / 1_000_000)];
+    let of_store = of_store
+        .into_iter()
+        .filter(|_| connection.commands.has_scripts())
+        .map(|(name, it)| (name, it.to_string()));
     let text = |value: &str| String::from(value);
     let own = context.process.settings.iter().cloned();
     let redis = [
@@ -189,7 +228,10 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         ("maxmemory-policy", text(limit.policy())),
         ("notify-keyspace-events", String::from_utf8_lossy(catalog.get(Catalog::KEYSPACE_EVENTS)).into()),
         ("port", context.process.port.to_string()),
-        ("proto-max-bulk-len", connection.settings.max_value.to_string()),
+        (
+            "proto-max-bulk-len",
+            connection.max_value.min(if is_raised { usize::MAX } else { MAX_VALUE }).to_string(),
+        ),
         // Only its hash is kept.
         (REQUIREPASS, text("")),
         ("save", text("")),
@@ -197,8 +239,11 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         ("slowlog-max-len", SlowLog::MAX.to_string()),
         ("timeout", text("0")),
     ];
-    let mut all: Vec<_> =
-        own.chain(redis).chain(TUNING.iter().map(|&(name, value)| (name, text(value)))).collect();
+    let mut all: Vec<_> = own
+        .chain(redis)
+        .chain(of_store)
+        .chain(TUNING.iter().map(|&(name, value)| (name, text(value))))
+        .collect();
     // Redis's name for one of them.
     let max_clients = all.iter().find(|(name, _)| *name == "max-clients").map(|(_, value)| value.clone());
     all.extend(max_clients.map(|value| ("maxclients", value)));

@@ -43,6 +43,35 @@ fn a_pipeline_of_writes_with_long_replies_runs_as_its_client_reads() {
 }
 
 #[test]
+fn a_long_reply_is_converted_for_resp2_as_it_is_written() {
+    let mut h = Harness::new();
+    h.connection.write_in_pieces();
+    let part = format!("_\r\n,1.5\r\n$300000\r\n{}\r\n", "_\r\n".repeat(100_000));
+    h.feed(b"GETDEL a\r\nPING\r\n");
+    h.answer(Outcome::Reply(format!("~100015\r\n{}{}", part.repeat(5), "_\r\n".repeat(100_000)).into()));
+    let pieces: Vec<_> = core::iter::repeat_with(|| h.output()).take_while(|it| !it.is_empty()).collect();
+    let part = part.replacen("_\r\n,", "$-1\r\n$3\r\n", 1);
+    assert!(
+        pieces.concat()
+            == format!("*100015\r\n{}{}+PONG\r\n", part.repeat(5), "$-1\r\n".repeat(100_000)).as_bytes()
+    );
+    assert!(pieces.iter().all(|it| it.len() < MIB / 2) && h.connection.memory() < MIB / 8);
+}
+
+#[test]
+fn one_long_request_may_exceed_the_budget_and_two_may_not() {
+    let mut memory = ClientMemory::new(8 * MIB);
+    let all = [1, 2].map(|id| {
+        let mut h = Harness::new();
+        (h.connection.id, h.process.ceilings) = (id, Some(crate::kv::Ceilings::of(&Default::default())));
+        h.feed(format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999999\r\n{}", "x".repeat(17 * MIB)).as_bytes());
+        memory.count(&mut h.connection);
+        h.connection
+    });
+    assert_eq!((memory.victims(all[..1].iter()), memory.victims(all.iter())), (vec![], vec![1]));
+}
+
+#[test]
 fn short_replies_open_the_window() {
     let mut h = Harness::new();
     let pending = [(); 2].map(|()| {

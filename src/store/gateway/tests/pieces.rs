@@ -76,7 +76,7 @@ fn a_client_that_does_not_read_gets_no_more_pieces_and_is_closed_after_a_minute(
 
 #[test]
 fn nothing_follows_a_reply_that_was_cut() {
-    let ends = [Outcome::Undetermined, Outcome::Refused(Refused::Stopping), piece("$5\r\nha")];
+    let ends = [Outcome::Undetermined, Outcome::Refused(Refused::Stopping), piece(":5")];
     for end in ends.map(Some).into_iter().chain([None]) {
         let mut h = narrow();
         h.feed(b"GET a\r\nPING\r\n");

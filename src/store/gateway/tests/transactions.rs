@@ -238,16 +238,8 @@ fn a_transaction_and_a_watch_are_bounded() {
     let said = h.say(format!("MULTI\r\n{set}{set}{set}GET a\r\nEXEC\r\n"));
     assert_eq!(said.matches("+QUEUED").count(), 3, "{said}");
     assert!(said.contains("-ERR transaction is too long") && said.ends_with("errors.\r\n"), "{said}");
-    h.say("MULTI\r\n");
-    let said = h.say("PING\r\n".repeat(16_385));
-    assert_eq!(said.matches("+QUEUED").count(), 16_384);
-    assert!(h.say("EXEC\r\n").starts_with("-EXECABORT"));
-    let keys = |from: usize, to: usize| {
-        (from..to).fold(String::from("WATCH"), |line, n| format!("{line} k{n}")) + "\r\n"
-    };
-    assert_eq!(h.say(keys(0, 1_000)), "+OK\r\n");
-    assert!(h.say(keys(1_000, 1_025)).starts_with("-ERR too many keys are watched"));
-    assert_eq!(h.say(keys(1_000, 1_024)), "+OK\r\n");
+    let said = h.say(format!("MULTI\r\n{}EXEC\r\n", "PING\r\n".repeat(20_000)));
+    assert!(said.ends_with(&"+PONG\r\n".repeat(20_000)), "only bytes count");
 }
 
 #[test]
@@ -268,7 +260,10 @@ fn a_command_beyond_a_limit_fails_its_transaction() {
 #[test]
 fn a_transaction_behind_a_watch_of_too_many_keys_does_not_run_unguarded() {
     let mut h = Harness::new();
-    let reply = h.say(format!("WATCH{}\r\nMULTI\r\nINCR n\r\nEXEC\r\n", " k".repeat(1_025)));
+    let reply = h.say(format!(
+        "*100002\r\n$5\r\nWATCH\r\n{}MULTI\r\nINCR n\r\nEXEC\r\n",
+        "$1\r\nk\r\n".repeat(100_001)
+    ));
     assert!(reply.ends_with("this one was not done\r\n"), "{reply}");
     assert_eq!(h.say("INCR n\r\n"), ":1\r\n");
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod blocking;
 pub(super) mod edit;
+pub(super) mod encoding;
 pub(super) mod listing;
 pub(super) mod subscriber;
 
@@ -67,6 +68,12 @@ impl Connection {
                 let order = (**order).clone();
                 self.send_order(number, order, step);
                 return None;
+            }
+            (Some(Continuation::Encode(_)), outcome) => {
+                if let Some(Continuation::Encode(awaiting)) = self.continuations.remove(&number) {
+                    self.take_encoding(*awaiting, outcome);
+                }
+                return self.end_silently(number);
             }
             (Some(Continuation::Subscribe(_)), outcome) => {
                 self.continue_change(number, &outcome, step);
