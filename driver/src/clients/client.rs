@@ -14,6 +14,9 @@ use crate::tls::Stream;
 /// Bytes read from one connection in one turn.
 const READ_PER_TURN: usize = 128 << 10;
 
+/// Bytes written to one connection in one turn.
+const WRITE_PER_TURN: u64 = 4 << 20;
+
 /// Least space for one read.
 const READ_SPACE: usize = 4096;
 
@@ -142,7 +145,8 @@ impl Client {
     }
 
     pub(super) fn write(&mut self, total: &mut u64) -> io::Result<()> {
-        while self.writable && !self.connection.output().is_empty() {
+        let end = *total + WRITE_PER_TURN;
+        while self.writable && !self.connection.output().is_empty() && *total < end {
             let written = self.stream.write(self.connection.output());
             self.after_write(written, total)?;
         }

@@ -9,12 +9,12 @@ use quorate::node;
 use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
-use super::Clients;
+use super::{Client, Clients};
 
 /// From so many bytes of input on, a client needs a turn.
 const LONG_INPUT: usize = 32 << 10;
 
-/// There is one turn for so many bytes of the budget: twice the longest command.
+/// There is one turn for so many bytes of the budget. A command of more than half of that counts for several.
 const BYTES_PER_TURN: usize = 32 << 20;
 
 /// A turn ends with its command, or if it brings less than [`LONG_INPUT`] in this time. Microseconds.
@@ -73,10 +73,19 @@ impl Clients {
         turns.retain_mut(|turn| {
             self.clients.get(turn.key).is_some_and(|it| turn.renew(now, it.connection.input_bytes()))
         });
+        let weight = |client: Option<&Client>| {
+            client.map_or(0, |it| it.connection.announced_bytes()).div_ceil(BYTES_PER_TURN / 2).max(1)
+        };
         while self.held.is_none()
-            && turns.len() < self.memory.limit().div_ceil(BYTES_PER_TURN)
-            && let Some(key) = waiting.pop_front()
+            && let Some(&key) = waiting.front()
         {
+            let taken: usize = turns.iter().map(|turn| weight(self.clients.get(turn.key))).sum();
+            if taken > 0
+                && taken + weight(self.clients.get(key)) > self.memory.limit().div_ceil(BYTES_PER_TURN)
+            {
+                return;
+            }
+            waiting.pop_front();
             let Some(client) = self.clients.get_mut(key) else { continue };
             turns.push(Turn { key, input: client.connection.input_bytes(), ends_at: now + PATIENCE });
             client.awaits_turn = false;

@@ -1,12 +1,13 @@
 //! Messages from other threads to the event loop, which opens no file itself.
 
+use std::any::Any;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use quorate::gateway::{Commands, UserFile};
 use quorate::node::RequestId;
-use quorate::replica::ScriptDone;
+use quorate::replica::{Outcome, ScriptDone};
 
 use crate::flags::Usage;
 use crate::os::wakeup::Wakeup;
@@ -23,9 +24,15 @@ pub(crate) enum Message {
     /// New values, as CONFIG SET takes them.
     Settings(Vec<(&'static str, String)>),
     Reply(RequestId, Answer),
+    /// The result of `Order::Encode`.
+    Encoded(RequestId, Outcome),
     /// A part of a reply, but not its last.
     Piece(RequestId, Vec<u8>),
     Script(Box<ScriptDone>),
+    /// A `TaskDone` of the node's state machine.
+    Task(Box<dyn Any + Send>),
+    /// A task has panicked, and so must the loop: the state is lost.
+    Panic(Box<dyn Any + Send>),
 }
 
 impl Message {

@@ -45,6 +45,7 @@
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
 //! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
 //! | `script` | runs one long script on its fork of the state | reads and heartbeats go on |
+//! | `task`, `encode` | runs one heavy entry or query; encodes one long command | heartbeats go on |
 //! | `http`, `notify` | probes, metrics, and reports to systemd | they answer even if the loop does not |
 //! | `stderr` | writes the log for operators | a pipe that nobody reads stalls nothing |
 //!
@@ -69,6 +70,7 @@ mod scripts;
 mod sleep_timer;
 mod start;
 mod stop;
+mod tasks;
 
 pub use start::{End, Setup, StartError};
 
@@ -174,6 +176,8 @@ pub struct EventLoop<S: StateMachine> {
     messages: Receiver<Message>,
     /// The settings in force.
     settings: Settings,
+    /// Orders that wait until a task has returned the state.
+    awaiting_state: Vec<(quorate::node::RequestId, gateway::Order)>,
     backups: Backups,
     history: Arc<crate::disk::history::History>,
     commands: &'static Commands,
@@ -386,7 +390,7 @@ where
             let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
             self.clients.relay(self.now, &context, &mut self.events);
         }
-        if self.clients.has_orders() {
+        if self.clients.has_orders() || !self.awaiting_state.is_empty() {
             self.perform_orders();
         }
         if self.process.access.generation() != self.seen.users {
@@ -457,13 +461,9 @@ where
                 }
                 Action::Job(job) => self.jobs.submit(job),
                 Action::RunScript(script) => {
-                    if let Err(error) =
-                        self.scripts.start(*script, self.settings.script_timeout, &self.mailbox)
-                    {
-                        self.stderr
-                            .warn(format_args!("a long script gets no thread, and times out: {error}"));
-                    }
+                    self.scripts.start(*script, self.settings.script_timeout, &self.process, &self.mailbox)
                 }
+                Action::RunTask(task) => tasks::start("task", &self.mailbox, || Message::Task(task.run())),
                 Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),
                 Action::Send { link, frame } => self.peers.send(link, frame, events),
                 Action::CloseLink { link } => self.peers.close(now.mono, link, events),

@@ -27,8 +27,13 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     /// Performs the queued orders. Orders that their replies unblock wait for the next turn.
     #[cold]
     pub(super) fn perform_orders(&mut self) {
-        for (id, order) in self.clients.take_orders() {
-            if let Some(answer) = self.perform_order(id, order).transpose() {
+        let is_lent = self.node.replica().is_some_and(|it| it.is_state_lent());
+        for (id, order) in
+            std::mem::take(&mut self.awaiting_state).into_iter().chain(self.clients.take_orders())
+        {
+            if is_lent && matches!(order, Order::OpenBackup | Order::OpenDump { .. }) {
+                self.awaiting_state.extend(self.clients.has(id.connection).then_some((id, order)));
+            } else if let Some(answer) = self.perform_order(id, order).transpose() {
                 self.answer(id, answer);
             }
         }
@@ -78,6 +83,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                 if !self.backups.read_dump(self.now.mono, request) {
                     self.end_order(request, Outcome::Undetermined);
                 }
+                return Ok(None);
+            }
+            Order::Encode(encoding) => {
+                super::tasks::start("encode", &self.mailbox, move || {
+                    Message::Encoded(request, encoding.run())
+                });
                 return Ok(None);
             }
             Order::Stop => self.signal.stopper().map(|it| it.stop()).map(|()| Vec::new()).map_err(refused)?,
@@ -169,6 +180,9 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             Message::Reply(request, answer) => return self.answer(request, answer),
             Message::Piece(request, piece) => return self.end_order(request, Outcome::Piece(piece.into())),
             Message::Script(done) => return self.events.push(Event::ScriptDone(done)),
+            Message::Task(done) => return self.events.extend(done.downcast().map(Event::TaskDone)),
+            Message::Encoded(request, outcome) => return self.end_order(request, outcome),
+            Message::Panic(cause) => std::panic::resume_unwind(cause),
         }
         self.process.settings = self.settings.shown().into();
     }

@@ -3,10 +3,9 @@
 use std::any::Any;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
-use std::{io, thread};
 
 use bytes::Bytes;
-use quorate::gateway::Settings;
+use quorate::gateway::{Process, Settings};
 use quorate::kv::KvStore;
 use quorate::node;
 use quorate::pubsub::Audience;
@@ -23,8 +22,8 @@ use without::Lua;
 /// A script that takes longer is begun again as a long one. So this time is lost, and delays every client.
 const MOST_IN_STEP: Duration = Duration::from_millis(20);
 
-/// That of a main thread.
-const STACK_BYTES: usize = 8 << 20;
+/// The bytes of a long script before cluster version 7.
+const OLD_MEMORY: usize = 128 << 20;
 
 /// The limits of scripts.
 #[derive(Debug)]
@@ -32,9 +31,9 @@ pub(super) struct Scripts {
     gateway: Settings,
     /// The time within a step, during which the leader sends no heartbeat.
     in_step: Duration,
-    /// The most time of a long script, whatever is set. It ends with its own error before its request times out.
+    /// Before cluster version 7: the most time of a long script. It ends before its request times out.
     longest: Duration,
-    /// The nanoseconds for applying its writes. A follower would campaign after more.
+    /// Likewise the nanoseconds for applying its writes. An older build would campaign after more.
     most_work: u64,
 }
 
@@ -60,14 +59,19 @@ impl Scripts {
         &self,
         script: LongScript<Timed<S>>,
         timeout: Duration,
+        process: &Process,
         mailbox: &Mailbox,
-    ) -> io::Result<()> {
-        let lua = Lua::new(timeout.min(self.longest), Some(script.stop_flag()));
+    ) {
+        let (timeout, most_work, memory) = match process.ceilings.filter(|_| process.version.has_parts()) {
+            Some(ceilings) => (timeout, u64::MAX, usize::try_from(ceilings.growth).unwrap_or(usize::MAX)),
+            None => (timeout.min(self.longest), self.most_work, OLD_MEMORY),
+        };
+        let lua = Lua::new(timeout, Some((script.stop_flag(), memory)));
         let engine =
-            Engine::new(lua, self.gateway.clone()).for_long_script(script.stop_flag(), self.most_work, nanos);
-        let (mut runner, mailbox) = (runner_of(engine).ok_or(io::ErrorKind::Unsupported)?, mailbox.clone());
-        let run = move || mailbox.post(Message::Script(script.run(&mut *runner)));
-        thread::Builder::new().name("script".into()).stack_size(STACK_BYTES).spawn(run).map(drop)
+            Engine::new(lua, self.gateway.clone()).for_long_script(script.stop_flag(), most_work, nanos);
+        if let Some(mut runner) = runner_of(engine) {
+            super::tasks::start("script", mailbox, move || Message::Script(script.run(&mut *runner)));
+        }
     }
 }
 
@@ -122,7 +126,7 @@ mod without {
     pub(super) struct Lua;
 
     impl Lua {
-        pub(super) fn new(_: Duration, _: Option<quorate::replica::StopFlag>) -> Self {
+        pub(super) fn new(_: Duration, _: Option<(quorate::replica::StopFlag, usize)>) -> Self {
             Self
         }
     }

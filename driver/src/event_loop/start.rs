@@ -123,8 +123,10 @@ where
         let (id, request_timeout) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
         let scripts = Scripts::new(&setup.node, &setup.gateway);
+        let heavy = setup.node.step_work.saturating_mul(super::tasks::HEAVY_STEPS);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
         node.reply_in_pieces();
+        node.defer_heavy_work(heavy);
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
         }
@@ -187,6 +189,7 @@ where
             clients,
             tls_reloader: None,
             mailbox,
+            awaiting_state: Vec::new(),
             messages,
             settings: crate::Settings {
                 history: settings.history,

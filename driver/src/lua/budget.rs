@@ -8,16 +8,17 @@ use quorate::replica::StopFlag;
 use quorate::script::Abort;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The bytes that a script may allocate, garbage included, besides its arguments: within a step, and as a long
-/// script. Some functions of C are bounded by nothing else.
-const MEMORY: [usize; 2] = [8 << 20, 128 << 20];
+/// The bytes that a script may allocate, garbage included, besides its arguments, within a step.
+/// Some functions of C are bounded by nothing else.
+const MEMORY_IN_STEP: usize = 8 << 20;
 
 /// Reading the processor's time is a system call, which short scripts are spared.
 const SHORT: Duration = Duration::from_micros(500);
 
 /// The clock is read after so many instructions, and after the lower number once a script has a long string:
 /// one instruction can then take milliseconds.
-const INSTRUCTIONS: [u32; 2] = [50, 3];
+/// The second pair is for long scripts, which delay no heartbeat.
+const INSTRUCTIONS: [[u32; 2]; 2] = [[50, 3], [1000, 200]];
 const LONG: usize = 512 << 10;
 
 thread_local! {
@@ -27,10 +28,13 @@ thread_local! {
     /// That of a long script.
     static STOP: RefCell<Option<StopFlag>> = const { RefCell::new(None) };
     static IS_LONG: Cell<bool> = const { Cell::new(false) };
+    static MEMORY: Cell<usize> = const { Cell::new(MEMORY_IN_STEP) };
     static ABORT: Cell<Option<Abort>> = const { Cell::new(None) };
 }
 
-pub(super) fn begin(limit: Duration, stop: Option<StopFlag>) {
+pub(super) fn begin(limit: Duration, long: Option<(StopFlag, usize)>) {
+    let (stop, memory) = long.unzip();
+    MEMORY.set(memory.unwrap_or(MEMORY_IN_STEP));
     IS_LONG.set(stop.is_some());
     STOP.set(stop);
     BEGUN.set(Some((Instant::now(), limit)));
@@ -39,12 +43,13 @@ pub(super) fn begin(limit: Duration, stop: Option<StopFlag>) {
 }
 
 pub(super) fn memory() -> usize {
-    MEMORY[usize::from(IS_LONG.get())]
+    MEMORY.get()
 }
 
 pub(super) fn set_hook(lua: &Lua, has_long: bool) -> mlua::Result<()> {
     HAS_LONG.set(has_long);
-    let triggers = HookTriggers::new().every_nth_instruction(INSTRUCTIONS[usize::from(has_long)]);
+    let triggers = HookTriggers::new()
+        .every_nth_instruction(INSTRUCTIONS[usize::from(IS_LONG.get())][usize::from(has_long)]);
     lua.set_global_hook(triggers, |_, _| check().map(|()| VmState::Continue))
 }
 

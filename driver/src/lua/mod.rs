@@ -41,13 +41,13 @@ thread_local! {
 
 pub(crate) struct Lua {
     limit: Duration,
-    stop: Option<StopFlag>,
+    long: Option<(StopFlag, usize)>,
 }
 
 impl Lua {
-    /// With `stop` it runs a long script, and without within a step.
-    pub(crate) fn new(limit: Duration, stop: Option<StopFlag>) -> Self {
-        Self { limit, stop }
+    /// A `long` script has its flag, and the bytes that it may allocate. Others run within a step.
+    pub(crate) fn new(limit: Duration, long: Option<(StopFlag, usize)>) -> Self {
+        Self { limit, long }
     }
 }
 
@@ -90,7 +90,7 @@ fn fail<T>(text: impl std::fmt::Display) -> mlua::Result<T> {
 
 impl Interpreter for Lua {
     fn begin(&mut self) {
-        budget::begin(self.limit, self.stop.clone());
+        budget::begin(self.limit, self.long.clone());
     }
 
     fn spent(&self) -> u64 {

@@ -12,9 +12,6 @@ use super::{budget, fail, values};
 
 scoped_thread_local!(static mut HOST: for<'a> &'a mut (dyn Host + 'a));
 
-/// The most bytes of the words of one command.
-const MAX_COMMAND: usize = 32 << 20;
-
 thread_local! {
     /// Set by `redis.setresp(3)`.
     pub(super) static RESP3: Cell<bool> = const { Cell::new(false) };
@@ -36,31 +33,39 @@ struct Space {
 
 impl Space {
     /// Takes the words of a command. Returns the error if there are none.
-    fn take(&mut self, arguments: &MultiValue) -> Result<Option<&'static str>> {
+    fn take(&mut self, arguments: impl IntoIterator<Item = Result<Value>>) -> Result<Option<&'static str>> {
         self.words.clear();
         self.bytes.reserve(1 << 10);
         let mut total = 0;
         for argument in arguments {
-            match (argument, values::number(argument)) {
+            let argument = argument?;
+            match (&argument, values::number(&argument)) {
                 (Value::String(text), _) => self.bytes.extend_from_slice(&text.as_bytes()),
                 (_, Some(number)) => self.bytes.extend_from_slice(values::digits(number, 17).as_bytes()),
                 _ => return Ok(Some("ERR Lua redis lib command arguments must be strings or integers")),
             }
             total += self.bytes.len();
             self.words.push(self.bytes.split().freeze());
-            if total > budget::memory().min(MAX_COMMAND) {
+            if total > budget::memory() {
                 return budget::abort(Abort::Memory);
             }
         }
-        Ok(arguments.is_empty().then_some("ERR Please specify at least one argument for this redis lib call"))
+        Ok(self
+            .words
+            .is_empty()
+            .then_some("ERR Please specify at least one argument for this redis lib call"))
     }
 
     /// The reply to a command, and whether it is an error.
-    fn command(&mut self, lua: &Lua, arguments: MultiValue) -> Result<(Value, bool)> {
+    fn command(
+        &mut self,
+        lua: &Lua,
+        arguments: impl IntoIterator<Item = Result<Value>>,
+    ) -> Result<(Value, bool)> {
         budget::check()?;
         self.reply.clear();
         self.reply.shrink_to(64 << 10);
-        match self.take(&arguments)? {
+        match self.take(arguments)? {
             Some(error) => write::error(&mut self.reply, error),
             None if RESP3.get() => {
                 HOST.with(|host| host.call(&self.words, &mut self.reply)).or_else(budget::abort)?
@@ -74,9 +79,14 @@ impl Space {
     }
 }
 
+/// A command whose words are too many for the arguments of a function.
+fn listed_command(lua: &Lua, (words, count): (Table, usize)) -> Result<(Value, bool)> {
+    Space::default().command(lua, (1..=count).map(|at| words.raw_get(at)))
+}
+
 fn acl_check_cmd(_: &Lua, arguments: MultiValue) -> Result<bool> {
     let mut space = Space::default();
-    space.take(&arguments)?.map_or(Ok(()), fail)?;
+    space.take(arguments.into_iter().map(Ok))?.map_or(Ok(()), fail)?;
     HOST.with(|host| host.may_call(&space.words))
         .map_or_else(|| fail("Invalid command passed to redis.acl_check_cmd()"), Ok)
 }
@@ -92,7 +102,13 @@ fn setresp(_: &Lua, version: i64) -> Result<()> {
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let space = RefCell::new(Space::default());
     lua.create_table_from([
-        ("command", lua.create_function(move |lua, arguments| space.borrow_mut().command(lua, arguments))?),
+        (
+            "command",
+            lua.create_function(move |lua, all: MultiValue| {
+                space.borrow_mut().command(lua, all.into_iter().map(Ok))
+            })?,
+        ),
+        ("listed_command", lua.create_function(listed_command)?),
         ("acl_check_cmd", lua.create_function(acl_check_cmd)?),
         ("setresp", lua.create_function(setresp)?),
         (

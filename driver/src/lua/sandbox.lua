@@ -7,7 +7,7 @@ local error, pcall, rawget, select, type, xpcall = error, pcall, rawget, select,
 
 -- mlua panics if it holds 8,000 values at once, so none of its functions may get so many.
 local MAX_VALUES = 7600
--- A table with holes can have any length, and C would walk all of it.
+-- A table with holes can have any length, and C would walk all of it. A step has time for so much.
 local MAX_LENGTH = 2 ^ 21
 local READ_ONLY = 'Attempt to modify a readonly table'
 
@@ -36,7 +36,10 @@ end
 
 local function writable(t)
   if frozen[t] then error(READ_ONLY, 0) end
-  if type(t) == 'table' and #t > MAX_LENGTH then error('the table is too long', 0) end
+  if type(t) == 'table' and #t > MAX_LENGTH then
+    if #t > 32 * MAX_LENGTH then error('the table is too long', 0) end
+    native.check_long()
+  end
   return t
 end
 
@@ -171,22 +174,23 @@ end
 
 -- Redis
 
-local command = native.redis.command
+local command, listed_command = native.redis.command, native.redis.listed_command
 local redis = copy(native.redis, {
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REPL_NONE = 0, REPL_AOF = 1, REPL_SLAVE = 2, REPL_REPLICA = 2, REPL_ALL = 3,
   REDIS_VERSION = '7.4.0', REDIS_VERSION_NUM = 0x070400,
 }, bounded)
-redis.command = nil
+redis.command, redis.listed_command = nil, nil
+
+local function long_command(...) return listed_command({ ... }, select('#', ...)) end
 
 function redis.call(...)
-  if select('#', ...) > MAX_VALUES then native.meet_limit() end
-  local reply, failed = command(...)
+  local reply, failed = (select('#', ...) > MAX_VALUES and long_command or command)(...)
   if failed then error(reply) end
   return reply
 end
 
-redis.pcall = bounded(function(...) return (command(...)) end)
+function redis.pcall(...) return ((select('#', ...) > MAX_VALUES and long_command or command)(...)) end
 
 function redis.replicate_commands() return true end
 

@@ -96,7 +96,8 @@ pub(super) fn error_line(text: &[u8]) -> &[u8] {
 
 /// Appends what a script returns, in RESP3.
 pub(super) fn to_reply(value: &Value, out: &mut Vec<u8>) -> Result<()> {
-    Writer { end: out.len() + MAX_EFFECTS, out, values: 0 }.value(value, 0)
+    Writer { end: out.len().saturating_add(budget::memory().max(MAX_EFFECTS)), out, values: 0 }
+        .value(value, 0)
 }
 
 struct Writer<'a> {

@@ -57,7 +57,9 @@ impl Vm {
 
     /// Runs Lua code. The limit is off otherwise, because mlua then protects each of its operations.
     fn limited<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.lua.set_memory_limit(self.lua.used_memory() + budget::memory())?;
+        self.lua.set_memory_limit(
+            self.lua.used_memory().saturating_add(budget::memory()).min(isize::MAX as usize),
+        )?;
         let result = work();
         self.lua.set_memory_limit(0)?;
         result

@@ -89,7 +89,7 @@ pub struct Settings {
     /// While events follow each other within this time, a leader polls for the next one instead of
     /// sleeping. Zero for never.
     pub busy_poll: Duration,
-    /// A script is aborted after so long, or after four fifths of the request timeout if that is less.
+    /// A script is aborted after so long. Before cluster version 7, four fifths of the request timeout bound it too.
     pub script_timeout: Duration,
     /// How long a stopping node waits for a harmless moment to close each connection.
     pub drain: Duration,
@@ -135,7 +135,7 @@ impl Default for Settings {
             thrifty: false,
             busy_poll: Duration::from_micros(50),
             drain: Duration::from_millis(3_000),
-            script_timeout: Duration::from_millis(3_000),
+            script_timeout: Duration::from_secs(60),
             slowlog_threshold: Some(Duration::from_micros(gateway::SlowLog::THRESHOLD)),
             slowlog_max_len: gateway::SlowLog::MAX,
             log_level: LogLevel::Info,

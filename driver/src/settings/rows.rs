@@ -369,7 +369,7 @@ setting(
         "N",
         |to, flag, value| set(&mut to.settings.script_timeout, time(flag, &value, 50, 3_600_000)),
         |of| millis(of.script_timeout),
-        "a script is aborted after this time, or after four fifths of --request-timeout-ms if that is less",
+        "a script is aborted after this time",
     )
     .by(Changes::Set),
     setting(

@@ -10,6 +10,7 @@ mod databases;
 mod dumps;
 mod failovers;
 mod faults;
+mod large;
 mod limits;
 mod long_replies;
 mod membership;

@@ -16,9 +16,9 @@ fn a_command_that_is_too_long_is_answered_while_it_is_still_sent() {
     let cluster = Cluster::start(1, &[]);
     let mut client = TcpStream::connect(cluster.address(1)).unwrap();
     client.set_read_timeout(Some(PATIENCE)).unwrap();
-    let length = 64 << 20;
+    let length = 600 << 20;
     client.write_all(format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n${length}\r\n").as_bytes()).unwrap();
-    client.write_all(&vec![b'x'; length]).unwrap();
+    client.write_all(&vec![b'x'; 64 << 20]).unwrap();
     let mut reply = String::new();
     client.read_to_string(&mut reply).unwrap();
     assert_eq!(reply, "-ERR Protocol error: invalid bulk length\r\n");

@@ -127,7 +127,7 @@ fn a_limit_of_the_interpreter_costs_no_job() {
     ask(connection, &["RPUSH", "jobs", "job"]);
     for rest in [
         "cjson.decode(('['):rep(300) .. (']'):rep(300))",
-        "local all = {} for n = 1, 7700 do all[n] = n end redis.call('rpush', 'done', unpack(all))",
+        "local all = {} for n = 1, 7700 do all[n] = n end cmsgpack.pack(unpack(all))",
     ] {
         let script = format!("redis.call('lpop', 'jobs') {rest}");
         assert!(error(ask(connection, &["EVAL", &script, "0"])).contains("nothing of it was done"), "{rest}");

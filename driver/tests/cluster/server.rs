@@ -20,7 +20,7 @@ fn server(place: &Place, members: &str) -> Server<KvStore> {
     })
 }
 
-fn members(places: &[Place]) -> String {
+pub(crate) fn members(places: &[Place]) -> String {
     let member = |place: &Place| format!("{}={}/{}", place.id, place.peer, place.client);
     places.iter().map(member).collect::<Vec<_>>().join(",")
 }

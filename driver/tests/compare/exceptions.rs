@@ -66,8 +66,8 @@ const EXCEPTIONS: &[Exception] = &[
     cluster("`CLUSTER SHARDS` has other", cluster_shards_node),
     cluster("`CLUSTER SLOTS` has other", cluster_slots_node),
     bytes("A NUL byte in an inline command", nul_in_a_line),
-    bytes("An array of more than 1,048,576", million_arguments),
-    bytes("An argument of 8 to 16 MiB", long_bulk),
+    bytes("An array of more arguments", million_arguments),
+    bytes("An argument of up to twice", long_bulk),
     bytes("Both servers close a connection", http),
 ];
 
@@ -242,12 +242,12 @@ fn command_info_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 }
 
 fn config_get_names(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    /// Of the settings of `quorate serve`, the one that a pattern of these tests matches.
-    const OWN: &[u8] = b"max-clients";
+    /// Of the settings of `quorate serve`, those that a pattern of these tests matches.
+    const OWN: [&[u8]; 3] = [b"max-clients", b"command-max-growth", b"command-max-work-ms"];
     let (Some(theirs), Some(mine)) = (map(redis), map(ours)) else { return false };
     command.is_sub("config", "get")
         && redis[0] == ours[0]
-        && mine.keys().all(|name| theirs.contains_key(name) || *name == OWN)
+        && mine.keys().all(|name| theirs.contains_key(name) || OWN.contains(name))
 }
 
 fn cluster_count_keys(command: &Command, redis: &[u8], ours: &[u8]) -> bool {

@@ -105,10 +105,24 @@ fn print(tally: &Tally) {
     }
 }
 
+/// A cluster with the `proto-max-bulk-len` that these tests give Redis. Random offsets then make no huge strings.
+fn cluster_of(nodes: u64) -> Cluster {
+    let cluster = Cluster::start(nodes, &[]);
+    let set = || {
+        Wire::connect(cluster.address(1))
+            .ok()?
+            .ask(&["CONFIG", "SET", "proto-max-bulk-len", "8mb", "command-max-growth", "256mb"])
+            .ok()
+    };
+    cluster.wait_for("the settings", || set().filter(|reply| reply.starts_with(b"+OK")));
+    cluster.converged();
+    cluster
+}
+
 #[test]
 fn replies_are_those_of_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let address = cluster.address(1).to_owned();
     let servers = Servers { redis: redis.address.clone(), ours: [address.clone(), address] };
     let full = number("QUORATE_COMPARE");
@@ -125,7 +139,7 @@ fn replies_are_those_of_redis() {
 #[test]
 fn replies_that_are_forwarded_are_those_of_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(3, &[]);
+    let cluster = cluster_of(3);
     let ours = [cluster.follower(), cluster.leader()].map(|id| cluster.address(id).to_owned());
     let servers = Servers { redis: redis.address.clone(), ours };
     let full = number("QUORATE_COMPARE");
@@ -164,7 +178,7 @@ fn the_page_and_the_exceptions_name_the_same_differences() {
 #[test]
 fn the_page_names_every_command_that_is_not_there() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let is_unknown = |words: &[&str]| {
         let words = if words == ["SHUTDOWN"] { &["SHUTDOWN", "ABORT"] } else { words };
         let reply = Wire::connect(cluster.address(1)).unwrap().ask(words).unwrap();
@@ -191,7 +205,7 @@ fn the_page_names_every_command_that_is_not_there() {
 #[test]
 fn a_cluster_answers_as_a_cluster_of_redis() {
     let Some(redis) = Redis::start_cluster() else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let address = cluster.address(1).to_owned();
     let servers = Servers { redis: redis.address.clone(), ours: [address.clone(), address] };
     let full = number("QUORATE_COMPARE");
@@ -204,7 +218,7 @@ fn a_cluster_answers_as_a_cluster_of_redis() {
 #[test]
 fn bytes_are_judged_as_redis_judges_them() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let ours = cluster.address(1);
     let full = number("QUORATE_COMPARE");
     let mut rng = Rng::stream(number("QUORATE_SEED").unwrap_or(1), 0xb7);
@@ -240,7 +254,7 @@ fn bytes_are_judged_as_redis_judges_them() {
 
 #[test]
 fn a_pipeline_cut_anywhere_is_answered_the_same() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let commands = cuts::pipeline();
     let bytes: usize = commands.iter().map(Vec::len).sum();
     for protocol in [2, 3] {
@@ -257,7 +271,7 @@ fn a_pipeline_cut_anywhere_is_answered_the_same() {
 #[test]
 fn a_key_made_and_deleted_under_watch_ends_a_transaction() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let mut wires = [&redis.address[..], cluster.address(1)].map(|address| Wire::connect(address).unwrap());
     let words = [&["WATCH", "k"][..], &["SET", "k", "v"], &["DEL", "k"], &["MULTI"], &["PING"], &["EXEC"]];
     let [theirs, ours] = wires.each_mut().map(|wire| words.map(|words| wire.ask(words).unwrap()));
@@ -267,7 +281,7 @@ fn a_key_made_and_deleted_under_watch_ends_a_transaction() {
 /// What is newer than the redis-server that is compared with.
 #[test]
 fn newer_commands_answer_as_documented() {
-    let cluster = Cluster::start(1, &[]);
+    let cluster = cluster_of(1);
     let mut wire = Wire::connect(cluster.address(1)).unwrap();
     for Script { name, lines } in SCRIPTS {
         wire.ask(&["DEL", "k", "a", "b", "absent"]).unwrap();

@@ -90,7 +90,7 @@ fn connect(redis: &Redis, cluster: &Cluster) -> [Wire; 2] {
 #[test]
 fn random_commands_get_the_replies_of_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = crate::cluster_of(1);
     let (wires, rng) =
         (&mut connect(&redis, &cluster), &mut Rng::stream(number("QUORATE_SEED").unwrap_or(1), 0));
     let mut succeeded = [false; FORMS.len()];
@@ -108,7 +108,7 @@ fn random_commands_get_the_replies_of_redis() {
 #[test]
 fn each_server_restores_the_dumps_of_the_other() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    let cluster = crate::cluster_of(1);
     let (wires, rng) = (&mut connect(&redis, &cluster), &mut Rng::stream(1, 0));
     let stream =
         "XADD k 1-1 f v;XADD k 2-1 g w;XGROUP CREATE k g 0;XREADGROUP GROUP g c STREAMS k >;XDEL k 1-1";

@@ -298,8 +298,9 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     }
     let (code, text) = said(&cluster, &["upgrade", "--yes"]);
     assert_eq!(code, Some(3), "{text}");
+    let supported = if old < 6 { old.to_string() } else { format!("{old}, state machine 1") };
     assert!(
-        text.contains(&format!("node 3 supports only version {old}; start it with a newer build")),
+        text.contains(&format!("node 3 supports only version {supported}; start it with a newer build")),
         "{text}"
     );
     assert!(said(&cluster, &["status"]).1.contains(&format!("node 3 supports only version {old}\n")));
@@ -362,7 +363,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     assert_eq!(code, Some(4), "{log}");
     assert!(
         log.contains(&format!(
-            "this cluster is at version {CLUSTER_VERSION}, state machine 2, but node 4 supports only {old}; \
+            "this cluster is at version {CLUSTER_VERSION}, state machine 2, but node 4 supports only {supported}; \
              start it with a newer build"
         )),
         "{log}"

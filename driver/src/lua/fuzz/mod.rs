@@ -106,7 +106,7 @@ fn lines(data: &[u8]) -> [&[u8]; 3] {
 
 fn run((id, body): Check, arguments: &[&[u8]], limit: Duration) -> Result<Value, Abort> {
     let arguments: Vec<_> = arguments.iter().copied().map(Bytes::copy_from_slice).collect();
-    let (mut lua, mut reply) = (Lua::new(limit, Some(StopFlag::default())), Vec::new());
+    let (mut lua, mut reply) = (Lua::new(limit, Some((StopFlag::default(), 128 << 20))), Vec::new());
     lua.begin();
     lua.run(Script::new(&[id; 20], body.as_bytes()), &[], &arguments, &mut NoStore, &mut reply)?;
     Ok(Value::parse(&reply.into()).expect("a whole reply"))

@@ -46,7 +46,7 @@ fn servers(redis: &Redis, cluster: &Cluster, nodes: [u64; 2]) -> Servers {
 #[test]
 fn replies_and_events_are_those_of_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let (cluster, full) = (Cluster::start(1, &[]), number("QUORATE_COMPARE"));
+    let (cluster, full) = (crate::cluster_of(1), number("QUORATE_COMPARE"));
     let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_7, full.unwrap_or(2000));
     if full.is_some() {
         assert_all_was_done(&tally, &OF_REDIS_7);
@@ -60,7 +60,7 @@ fn replies_and_events_are_those_of_redis() {
 #[test]
 fn forwarded_replies_and_events_are_those_of_redis() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(3, &[]);
+    let cluster = crate::cluster_of(3);
     let servers = servers(&redis, &cluster, [cluster.follower(), cluster.leader()]);
     compare(&servers, &OF_REDIS_7, number("QUORATE_COMPARE").map_or(500, |full| full / 20));
     cluster.converged();
@@ -69,7 +69,7 @@ fn forwarded_replies_and_events_are_those_of_redis() {
 #[test]
 fn newer_commands_answer_as_in_redis_8() {
     let Some(redis) = Redis::start_newer() else { return };
-    let (cluster, full) = (Cluster::start(1, &[]), number("QUORATE_COMPARE"));
+    let (cluster, full) = (crate::cluster_of(1), number("QUORATE_COMPARE"));
     let tally = compare(&servers(&redis, &cluster, [1, 1]), &OF_REDIS_8, full.map_or(750, |full| full / 5));
     if full.is_some() {
         assert_all_was_done(&tally, &OF_REDIS_8);

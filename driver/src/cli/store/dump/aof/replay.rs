@@ -218,6 +218,10 @@ impl Replay {
         let store = self.stores.entry(self.selected / DATABASES).or_insert_with(|| {
             let mut store = KvStore::empty(crate::os::process::random_u128().unwrap_or_default());
             store.raised(KvStore::LEVEL);
+            // The cluster judges the result by its own settings.
+            let mut limit = quorate::replica::MemoryLimit::default();
+            limit.ceilings = [u64::MAX; 3];
+            store.limit_memory(limit);
             store.correct_unix_time(-1);
             store
         });

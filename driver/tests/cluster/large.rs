@@ -1,0 +1,96 @@
+//! Commands that are longer than an entry, or more work than a step.
+
+use std::sync::{Condvar, Mutex};
+use std::time::Duration;
+
+use quorate::app::{Answer, App, Call, Command};
+use quorate::codec::resp::Value;
+use quorate_driver::{Running, Server};
+use redis::{cmd, pipe};
+
+use crate::support::{Alone, Cluster, PATIENCE, places};
+
+#[test]
+fn long_values_transactions_and_scripts_pass_a_follower_and_a_restart() {
+    let mut cluster = Cluster::start(3, &["--election-timeout-ms=1000"]);
+    let follower = cluster.follower();
+    let (client, long) = (&mut cluster.redis(follower), b"0123456789a".repeat(1_600_000));
+    cmd("SET").arg("page").arg(&long).exec(client).unwrap();
+    let mut all = pipe();
+    (0..40_000).for_each(|n| _ = all.cmd("INCR").arg(n).ignore());
+    let (got, none): (String, Option<String>) = all.atomic().get("page").get("none").query(client).unwrap();
+    assert!(got.as_bytes() == long && none.is_none());
+    assert_eq!(cmd("DEL").arg((1..40_000).collect::<Vec<_>>()).query(client), Ok(39_999));
+    if cfg!(feature = "lua") {
+        let script = "redis.call('rpush', 'list', redis.call('get', 'page')) return redis.call('rpush', 'list', unpack(ARGV))";
+        assert_eq!(cmd("EVAL").arg(script).arg(0).arg(vec!["job"; 7_990]).query(client), Ok(7_991));
+    }
+    cmd("CONFIG").arg(&["SET", "proto-max-bulk-len", "1mb"]).exec(client).unwrap();
+    let refused = cmd("SET").arg("page").arg(&long[..2 << 20]).exec(client).unwrap_err();
+    assert!(refused.to_string().contains("proto-max-bulk-len"), "{refused}");
+    cluster.fleet.kill(follower);
+    cluster.restart(follower);
+    cluster.converged();
+    let (got, count): (String, u64) =
+        cmd("MGET").arg("page").arg(0).query(&mut cluster.redis(follower)).unwrap();
+    assert!(got.as_bytes() == long && count == 1);
+}
+
+/// Whether the commands of [`Slow`] may end.
+static GATE: (Mutex<bool>, Condvar) = (Mutex::new(false), Condvar::new());
+
+#[derive(Default, Clone, serde::Serialize, serde::Deserialize)]
+struct Slow(i64);
+
+impl App for Slow {
+    const COMMANDS: &'static [Command<Self>] = &[
+        Command::write("REBUILD", 1, Self::rebuild).heavy(),
+        Command::read("REPORT", 1, Self::report).heavy(),
+    ];
+}
+
+impl Slow {
+    fn rebuild(&mut self, call: &Call<'_>) -> Answer {
+        self.0 += 1;
+        self.report(call)
+    }
+
+    fn report(&self, _: &Call<'_>) -> Answer {
+        drop(GATE.1.wait_while(GATE.0.lock().unwrap(), |is_open| !*is_open));
+        Ok(self.0.into())
+    }
+}
+
+#[test]
+fn a_service_whose_command_takes_five_seconds_keeps_its_leader() {
+    let directory = Alone::new();
+    let places = places(directory.path(), 3);
+    let members = crate::server::members(&places);
+    let start = |place: &quorate_driver::fleet::Place| {
+        let server = Server::<Slow>::new(place.id, &place.directory, &members).log(|_| ());
+        server
+            .set(|it| (it.segment_bytes, it.election_timeout) = (1 << 20, Duration::from_secs(1)))
+            .start()
+            .unwrap()
+    };
+    let nodes: Vec<Running> = places.iter().map(start).collect();
+    // The term once all nodes say that they have been busy for so long.
+    let term_after = |micros| {
+        let poll = |_| {
+            std::thread::sleep(PATIENCE / 500);
+            let facts = nodes[0].handle().status().wait().ok()?;
+            let busy = facts.process.reports.vitals.values().filter_map(|it| it.busy_with.as_ref());
+            (busy.filter(|(name, time)| name == "REBUILD" && *time >= micros).count() == 3)
+                .then_some(facts.node.raft?.term)
+        };
+        (0..500).find_map(poll).expect("the nodes name the command")
+    };
+    let rebuild = nodes[0].handle().call(&["REBUILD"]);
+    let term = term_after(0);
+    let reports: Vec<_> = nodes.iter().map(|node| node.handle().call(&["REPORT"])).collect();
+    assert_eq!(term_after(5_000_000), term);
+    *GATE.0.lock().unwrap() = true;
+    GATE.1.notify_all();
+    reports.into_iter().chain([rebuild]).for_each(|call| assert_eq!(call.wait(), Ok(Value::Integer(1))));
+    nodes.into_iter().for_each(|node| node.stop(PATIENCE).unwrap());
+}
