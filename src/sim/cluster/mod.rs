@@ -24,6 +24,7 @@ mod promises;
 mod refounding;
 mod safety;
 mod settings;
+mod tasks;
 mod watch;
 
 pub use clients::{ClerkId, Finished};
@@ -34,6 +35,7 @@ pub use pipeline::Ask;
 pub(in crate::sim) use refounding::Remnant;
 pub(crate) use safety::Breach;
 pub use settings::Settings;
+pub(super) use tasks::Tasks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -143,6 +145,7 @@ pub struct Cluster<S: StateMachine> {
     times: Times,
     /// For nodes that are started from now on.
     entry_cost: Option<u64>,
+    pub(super) tasks: Option<Tasks>,
     /// What makes a node a [whole server](Self::serve_all).
     equip: Option<fn(&mut Node<S>)>,
     /// What has arrived at [sockets](Self::open_socket).
@@ -188,6 +191,7 @@ impl<S: StateMachine> Cluster<S> {
             times: Times::default(),
             entry_cost: None,
             equip: None,
+            tasks: None,
             received: Vec::new(),
             trace: Trace::default(),
             frames: Decoder::new(MAX_FRAME),

@@ -77,11 +77,12 @@ impl<S: StateMachine> Cluster<S> {
 
     /// A node takes all that waits, its wake last, and what it asks for is done.
     fn turn(&mut self, node: NodeId, life: u64) -> Checked<()> {
-        let now = self.now;
+        let (now, threshold) = (self.now, self.draw_threshold());
         let machine = self.machine(node);
         let local = machine.clock.read(now);
         let Some(process) = machine.alive(life) else { return Ok(()) };
         process.turn_planned = false;
+        threshold.into_iter().for_each(|it| process.node.defer_heavy_work(it));
         let mut events = core::mem::take(&mut process.inbox);
         if process.wake.is_some_and(|wake| wake <= local.mono) {
             process.wake = None;
@@ -151,6 +152,7 @@ impl<S: StateMachine> Cluster<S> {
             Action::Deliver { to, delivery } => self.deliver_message(node, &to, *delivery),
             // No runner of the simulator asks for more time.
             Action::RunScript(_) => {}
+            Action::RunTask(task) => self.run_task(node, *task),
             Action::Dismiss { connection } => self.step_gateway(connection, crate::gateway::Event::Kill),
             Action::Invalidate { connection, keys } => {
                 self.step_gateway(connection, crate::gateway::Event::Invalidate(keys))

@@ -1,7 +1,7 @@
 //! The end of a run: compares the replies that clients got with the log, and counts what happened.
 
 use super::Run;
-use crate::replica::{Request, request_of};
+use crate::replica::{Request, joined_request_of};
 use crate::sim::census::met;
 use crate::sim::check::{Committed, Model, SessionLimits, replay_timed};
 use crate::sim::cluster::Checked;
@@ -31,13 +31,14 @@ impl<W: Workload> Run<'_, W> {
 
     /// All replies, twice: replayed in the order of the log, and as the workload judges them.
     pub(super) fn judge_history(&mut self) -> Checked<()> {
+        let mut parts = Vec::new();
         let log: Vec<Committed> = (1..)
             .zip(self.cluster.committed())
             .map(|(index, entry)| Committed {
                 index,
                 stamp: entry.stamp,
                 applied: Some(entry.at),
-                request: entry.command.as_ref().and_then(|data| request_of(data)),
+                request: entry.command.as_ref().and_then(|data| joined_request_of(data, &mut parts)),
             })
             .collect();
         for entry in &log {

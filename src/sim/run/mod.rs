@@ -64,12 +64,28 @@ pub struct Report {
 
 /// Runs a plan.
 pub fn run<W: Workload>(plan: &Plan, workload: W) -> Report {
-    Run::new(plan, workload, false).finish()
+    Run::new(plan, plan.settings(), workload, false).finish()
 }
 
 /// Runs a plan and records its events. The run is the same as without recording.
 pub fn run_recorded<W: Workload>(plan: &Plan, workload: W) -> Report {
-    Run::new(plan, workload, true).finish()
+    Run::new(plan, plan.settings(), workload, true).finish()
+}
+
+/// Runs a plan with these tasks, and with entries so short that a command of 40 bytes has parts.
+pub(super) fn run_large<W: Workload>(plan: &Plan, tasks: super::cluster::Tasks, workload: W) -> Checked<()> {
+    let mut settings = plan.settings();
+    settings.node.raft.max_entry_bytes = 200;
+    let mut run = Run::new(plan, settings, workload, false);
+    run.cluster.tasks = Some(tasks);
+    // Before its raise, a cluster refuses long commands.
+    let is_raised = |it: &mut Cluster<W::Machine>| {
+        it.leader().and_then(|leader| it.replica(leader)).is_some_and(|it| it.version().has_parts())
+    };
+    run.cluster.start_all()?;
+    run.cluster.run_until(SERVES_WITHIN, is_raised)?;
+    run.cluster.run_for(SECOND)?;
+    run.finish().violation.map_or(Ok(()), Err)
 }
 
 /// A run under way.
@@ -91,9 +107,9 @@ struct Run<'a, W: Workload> {
 }
 
 impl<'a, W: Workload> Run<'a, W> {
-    fn new(plan: &'a Plan, workload: W, is_recorded: bool) -> Self {
+    fn new(plan: &'a Plan, settings: super::Settings, workload: W, is_recorded: bool) -> Self {
         let mut rng = Rng::stream(plan.seed, 303);
-        let mut cluster = Cluster::new(plan.settings());
+        let mut cluster = Cluster::new(settings);
         if is_recorded {
             cluster.trace.keep_events(EVENTS);
         }

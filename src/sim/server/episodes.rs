@@ -146,6 +146,10 @@ impl Run {
         self.cluster.nodes().into_iter().for_each(|node| self.cluster.crash(node, Crash::Power));
         self.cluster.start(survivor)?;
         self.pass(SECOND)?;
+        let has_replayed = |it: crate::raft::Status| it.applied == it.commit;
+        self.cluster.run_until(super::PATIENCE, |it| {
+            it.tasks.is_none() || it.replica(survivor).is_some_and(|it| has_replayed(it.status()))
+        })?;
         let reply = self.ask(survivor, "SNAPSHOT OPEN STALE")?.unwrap_or(Value::Null);
         let remnant = self.read_backup(&reply, acknowledged)?;
         self.refound(survivor, remnant)

@@ -15,6 +15,7 @@
 //! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
 //! | `queues` | the episode in which workers block, and its judge | a blocking command |
 //! | `pressure` | a run in which queues meet limits, load and a full disk | a limit |
+//! | `large` | runs with heavy entries, requests in parts, and long pauses | a rule of those |
 //! | `cache`, `greed` | runs of their own, with a full cache and with clients beyond the budgets | a budget |
 //! | `tracking` | a run in which clients cache values, and its judge | a mode of tracking |
 //! | `model` | what the log should have done | its rules, unless [`KvModel`](super::check::KvModel) has them |
@@ -29,6 +30,7 @@ mod episodes;
 mod failovers;
 mod greed;
 mod judge;
+mod large;
 mod model;
 mod ops;
 mod pressure;
@@ -69,6 +71,13 @@ pub fn run(seed: u64) -> Checked<Tally> {
     }
     if seed % 10 == 3 {
         play_pressure(seed)?;
+    }
+    if seed % 5 == 2 {
+        tally.merge(&play_large(seed / 5)?);
+        play_large_under_all_faults(seed / 5)?;
+    }
+    if seed % 25 == 2 {
+        play_pauses(seed)?;
     }
     if seed.is_multiple_of(50) {
         play_greed(seed)?;
@@ -115,8 +124,41 @@ fn play_greed(seed: u64) -> Checked<()> {
     run.greed()
 }
 
+fn play_large(seed: u64) -> Checked<Tally> {
+    let mut run = Run::with(seed, |rng| {
+        let mut settings = settings(seed, rng);
+        settings.node.raft.max_entry_bytes = large::ENTRY_BYTES;
+        settings
+    })?;
+    run.cluster.tasks = Some(large::RANDOM);
+    play_episodes(run, seed, seed % 4 == 3)
+}
+
+/// A storm spares clocks and disks, and this does not.
+fn play_large_under_all_faults(seed: u64) -> Checked<()> {
+    let plan = super::Plan::draw(seed, None, None, 30);
+    super::run::run_large(&plan, large::RANDOM, super::workload::KvWorkload::draw(seed))
+}
+
+fn play_pauses(seed: u64) -> Checked<()> {
+    let mut run = Run::with(seed, |_| {
+        let mut settings = Settings { stalls: 0, ..Settings::new(seed, 3) };
+        Quirk::NoTrailing.apply(&mut settings);
+        let node = &mut settings.node;
+        (node.raft.max_entry_bytes, node.snapshot_log_bytes, node.request_timeout) =
+            (large::ENTRY_BYTES, Some(32 << 10), 3 * SECOND);
+        settings
+    })?;
+    run.is_busy = false;
+    run.raise(KvStore::LEVEL)?;
+    run.pauses()
+}
+
 fn play(seed: u64, has_queues: bool) -> Checked<Tally> {
-    let mut run = Run::new(seed)?;
+    play_episodes(Run::new(seed)?, seed, has_queues)
+}
+
+fn play_episodes(mut run: Run, seed: u64, has_queues: bool) -> Checked<Tally> {
     run.storm()?;
     if run.begins_at_level_0 {
         run.raise(KvStore::LEVEL)?;

@@ -10,7 +10,7 @@ use crate::codec::resp::{Value, write};
 use crate::kv::scripted::is_read;
 use crate::kv::{CommandError, CommandInfo, Group, OOM, pipelined};
 use crate::raft::{LogIndex, Version};
-use crate::replica::{Catalog, Context, Request, request_of};
+use crate::replica::{Catalog, Context, Request, joined_request_of};
 use crate::sim::check::{KvModel, KvOp, Model};
 use crate::sim::{Committed, Tally};
 use crate::time::Millis;
@@ -67,12 +67,12 @@ pub(super) struct Log {
 impl Log {
     /// Fails if a write ran twice, or if a script in the log has not seen exactly the entries before it.
     pub(super) fn replay(entries: &[Committed], ops: &[Op]) -> Result<Self, String> {
-        let mut state = State::default();
+        let (mut state, mut parts) = (State::default(), Vec::new());
         let mut log = Self { states: vec![state.clone()], ..Self::default() };
         for entry in entries {
             (state.index, state.time) = (entry.id.index, entry.stamp.unix_ms);
             state.level = entry.raises_to.map_or(state.level, |version| version.machine);
-            match entry.command.as_deref().and_then(request_of) {
+            match entry.command.as_deref().and_then(|data| joined_request_of(data, &mut parts)) {
                 Some(Request::Write(all)) => {
                     let commands = pipelined(&all).unwrap_or_else(|| vec![all]);
                     for (before, command) in commands.iter().enumerate() {

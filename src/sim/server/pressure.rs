@@ -19,12 +19,13 @@ const SERVED_WITHIN: Micros = SECOND;
 
 /// Commands that Redis runs without an error. `page` has 8 MiB, and `backlog` three times as much.
 const WITHIN_LIMITS: [&str; 4] = ["INCR count", "RPUSH done job", "LPOP done", "SET flag up"];
-const BEYOND_LIMITS: [&str; 5] = [
+const BEYOND_LIMITS: [&str; 6] = [
     "LRANGE backlog 0 -1",
     "LPOP backlog 3",
     "APPEND page x",
     "MGET page page page",
     "SETBIT bits 100000000 1",
+    "COPY backlog copy",
 ];
 
 /// A command that waits, one that feeds it, and one that takes the job away. `#` is a number.
@@ -37,11 +38,11 @@ const WAITS: [[&str; 3]; 6] = [
     ["XREAD BLOCK 0 STREAMS news $", "XADD news # name job#", "XADD news MAXLEN 1 #-1 no job"],
 ];
 
-fn has_error(reply: &Value) -> bool {
+pub(super) fn has_error(reply: &Value) -> bool {
     matches!(reply, Value::Array(all) if all.iter().any(has_error)) || reply.error_code().is_some()
 }
 
-fn requests(lines: &[impl AsRef<str>]) -> Vec<Vec<Bytes>> {
+pub(super) fn requests(lines: &[impl AsRef<str>]) -> Vec<Vec<Bytes>> {
     lines.iter().map(|line| words(line.as_ref())).collect()
 }
 
@@ -148,27 +149,34 @@ impl Run {
 
     /// A command, a transaction or a script that gets the error of a limit has changed nothing.
     fn meet_limits(&mut self) -> Checked<()> {
-        for line in
-            ["SETRANGE page 8388607 x", "RPUSH names e e e", "SORT names BY none GET pag* STORE backlog"]
-        {
+        for line in [
+            "SETRANGE page 8388607 x",
+            "RPUSH names e e e",
+            "SORT names BY none GET pag* STORE backlog",
+            "CONFIG SET proto-max-bulk-len 8mb command-max-growth 20mb",
+        ] {
             self.insist_anywhere(line)?;
         }
-        for _ in 0..10 {
+        let long_key = format!("SET {} v", "k".repeat(70_000));
+        for beyond in BEYOND_LIMITS.into_iter().chain([&*long_key]) {
             let mut lines: Vec<_> = (0..self.rng.below(4)).map(|_| self.any(&WITHIN_LIMITS)).collect();
-            lines.insert(self.rng.below(lines.len() as u64 + 1) as usize, self.any(&BEYOND_LIMITS));
-            let script = [words("EVAL toy 0"), lines.iter().copied().map(Bytes::from).collect()].concat();
+            lines.insert(self.rng.below(lines.len() as u64 + 1) as usize, beyond);
+            let script =
+                [words("EVAL toy 0"), lines.iter().map(|it| it.to_string().into()).collect()].concat();
             let sent = match self.rng.below(3) {
-                // A listing by itself has no limit.
-                _ if lines.len() == 1 && lines[0] != BEYOND_LIMITS[0] => requests(&lines),
+                // By themselves, reads go in pieces, and a copy shares its memory.
+                _ if lines.len() == 1
+                    && !["LRANGE", "MGET", "COPY"].iter().any(|it| beyond.starts_with(it)) =>
+                {
+                    requests(&lines)
+                }
                 0 => vec![script],
                 _ => requests(&[&["MULTI"], &lines[..], &["EXEC"]].concat()),
             };
             let (before, socket) = (self.digest()?, self.connect_anywhere());
             let reply = self.call(socket, sent)?;
-            if has_error(&reply) && self.digest()? != before {
-                return Err(
-                    self.violation(format!("limits: {lines:?} has changed the data, and got {reply:?}"))
-                );
+            if !has_error(&reply) || self.digest()? != before {
+                return Err(self.violation(format!("limits: {beyond:.40} was not refused as a whole")));
             }
         }
         self.insist_anywhere("DEL page backlog").map(drop)

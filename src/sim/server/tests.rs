@@ -72,6 +72,8 @@ fn each_rule_of_queues_under_pressure_is_needed() {
         ("limit-strikes-midway", "limits"),
         ("script-goes-on-after-a-limit", "limits"),
         ("command-beyond-a-limit-is-queued", "limits"),
+        ("transaction-grows-without-a-ceiling", "limits"),
+        ("script-grows-without-a-ceiling", "limits"),
         ("watch-overlooks-a-removed-key", "jobs"),
         ("writers-overtake-a-waiter", "waiters"),
         ("reader-sees-a-later-state", "waiters"),
@@ -79,6 +81,33 @@ fn each_rule_of_queues_under_pressure_is_needed() {
         ("waiter-keeps-its-rights", "rights"),
     ] {
         is_found(play_pressure, name, checker, 0);
+    }
+}
+
+#[test]
+fn each_rule_of_pauses_is_needed() {
+    for (name, checker) in [
+        ("read-overtakes-a-task", "pauses"),
+        ("fork-runs-a-heavy-entry", "pauses"),
+        ("pause-counts-for-deadlines", "pauses"),
+        ("leader-hides-its-pause", "pauses"),
+        ("paused-follower-forwards-its-reads", "pauses"),
+        ("entry-overtakes-a-task", "liveness"),
+        ("task-outlives-a-snapshot", "state digest"),
+        ("new-request-continues-old-parts", "pauses"),
+    ] {
+        is_found(play_pauses, name, checker, 0);
+    }
+}
+
+#[test]
+fn each_rule_of_large_commands_under_faults_is_needed() {
+    for (name, checker, first) in [
+        ("snapshot-of-a-lent-state", "state digest", 1),
+        ("snapshot-without-parts", "liveness", 0),
+        ("joined-request-loses-its-origin", "exactly once", 0),
+    ] {
+        is_found(play_large, name, checker, first);
     }
 }
 
@@ -124,4 +153,32 @@ fn each_rule_of_caches_at_clients_is_needed() {
 #[test]
 fn writes_that_are_stepped_singly_each_find_space() {
     play_greed(4).unwrap();
+}
+
+#[test]
+#[ignore]
+fn tmp() {
+    for job in std::env::var("J").unwrap().split(' ') {
+        let p: Vec<&str> = job.split(':').collect();
+        let f: fn(u64) -> Checked<()> = match p[0] {
+            "large" => |s| play_large(s).map(drop),
+            "all" => play_large_under_all_faults,
+            "pauses" => play_pauses,
+            "pressure" => play_pressure,
+            _ => |s| run(s).map(drop),
+        };
+        let t = std::time::Instant::now();
+        let go = || {
+            (p[1].parse().unwrap()..p[2].parse().unwrap())
+                .filter_map(|s| f(s).err())
+                .take(if p.len() > 3 { 2 } else { 8 })
+                .for_each(|e| println!("  {:.700}", e.to_string()))
+        };
+        if p.len() > 3 {
+            with(find(p[3]).unwrap(), go);
+        } else {
+            go()
+        }
+        println!("{job} {:?}", t.elapsed());
+    }
 }

@@ -104,6 +104,7 @@ impl Said {
             }
             PeerMessage::Ping(asked) => (Kind::Ping, vec![number("number", *asked)]),
             PeerMessage::Pong(asked) => (Kind::Pong, vec![number("number", *asked)]),
+            PeerMessage::Paused(time) => (Kind::Ping, vec![number("paused", *time)]),
             PeerMessage::Seeking => (Kind::Ping, Vec::new()),
             PeerMessage::Sighting { has_leader } => {
                 (Kind::Pong, vec![number("leader", u64::from(*has_leader))])

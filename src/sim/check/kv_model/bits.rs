@@ -7,7 +7,7 @@ use super::command::{Command, Parsed};
 use super::keys::Keys;
 use super::replies::count;
 use crate::codec::resp::Value;
-use crate::kv::MAX_VALUE;
+use crate::kv::{MAX_BULK_LEN, MAX_VALUE};
 
 const NO_BIT: &str = "ERR bit is not an integer or out of range";
 
@@ -28,24 +28,24 @@ pub(super) fn parse<'a>(name: &[u8], arguments: &'a [Bytes]) -> Parsed<'a> {
             found(b"", bit, range)?;
             Command::BitPos { key, bit, range }
         }
-        (b"getbit", [key, offset]) => Command::GetBit { key, offset: offset_of(offset)? },
+        (b"getbit", [key, offset]) => Command::GetBit { key, offset: offset_of(offset, MAX_VALUE)? },
         (b"setbit", [key, offset, bit]) => {
-            let offset = offset_of(offset)?;
+            offset_of(offset, MAX_BULK_LEN)?;
             let bit = match number(bit) {
                 Some(0) => false,
                 Some(1) => true,
                 _ => return Err(NO_BIT.into()),
             };
-            Command::SetBit { key, offset, bit }
+            Command::SetBit { key, offset: offset_of(offset, MAX_VALUE)?, bit }
         }
         _ => return Ok(None),
     }))
 }
 
 /// A bit of a value that is not too long.
-fn offset_of(word: &Bytes) -> Result<u64, Refusal> {
+fn offset_of(word: &Bytes, longest: usize) -> Result<u64, Refusal> {
     let offset = number(word).and_then(|offset| u64::try_from(offset).ok());
-    offset.filter(|&offset| offset / 8 < MAX_VALUE as u64).ok_or_else(|| NO_OFFSET.into())
+    offset.filter(|&offset| offset / 8 < longest as u64).ok_or_else(|| NO_OFFSET.into())
 }
 
 fn bit(value: &[u8], at: u64) -> bool {

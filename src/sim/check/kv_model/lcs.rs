@@ -98,17 +98,18 @@ impl Keys<'_> {
     pub(super) fn lcs(&self, lcs: &Lcs<'_>) -> Value {
         let a = self.get(lcs.a).cloned().unwrap_or_default();
         let b = self.get(lcs.b).cloned().unwrap_or_default();
-        if 4 * (a.len() as u128 + 1) * (b.len() as u128 + 1) > MAX_VALUE as u128 {
+        let table = 4 * (a.len() as u128 + 1) * (b.len() as u128 + 1);
+        if table > 128 << 20 {
             return error(TOO_LARGE);
         }
         let places = common(&a, &b);
-        if lcs.idx {
-            return lcs.matches(&places);
-        }
-        if lcs.len {
-            return count(places.len());
-        }
-        Value::Bulk(places.iter().rev().map(|&(i, _)| a[i]).collect())
+        let reply = match (lcs.idx, lcs.len) {
+            (true, _) => lcs.matches(&places),
+            (false, true) => count(places.len()),
+            (false, false) => Value::Bulk(places.iter().rev().map(|&(i, _)| a[i]).collect()),
+        };
+        // A history does not show when the store reached level 2, so these are the replies before and after.
+        if table > MAX_VALUE as u128 { Value::Array(vec![error(TOO_LARGE), reply]) } else { reply }
     }
 }
 

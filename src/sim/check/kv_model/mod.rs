@@ -176,6 +176,7 @@ fn admits(words: &[Bytes], is_query: bool, expected: &Value, seen: &Value) -> bo
     match (command, expected, seen) {
         (Command::Scan(scan), Value::Array(_), _) => keyspace::admits_scan(&scan, expected, seen),
         (Command::Keys { .. }, ..) => keyspace::admits_keys(expected, seen),
+        (Command::Lcs(_), Value::Array(by_level), _) => by_level.iter().any(|it| is_same(it, seen)),
         (Command::RandomKey, ..) => keyspace::admits_random(expected, seen),
         (Command::DbSize, ..) => keyspace::admits_dbsize(expected, seen),
         (Command::Ttl { ttl, .. }, Value::Integer(most @ 0..), Value::Integer(seen)) => {

@@ -1,0 +1,129 @@
+//! Large commands: any entry may be heavy, and entries are so short that many requests travel in parts.
+//!
+//! The usual episodes and their judge show that this changes no result. The pauses here show that it costs no error.
+
+use bytes::Bytes;
+
+use super::ops::words;
+use super::pressure::{has_error, requests};
+use super::{MS, Run, SECOND};
+use crate::codec::resp::Value;
+use crate::raft::NodeId;
+use crate::sim::cluster::Tasks;
+use crate::sim::{Checked, ClerkId};
+
+/// A longer command has parts.
+pub(super) const ENTRY_BYTES: usize = 600;
+
+pub(super) const RANDOM: Tasks = Tasks { per_mille: 100, longest: 150 * MS, slow: None };
+
+/// It is heavy, like every request in parts.
+fn long_append(len: usize) -> String {
+    format!("APPEND long {}", "x".repeat(len))
+}
+
+impl Run {
+    pub(super) fn pauses(&mut self) -> Checked<()> {
+        let (leader, others) = self.calm_down()?;
+        let follower = self.any(&others);
+        self.pause_of(leader, leader)?;
+        self.pause_of(follower, leader)?;
+        self.snapshot_overtakes_a_task(follower, leader)?;
+        self.parts_are_abandoned(leader)
+    }
+
+    fn slow_down(&mut self, node: NodeId) {
+        let time = 2 * self.cluster.machine(node).config.request_timeout;
+        self.cluster.tasks = Some(Tasks { per_mille: 0, longest: MS, slow: Some((node, time)) });
+    }
+
+    fn send(&mut self, node: NodeId, requests: Vec<Vec<Bytes>>) -> ClerkId {
+        let socket = self.clients.connect(&mut self.cluster, node, false);
+        self.clients.ask_more(&mut self.cluster, socket, requests);
+        socket
+    }
+
+    /// One node takes two request timeouts for an entry. Clients everywhere only wait.
+    fn pause_of(&mut self, slow: NodeId, leader: NodeId) -> Checked<()> {
+        self.slow_down(slow);
+        let script = [words("EVAL toy 0"), vec!["INCR count".into()]].concat();
+        let term = self.cluster.replica(leader).map(|it| it.status().term);
+        let heavy = words("SETRANGE wide 20000000 x");
+        let mut sockets = vec![self.send(leader, vec![words("DEL wide"), heavy, script.clone()])];
+        self.pass(SECOND)?;
+        let applied = self.cluster.replica(leader).map_or(0, |it| it.applied().index);
+        if self.cluster.committed().iter().filter(|it| it.id.index > applied && it.command.is_some()).count()
+            > 1
+        {
+            return Err(
+                self.violation("pauses: a fork has run the heavy entry, and the script behind it".into())
+            );
+        }
+        let forwarded = |run: &Self| run.cluster.status(slow).map(|it| it.counters.forwarded);
+        let before = forwarded(self);
+        sockets.push(self.send(slow, requests(&["STRLEN wide"])));
+        let local = self.send(slow, requests(&["READONLY", "EXISTS wide"]));
+        self.pass(SECOND)?;
+        if forwarded(self) != before {
+            return Err(self.violation("pauses: a follower has sent its read to the leader".into()));
+        }
+        if let Some(reply) = self.clients.conversation(local).last_reply() {
+            return Err(self.violation(format!("pauses: a node without its state has answered {reply:?}")));
+        }
+        self.cluster.tasks = Some(Tasks { per_mille: 0, longest: MS, slow: None });
+        for node in self.members() {
+            for request in
+                [words("INCR count"), words("GET count"), script.clone(), words(&long_append(5_000))]
+            {
+                sockets.push(self.send(node, vec![request]));
+            }
+        }
+        for socket in sockets {
+            let reply = self.until("the end of a pause", |run| {
+                Ok(run.clients.conversation(socket).last_reply().cloned())
+            })?;
+            if has_error(&reply) || self.cluster.replica(leader).map(|it| it.status().term) != term {
+                return Err(
+                    self.violation(format!("pauses: {reply:?} while {slow:?} was busy in term {term:?}"))
+                );
+            }
+        }
+        self.insist(slow, "DEL wide long").and_then(|_| self.check_service())
+    }
+
+    /// A follower is cut off during its task, and needs a snapshot before that ends.
+    fn snapshot_overtakes_a_task(&mut self, follower: NodeId, leader: NodeId) -> Checked<()> {
+        self.slow_down(follower);
+        self.insist(leader, &long_append(1_000))?;
+        self.pass(100 * MS)?;
+        self.cluster.tasks = Some(Tasks { per_mille: 0, longest: MS, slow: None });
+        self.cluster.network.partition(&[follower], self.cluster.machines());
+        self.cluster.break_links(follower, leader);
+        (0..8).try_for_each(|_| self.insist(leader, &long_append(20_000)).map(drop))?;
+        self.pass(SECOND)?;
+        self.cluster.network.heal();
+        let timeout = self.cluster.machine(follower).config.request_timeout;
+        self.pass(3 * timeout)?;
+        if self.cluster.replica(follower).is_none_or(|it| it.switches() == 0) {
+            let log = self.cluster.replica(leader).map(|it| it.status());
+            return Err(self.violation(format!("pauses: {follower:?} has needed no snapshot of {log:?}")));
+        }
+        self.insist(follower, "DEL long").and_then(|_| self.check_service())
+    }
+
+    /// A transfer that fails makes the leader give up a request between two parts, and begin it again.
+    fn parts_are_abandoned(&mut self, leader: NodeId) -> Checked<()> {
+        let target = self.members().into_iter().find(|it| *it != leader);
+        self.cluster.network.partition(target.as_slice(), self.cluster.machines());
+        let (committed, socket) =
+            (self.cluster.committed().len(), self.send(leader, requests(&[long_append(20_000)])));
+        self.cluster.run_until(SECOND, |it| it.committed().len() > committed + 4)?;
+        self.cluster.request(leader, crate::replica::Request::Transfer(target));
+        match self
+            .until("a long request", |run| Ok(run.clients.conversation(socket).last_reply().cloned()))?
+        {
+            Value::Integer(20_000) => Ok(()),
+            reply => Err(self.violation(format!("pauses: a long request got {reply:?}"))),
+        }
+    }
+}
