@@ -15,6 +15,11 @@ class Error(str):
     """An error reply."""
 
 
+def packed(commands: Iterable[Command]) -> bytes:
+    lists = ([word if isinstance(word, bytes) else str(word).encode() for word in it] for it in commands)
+    return b"".join(b"*%d\r\n" % len(it) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in it) for it in lists)
+
+
 class Client(contextlib.AbstractContextManager["Client"]):
     """A connection that can leave its replies unread, and never retries."""
 
@@ -27,10 +32,9 @@ class Client(contextlib.AbstractContextManager["Client"]):
         self.socket.close()
 
     def send(self, commands: Iterable[Command]) -> int:
-        lists = [[word if isinstance(word, bytes) else str(word).encode() for word in it] for it in commands]
-        encoded = (b"*%d\r\n" % len(it) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in it) for it in lists)
-        self.socket.sendall(b"".join(encoded))
-        return len(lists)
+        listed = list(commands)
+        self.socket.sendall(packed(listed))
+        return len(listed)
 
     def read(self) -> object:
         line = self.replies.readline()
@@ -128,6 +132,15 @@ def overwrite(port: int) -> None:
             client("SET", "one", bytes(100_000))
 
 
+def send_large_commands(port: int) -> None:
+    with Client(port) as client:
+        client.all([("MULTI",), *(("ZADD", f"day:{n % 4}", n, n) for n in range(200_000)), ("EXEC",)])
+        client("ZUNIONSTORE", "week", 4, *(f"day:{n}" for n in range(4)))
+        client("EVAL", "for n = 1, 200000 do redis.call('set', 'done:' .. n, n) end", 0)
+        client("DEL", *(f"done:{n}" for n in range(200_000)))
+        client.all([("SET", "report", bytes(40 * MIB)), ("MGET", "report", "report"), ("GETDEL", "report")])
+
+
 def send_garbage(port: int) -> None:
     with Client(port) as client:
         client.socket.sendall(b"*x\r\n")
@@ -137,5 +150,5 @@ def send_garbage(port: int) -> None:
 
 GREEDY = [
     stop_reading, stop_sending, take_long_values, abandon_sessions, match_patterns, leave_many_channels,
-    guess_passwords, fill_and_delete, overwrite, send_garbage,
+    guess_passwords, fill_and_delete, overwrite, send_large_commands, send_garbage,
 ]  # fmt: skip
