@@ -15,3 +15,6 @@ pub(crate) const LOGGED_READS: u64 = 1;
 
 /// Settings of the cluster replace the fixed limits, and a transaction that meets one does nothing.
 pub(crate) const CEILINGS: u64 = 2;
+
+/// Commands answer as those of Redis 7.4, and no longer as those of 7.0. Some have options of later releases.
+pub(crate) const REDIS_7_4: u64 = 2;

@@ -113,7 +113,7 @@ pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,
     StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,
 };
-pub(crate) use table::within_old_limits;
+pub(crate) use table::for_old_cluster;
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::discarded;
 pub use transaction::{transaction, versions, watch};

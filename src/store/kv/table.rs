@@ -41,6 +41,7 @@ const KEYS_AND_STRINGS: &[Family] = &[
     strings::bits::FAMILY,
     strings::counters::FAMILY,
     strings::get::FAMILY,
+    strings::increx::FAMILY,
     strings::lcs::FAMILY,
     strings::multi_key::FAMILY,
     strings::ranges::FAMILY,
@@ -284,9 +285,20 @@ pub fn parse(args: &[Bytes]) -> Result<Call, CommandError> {
     )
 }
 
-/// Refuses a command whose arguments need level 2.
+/// Refuses a command that a cluster below level 2 does not take.
 #[inline(never)]
-pub(crate) fn within_old_limits(call: Call) -> Result<Call, CommandError> {
+pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
+    const TOO_NEW: &str =
+        "ERR this option needs cluster version 7: upgrade every node, then run 'quorate upgrade'";
+    let (Call::Write(packed) | Call::Read(packed)) = &call;
+    if split(packed).is_some_and(|(operation, _)| operation.level >= super::level::REDIS_7_4) {
+        return Err(CommandError::Limit(TOO_NEW));
+    }
+    within_old_limits(call)
+}
+
+/// Refuses a command whose arguments are too long below level 2.
+fn within_old_limits(call: Call) -> Result<Call, CommandError> {
     let (Call::Write(packed) | Call::Read(packed)) = &call;
     split(packed)
         .map_or(Ok(()), |(operation, arguments)| (operation.fits)(arguments, super::Ceilings::OLD))

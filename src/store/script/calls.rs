@@ -102,7 +102,7 @@ impl<'a> Calls<'a> {
         let checked = self.caller.check_lengths(info, words, self.draft.ceilings());
         let call = checked.and_then(|()| info.encode(words, self.draft.level(), self.draft.effects.space()));
         let call =
-            if self.draft.ceilings().is_old { call.and_then(crate::kv::within_old_limits) } else { call };
+            if self.draft.ceilings().is_old { call.and_then(crate::kv::for_old_cluster) } else { call };
         if info.has(Flag::Write) || matches!(call, Ok(Call::Write(_))) {
             if !self.may_write {
                 write::error(out, READ_ONLY);

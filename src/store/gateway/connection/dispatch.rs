@@ -274,7 +274,7 @@ impl Connection {
         let space = shared.unwrap_or(&mut own);
         let mut call = info.encode(arguments, level, space)?;
         if level < kv::level::CEILINGS && self.commands.has_scripts() {
-            call = kv::within_old_limits(call)?;
+            call = kv::for_old_cluster(call)?;
         }
         Ok((self.prefix(info).wrap(call, space), slot))
     }

@@ -18,7 +18,7 @@ use crate::kv::store::{Db, Kind};
 /// The most steps of pattern matching in one call: some milliseconds.
 const MAX_STEPS: u64 = 1 << 22;
 
-/// `key cursor [MATCH pattern] [COUNT count]`, and `[NOVALUES]` for a hash.
+/// `key cursor [MATCH pattern] [COUNT count]`, and `[NOVALUES]` for a hash or `[NOSCORES]` for a sorted set.
 pub(crate) fn parse(kind: Kind, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, cursor) = (args.take()?, parse_cursor(args.word()?).ok_or(CommandError::Cursor)?);
@@ -30,7 +30,9 @@ pub(crate) fn parse(kind: Kind, args: &[Bytes], space: &mut BytesMut) -> Parsed 
                 page.count = count.ok_or(CommandError::Syntax)?;
             } else if args.flag("MATCH") {
                 page.pattern = Some(args.take()?);
-            } else if kind == Kind::Hash && args.flag("NOVALUES") {
+            } else if kind != Kind::Hash && args.flag("NOVALUES") {
+                return Err(CommandError::Text("ERR NOVALUES option can only be used in HSCAN"));
+            } else if args.flag("NOVALUES") || kind == Kind::SortedSet && args.flag("NOSCORES") {
                 omits_values = true;
             } else {
                 return Err(CommandError::Syntax);
@@ -61,7 +63,7 @@ impl Operation for Scan {
     fn words((kind, key, page, omits_values): Self::Arguments<'_>) -> Words {
         (key, page)
             .words(Words::of(by_kind(kind, ["SSCAN", "ZSCAN", Self::NAME])))
-            .flag(omits_values, "NOVALUES")
+            .flag(omits_values, if kind == Kind::Hash { "NOVALUES" } else { "NOSCORES" })
     }
 }
 

@@ -31,6 +31,9 @@ pub(crate) struct Extended {
 }
 
 impl Extended {
+    /// The largest finite number.
+    pub(crate) const MAX: Self = Self { negative: false, exponent: 0x7ffe, mantissa: u64::MAX };
+
     pub(crate) const ZERO: Self = Self { is_negative: false, exponent: 0, significand: 0 };
     const MAX_EXPONENT: u16 = 0x7fff;
     const LEADING_ONE: u64 = 1 << 63;
@@ -89,6 +92,16 @@ impl Extended {
     /// The power of two of the lowest bit of its significand.
     fn power(self) -> i32 {
         i32::from(self.exponent.max(1)) - 1 + Self::LOWEST_POWER
+    }
+
+    pub(crate) const fn negated(self) -> Self {
+        Self { negative: !self.negative, ..self }
+    }
+
+    /// An integer that sorts as the numbers do.
+    pub(crate) fn rank(self) -> i128 {
+        let size = i128::from(self.exponent) << 64 | i128::from(self.mantissa);
+        if self.negative { -size } else { size }
     }
 
     /// The sum, rounded to even where it is half-way; `None` when it is no finite number.

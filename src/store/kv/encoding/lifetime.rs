@@ -88,7 +88,7 @@ pub(crate) enum TimeUnit {
 }
 
 impl TimeUnit {
-    const OPTIONS: [(&str, Self); 4] = [
+    pub(crate) const OPTIONS: [(&str, Self); 4] = [
         ("EX", Self::Seconds),
         ("PX", Self::Millis),
         ("EXAT", Self::UnixSeconds),

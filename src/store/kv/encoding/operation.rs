@@ -40,6 +40,9 @@ pub(crate) trait Operation: 'static {
     /// its commands name the same.
     const LEVEL: u64 = 0;
 
+    /// The opcode for [arguments](Self::is_extended) that came with level 2, so that older builds refuse them alike.
+    const EXTENDED: Option<u8> = None;
+
     /// The command's name in the slow log.
     const NAME: &'static str;
 
@@ -66,6 +69,10 @@ pub(crate) trait Operation: 'static {
     /// Rejects unpacked arguments that their types allow, but that no parser produces.
     fn is_valid(_: Self::Arguments<'_>) -> bool {
         true
+    }
+
+    fn is_extended(_: Self::Arguments<'_>) -> bool {
+        false
     }
 
     /// Checks the arguments against the ceilings of the store.
@@ -98,7 +105,8 @@ pub(crate) trait Operation: 'static {
     #[inline]
     fn encode(arguments: Self::Arguments<'_>, space: &mut BytesMut) -> Parsed {
         arguments.check(crate::kv::MAX_BULK_LEN)?;
-        let packed = arguments.pack(Packer::new(space, Self::OPCODE, arguments.room())).finish();
+        let opcode = Self::EXTENDED.filter(|_| Self::is_extended(arguments)).unwrap_or(Self::OPCODE);
+        let packed = arguments.pack(Packer::new(space, opcode, arguments.room())).finish();
         Ok(if Self::OPCODE & READ_BIT == 0 { Call::Write(packed) } else { Call::Read(packed) })
     }
 }
@@ -234,6 +242,11 @@ impl Row {
     /// The row of a read.
     pub(crate) const fn read<T: Read>() -> Self {
         Self::reading::<T>(Run::Read(read::<T>))
+    }
+
+    /// The same row, under the [second opcode](Operation::EXTENDED).
+    pub(crate) const fn extended<T: Operation>(self) -> Self {
+        Self { opcode: T::EXTENDED.expect("it has one"), level: crate::kv::level::REDIS_7_4, ..self }
     }
 
     /// The same row, for an operation that may block.

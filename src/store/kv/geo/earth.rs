@@ -9,9 +9,9 @@ use core::ops::Range;
 use libm::{asin, cos, sin, sqrt};
 
 /// In metres.
-const RADIUS: f64 = 6_372_797.560_856;
+pub(super) const RADIUS: f64 = 6_372_797.560_856;
 const HALF_EQUATOR: f64 = 20_037_726.37;
-const DEGREE: f64 = PI / 180.0;
+pub(super) const DEGREE: f64 = PI / 180.0;
 /// The highest longitude and latitude. The poles are outside the Mercator projection.
 const LIMITS: [f64; 2] = [180.0, 85.051_128_78];
 /// The bits of each coordinate in a score.

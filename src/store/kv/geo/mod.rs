@@ -5,6 +5,7 @@
 
 mod earth;
 mod members;
+mod polygon;
 mod query;
 mod search;
 

@@ -3,6 +3,7 @@
 use alloc::format;
 
 use super::earth::{Point, Shape};
+use super::polygon::Polygon;
 use super::{take_number, take_point, take_unit};
 use crate::command::CommandError::{self, Text};
 use crate::kv::encoding::rest::Rest;
@@ -13,6 +14,7 @@ pub(super) struct Query<'a> {
     pub(super) centre: Point,
     /// With the metres of the unit. `None` only for a missing key.
     pub(super) shape: Option<(Shape, f64)>,
+    pub(super) polygon: Polygon,
     pub(super) is_descending: Option<bool>,
     pub(super) count: Option<usize>,
     /// Whether the search ends as soon as it has `count` places.
@@ -30,6 +32,7 @@ impl<'a> Query<'a> {
         name: &[u8],
         mut words: Rest<'a>,
         set: Option<SortedSetRef<'_>>,
+        has_polygons: bool,
     ) -> Result<Self, CommandError> {
         let (mut query, set, lower) =
             (Self::default(), set.filter(|set| !set.is_empty()), name.to_ascii_lowercase());
@@ -47,7 +50,16 @@ impl<'a> Query<'a> {
         }
         while words.len() > 0 {
             let is_circle = query.shape.map(|(shape, _)| matches!(shape, Shape::Circle(_)));
-            if is_search && is_from_member != Some(false) && words.option("FROMMEMBER", 1) {
+            let is_search = is_search && query.polygon.0.is_empty();
+            if is_search
+                && has_polygons
+                && is_from_member.or(is_circle).is_none()
+                && words.option("BYPOLYGON", 1)
+            {
+                query.polygon = Polygon::parse(&mut words)?;
+                let (centre, circle) = query.polygon.circle();
+                (query.centre, query.shape, is_from_member) = (centre, Some((circle, 1.0)), Some(false));
+            } else if is_search && is_from_member != Some(false) && words.option("FROMMEMBER", 1) {
                 (query.centre, is_from_member) = (take_member(&mut words, set)?, Some(true));
             } else if is_search && is_from_member != Some(true) && words.option("FROMLONLAT", 2) {
                 (query.centre, is_from_member) = (take_point(&mut words)?, Some(false));

@@ -42,14 +42,16 @@ const COMMANDS: &[CommandInfo] = &[
     row("georadiusbymember_ro", -5, READ, search, "As GEORADIUSBYMEMBER, without STORE")
         .with_arguments(arguments!("key member radius:float", "[WITHCOORD] [WITHDIST] [WITHHASH]"))
         .since(Group::Geo, "3.2.10"),
-    row("geosearch", -7, READ, search, "Find the places within a circle or a box")
+    row("geosearch", -7, READ, search, "Find the places within a circle, a box or a polygon")
         .with_arguments(arguments!("key (FROMMEMBER member|FROMLONLAT longitude:float latitude:float) \
-            (BYRADIUS radius:float|BYBOX width:float height:float)", "[WITHCOORD] [WITHDIST] [WITHHASH]"))
+            (BYRADIUS radius:float|BYBOX width:float height:float|BYPOLYGON count:int (x:float y:float)...)",
+            "[WITHCOORD] [WITHDIST] [WITHHASH]"))
         .since(Group::Geo, "6.2.0"),
-    row("geosearchstore", -8, GROW, search_and_store, "Store the places within a circle or a box")
+    row("geosearchstore", -8, GROW, search_and_store, "Store the places within a circle, a box or a polygon")
         .with_arguments(arguments!("destination:key source:key \
             (FROMMEMBER member|FROMLONLAT longitude:float latitude:float) \
-            (BYRADIUS radius:float|BYBOX width:float height:float)", "[STOREDIST]"))
+            (BYRADIUS radius:float|BYBOX width:float height:float|BYPOLYGON count:int (x:float y:float)...)",
+            "[STOREDIST]"))
         .with_keys(KeyPositions::TWO)
         .with_key_specs(&[KeySpec::at(1, KeyAccess::OW_UPDATE), KeySpec::at(2, KeyAccess::RO_ACCESS)])
         .since(Group::Geo, "6.2.0"),
@@ -90,7 +92,7 @@ fn search_and_store(args: &[Bytes], space: &mut BytesMut) -> Parsed {
 /// Without STORE it is a read.
 fn radius(options_from: u16, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let asked @ (Blob(name), _, words) = Parser::over(args).take()?;
-    let Ok(Query { destination: Some(key), .. }) = Query::parse(name, words, None) else {
+    let Ok(Query { destination: Some(key), .. }) = Query::parse(name, words, None, false) else {
         return search(args, space);
     };
     // Rights are checked for the first STORE, and the last one counts.
@@ -121,9 +123,13 @@ impl Query<'_> {
             (1..).zip(self.candidates(set).into_iter().flat_map(|ranks| set.walk(ranks, false)))
         {
             bytes += member.name.len();
-            ceilings.check_work(seen, bytes)?;
+            ceilings.check_work(self.polygon.weight().saturating_mul(seen), bytes)?;
+            let point = Point::of_score(member.score);
             found.extend(
-                shape.reach(self.centre, Point::of_score(member.score)).map(|metres| (member, metres / unit)),
+                shape
+                    .reach(self.centre, point)
+                    .filter(|_| self.polygon.contains(point))
+                    .map(|metres| (member, metres / unit)),
             );
             if self.takes_any && self.count == Some(found.len()) {
                 break;
@@ -142,8 +148,9 @@ impl Query<'_> {
 /// How many members a search looks at.
 fn reach(meter: &Meter<'_>, (Blob(name), Key(key), words): Asked<'_>) -> usize {
     meter.members(key, |set| {
-        Query::parse(name, words, Some(set))
-            .map_or(set.len(), |it| it.candidates(set).iter().map(Range::len).sum())
+        Query::parse(name, words, Some(set), !meter.ceilings().is_old).map_or(set.len(), |it| {
+            it.candidates(set).iter().map(Range::len).sum::<usize>().saturating_mul(it.polygon.weight())
+        })
     })
 }
 
@@ -168,7 +175,7 @@ impl Read for Search {
     fn run(db: Db<'_>, (Blob(name), Key(key), words): Asked<'_>, out: &mut Vec<u8>) -> Replied {
         let ceilings = db.ceilings();
         let set = db.sorted_set(key)?;
-        let query = Query::parse(name, words, Some(set))?;
+        let query = Query::parse(name, words, Some(set), !db.ceilings().is_old)?;
         let (found, start, [with_distance, with_score, with_point]) =
             (query.find(ceilings, set)?, out.len(), query.with);
         reply::array(out, found.len());
@@ -222,7 +229,7 @@ impl Write for Store {
         out: &mut Vec<u8>,
     ) -> Replied {
         let set = db.sorted_set(source)?;
-        let query = Query::parse(name, words, Some(set))?;
+        let query = Query::parse(name, words, Some(set), !db.ceilings().is_old)?;
         let stored =
             |(member, score)| if query.stores_distances { Element { score, ..member } } else { member };
         let built =

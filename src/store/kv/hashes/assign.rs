@@ -23,7 +23,7 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::Hash, "2.0.0", "Write fields of a hash, and count the new ones")
         .complexity(super::BY_FIELDS).from_level(1),
     command("hsetex", -6, GROW_FAST, KeyPositions::ONE, hsetex)
-        .with_arguments("key [FNX|FXX] [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|\
+        .with_arguments("key [NX|XX] [FNX|FXX] [EX seconds:int|PX milliseconds:int|EXAT unix-time-seconds:time|\
             PXAT unix-time-milliseconds:time|KEEPTTL] FIELDS (numfields:int (field value)...)")
         .using(KeyAccess::RW_UPDATE)
         .docs(Group::Hash, "8.0.0", "Write fields of a hash with a lifetime")
@@ -36,11 +36,11 @@ const COMMANDS: &[CommandInfo] = &[
 #[rustfmt::skip]
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<HSet>(), Row::growing::<HSetEx>()],
+    operations: &[Row::growing::<HSet>(), Row::growing::<HSetEx>(), Row::growing::<HSetIf>()],
     #[cfg(test)]
     examples: &[
         "hmset k a 1 b 2", "hset k a 1", "hsetex k fields 1 a 1", "hsetex k fxx keepttl fields 2 a 1 b 2",
-        "hsetex k ex 10 fields 1 a 1", "hsetnx k a 1",
+        "hsetex k ex 10 fields 1 a 1", "hsetex k nx fnx fields 1 a 1", "hsetnx k a 1",
     ],
 };
 
@@ -157,6 +157,39 @@ impl Write for HSetEx {
     }
 }
 
+/// HSETEX with NX or XX, as in Valkey.
+struct HSetIf;
+
+impl Operation for HSetIf {
+    const OPCODE: u8 = 0x28;
+    const LEVEL: u64 = 2;
+    const NAME: &'static str = "HSETEX";
+    /// The flag says whether the key must exist.
+    type Arguments<'a> = (bool, <HSetEx as Operation>::Arguments<'a>);
+
+    fn cost<'a>(meter: &mut Meter<'a>, (_, arguments): Self::Arguments<'a>) -> u64 {
+        HSetEx::cost(meter, arguments)
+    }
+
+    fn words((exists, arguments): Self::Arguments<'_>) -> Words {
+        HSetEx::words(arguments).and(if exists { b"XX" } else { b"NX" })
+    }
+}
+
+impl Write for HSetIf {
+    fn run(
+        db: &mut DbMut<'_>,
+        (exists, arguments @ (Key(key), ..)): Self::Arguments<'_>,
+        out: &mut Vec<u8>,
+    ) -> Replied {
+        if db.edit_hash(key, |hash| hash.view().len() > 0)? == exists {
+            return HSetEx::run(db, arguments, out);
+        }
+        reply::count(out, 0);
+        Ok(())
+    }
+}
+
 fn hset(name: &'static str, replies_ok: bool, args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let (key, entries) = Parser::new(args).take().map_err(|_| CommandError::Arity(name))?;
     HSet::encode((key, replies_ok, entries), space)
@@ -165,8 +198,12 @@ fn hset(name: &'static str, replies_ok: bool, args: &[Bytes], space: &mut BytesM
 fn hsetex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;
-    let (condition, lifetime, entries) = options::of_hsetex(args)?;
-    HSetEx::encode((key, condition, lifetime, entries), space)
+    match options::of_hsetex(args)? {
+        (None, condition, lifetime, entries) => HSetEx::encode((key, condition, lifetime, entries), space),
+        (Some(exists), condition, lifetime, entries) => {
+            HSetIf::encode((exists, (key, condition, lifetime, entries)), space)
+        }
+    }
 }
 
 fn hsetnx(args: &[Bytes], space: &mut BytesMut) -> Parsed {

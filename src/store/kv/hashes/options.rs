@@ -169,9 +169,13 @@ pub(super) fn of_hgetex(args: Parser<'_>) -> Result<(Option<Lifetime>, Names<'_>
     Ok((lifetime, fields.take()?))
 }
 
-/// `[FNX | FXX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL] FIELDS numfields field value …`
-pub(super) fn of_hsetex(args: Parser<'_>) -> Result<(Condition, Lifetime, Entries<'_>), CommandError> {
-    let (mut condition, mut lifetime) = (Condition::Always, None);
+/// The flag says whether the key must exist.
+///
+/// `[NX | XX] [FNX | FXX] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL] FIELDS numfields field value …`
+pub(super) fn of_hsetex(
+    args: Parser<'_>,
+) -> Result<(Option<bool>, Condition, Lifetime, Entries<'_>), CommandError> {
+    let (mut exists, mut condition, mut lifetime) = (None, Condition::Always, None);
     let option = |args: &mut Parser<'_>| match args.one_of(&Condition::ON_FIELDS) {
         Some(_) if condition != Condition::Always => {
             Err(CommandError::Text("ERR Only one of FXX or FNX arguments can be specified"))
@@ -180,10 +184,13 @@ pub(super) fn of_hsetex(args: Parser<'_>) -> Result<(Condition, Lifetime, Entrie
             condition = new;
             Ok(true)
         }
-        None => HSETEX.take_lifetime(args, &mut lifetime),
+        None => match args.one_of(&[("NX", false), ("XX", true)]) {
+            Some(new) => exists.replace(new).map_or(Ok(true), |_| Err(CommandError::Syntax)),
+            None => HSETEX.take_lifetime(args, &mut lifetime),
+        },
     };
     let mut fields = split(args, |args| HSETEX.take_count(args), option)?;
-    Ok((condition, lifetime.unwrap_or_default(), fields.take()?))
+    Ok((exists, condition, lifetime.unwrap_or_default(), fields.take()?))
 }
 
 /// What the parsers of HGETEX and HSETEX differ in.

@@ -22,13 +22,15 @@ pub(super) enum Aggregate {
     Sum = 0,
     Min = 1,
     Max = 2,
+    /// The sum of the weights.
+    Count = 3,
 }
 
 impl Aggregate {
     /// `next` may be NaN: an intersection passes on an infinite score of weight 0, as in Redis.
     fn of(self, so_far: f64, next: f64) -> f64 {
         match self {
-            Self::Sum => zero_if_nan(so_far + next),
+            Self::Sum | Self::Count => zero_if_nan(so_far + next),
             Self::Min if next < so_far => next,
             Self::Max if next > so_far => next,
             Self::Min | Self::Max => so_far,
@@ -52,6 +54,7 @@ enum Members<'a> {
 pub(super) struct Source<'a> {
     members: Members<'a>,
     weight: f64,
+    pub(super) ignores_scores: bool,
 }
 
 impl<'a> Source<'a> {
@@ -61,7 +64,7 @@ impl<'a> Source<'a> {
             Some(Value::Collection(it)) if it.kind() == Kind::Set => Members::Plain(db.set(key)?),
             _ => Members::Scored(db.sorted_set(key)?),
         };
-        Ok(Self { members, weight })
+        Ok(Self { members, weight, ignores_scores: false })
     }
 
     fn collection(self) -> Collection<'a> {
@@ -82,6 +85,7 @@ impl<'a> Source<'a> {
     /// The weighted score of a member.
     fn score(self, name: &[u8]) -> Option<f64> {
         match self.members {
+            Members::Scored(set) if self.ignores_scores => set.score(name).map(|_| self.weight),
             Members::Scored(set) => set.score(name).map(|score| score * self.weight),
             Members::Plain(set) => set.contains(name).then_some(self.weight),
         }
@@ -109,7 +113,7 @@ impl Hashed<'_> {
 fn hashed<'a>(sources: &[Source<'a>]) -> Vec<Hashed<'a>> {
     let mut all = Vec::with_capacity(sources.iter().map(|source| source.len()).sum());
     for source in sources {
-        let is_plain = matches!(source.members, Members::Plain(_));
+        let is_plain = source.ignores_scores || matches!(source.members, Members::Plain(_));
         all.extend(source.collection().iter().map(|Element { name, score, .. }| Hashed {
             hash: xxh3_64(name),
             name,

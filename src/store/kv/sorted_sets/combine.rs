@@ -47,7 +47,7 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::SortedSet, "6.2.0", "Store the members that only the first sorted set has")
         .complexity(BY_FIRST),
     replying("zinter", |args, space| combine(Operator::Intersection, Goal::Reply, args, space))
-        .with_arguments("numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .with_arguments("numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX|COUNT)] [WITHSCORES]")
         .docs(Group::SortedSet, "6.2.0", "Return the intersection of sorted sets")
         .complexity(BY_SMALLEST).by_protocol(),
     replying("zintercard", |args, space| combine(Operator::Intersection, Goal::Count, args, space))
@@ -55,15 +55,15 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::SortedSet, "7.0.0", "Count the members in the intersection of sorted sets")
         .complexity(BY_SMALLEST),
     storing("zinterstore", |args, space| combine(Operator::Intersection, Goal::Store, args, space))
-        .with_arguments("destination:key numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)]")
+        .with_arguments("destination:key numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX|COUNT)]")
         .docs(Group::SortedSet, "2.0.0", "Store the intersection of sorted sets")
         .complexity(BY_SMALLEST),
     replying("zunion", |args, space| combine(Operator::Union, Goal::Reply, args, space))
-        .with_arguments("numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)] [WITHSCORES]")
+        .with_arguments("numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX|COUNT)] [WITHSCORES]")
         .docs(Group::SortedSet, "6.2.0", "Return the union of sorted sets")
         .complexity(BY_ALL).by_protocol(),
     storing("zunionstore", |args, space| combine(Operator::Union, Goal::Store, args, space))
-        .with_arguments("destination:key numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX)]")
+        .with_arguments("destination:key numkeys:int key... [WEIGHTS weight:int...] [AGGREGATE (SUM|MIN|MAX|COUNT)]")
         .docs(Group::SortedSet, "2.0.0", "Store the union of sorted sets")
         .complexity(BY_ALL),
 ];
@@ -72,12 +72,16 @@ pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
         Row::read::<Combine>(),
+        Row::read::<Combine>().extended::<Combine>(),
         Row::growing::<CombineAndStore>(),
+        Row::growing::<CombineAndStore>().extended::<CombineAndStore>(),
         Row::read::<InterCard>(),
         Row::read::<Refuse>(),
     ],
     #[cfg(test)]
     examples: &[
+        "zunion 1 a aggregate count",
+        "zinterstore d 1 a aggregate count",
         "zdiff 2 a b withscores",
         "zdiffstore d 2 a b",
         "zinter 2 a b aggregate min",
@@ -104,8 +108,8 @@ enum Goal {
     Count,
 }
 
-const AGGREGATES: [(&str, Aggregate); 3] =
-    [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
+const AGGREGATES: [(&str, Aggregate); 4] =
+    [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max), ("COUNT", Aggregate::Count)];
 
 /// The length of a packed weight.
 const WEIGHT: usize = size_of::<f64>();
@@ -128,6 +132,7 @@ impl Formula<'_> {
     fn evaluate(self, db: Db<'_>) -> Result<Vec<Element<'_>>, CommandError> {
         let ceilings = db.ceilings();
         let mut sources = open(db, self.keys, self.weights())?;
+        sources.iter_mut().for_each(|it| it.ignores_scores = self.aggregate == Aggregate::Count);
         match self.operator {
             Operator::Union => union(ceilings, &mut sources, self.aggregate),
             Operator::Intersection => intersection(ceilings, &mut sources, self.aggregate),
@@ -199,6 +204,7 @@ struct Combine;
 
 impl Operation for Combine {
     const OPCODE: u8 = 0xd8;
+    const EXTENDED: Option<u8> = Some(0xdb);
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZUNION";
     /// The flag is WITHSCORES.
@@ -211,6 +217,10 @@ impl Operation for Combine {
     fn words((has_scores, formula): Self::Arguments<'_>) -> Words {
         let name = [Self::NAME, "ZINTER", "ZDIFF"][formula.operator as usize];
         formula.words(Words::of(name)).flag(has_scores, "WITHSCORES")
+    }
+
+    fn is_extended((_, formula): Self::Arguments<'_>) -> bool {
+        formula.aggregate == Aggregate::Count
     }
 }
 
@@ -231,6 +241,7 @@ struct CombineAndStore;
 
 impl Operation for CombineAndStore {
     const OPCODE: u8 = 0x55;
+    const EXTENDED: Option<u8> = Some(0x56);
     const LEVEL: u64 = 1;
     const NAME: &'static str = "ZUNIONSTORE";
     type Arguments<'a> = (Key<'a>, Formula<'a>);
@@ -243,6 +254,10 @@ impl Operation for CombineAndStore {
 
     fn words(arguments: Self::Arguments<'_>) -> Words {
         arguments.words(Words::of([Self::NAME, "ZINTERSTORE", "ZDIFFSTORE"][arguments.1.operator as usize]))
+    }
+
+    fn is_extended((_, formula): Self::Arguments<'_>) -> bool {
+        formula.aggregate == Aggregate::Count
     }
 }
 

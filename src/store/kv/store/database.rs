@@ -150,6 +150,11 @@ impl<'a> Db<'a> {
         if self.is_brief && !all.is_old { Ceilings { message: 1 << 20, ..all } } else { all }
     }
 
+    /// Whether the store has reached this [level](crate::kv::level).
+    pub(crate) const fn has(self, level: u64) -> bool {
+        self.store.has(level)
+    }
+
     pub(crate) const fn protocol(self) -> Protocol {
         self.protocol
     }

@@ -1,13 +1,14 @@
-//! SET with its options, SETNX, GETSET, SETEX and PSETEX. DELEX shares the conditions of SET.
+//! SET with its options, SETNX, GETSET, SETEX and PSETEX. DELEX, DELIFEQ and DIGEST share the conditions of SET.
 
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
+    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, READ_FAST,
+    WRITE_FAST, command,
 };
-use crate::kv::encoding::meter::{STORE, copying, reading};
+use crate::kv::encoding::meter::{FIND, STORE, copying, reading};
 use crate::kv::encoding::*;
 use crate::kv::reply;
 use crate::kv::store::{Classes, Db, DbMut, Entry, Value};
@@ -15,9 +16,15 @@ use crate::kv::store::{Classes, Db, DbMut, Entry, Value};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("delex", -2, WRITE_FAST, KeyPositions::ONE, delex)
-        .with_arguments("key [IFEQ value|IFNE value]")
+        .with_arguments("key [IFEQ value|IFNE value|IFDEQ digest|IFDNE digest]")
         .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE).varying(access_of_delex)])
         .docs(Group::String, "8.4.0", "Conditionally removes the specified key based on value comparison"),
+    command("delifeq", 3, WRITE_FAST, KeyPositions::ONE, delifeq)
+        .with_arguments("key value").using(KeyAccess::RW_ACCESS_DELETE)
+        .docs(Group::String, "9.0.0", "Remove a key if it has this value").from_level(2),
+    command("digest", 2, READ_FAST, KeyPositions::ONE, positional::<Digest>)
+        .with_arguments("key").complexity("O(N) where N is the length of the string.")
+        .docs(Group::String, "8.4.0", "Return the XXH3 hash of a string, for IFDEQ and IFDNE").from_level(2),
     command("getset", 3, GROW_FAST, KeyPositions::ONE, getset)
         .with_arguments("key value")
         .docs(Group::String, "1.0.0", "Set the string value of a key and return its old value"),
@@ -25,7 +32,8 @@ const COMMANDS: &[CommandInfo] = &[
         .with_arguments("key milliseconds:int value").using(KeyAccess::OW_UPDATE)
         .docs(Group::String, "2.6.0", "Set the value and expiration in milliseconds of a key"),
     command("set", -3, GROW, KeyPositions::ONE, set)
-        .with_arguments("key value [NX|XX|IFEQ value|IFNE value] [GET] [EX seconds:int|PX milliseconds:int|\
+        .with_arguments("key value [NX|XX|IFEQ value|IFNE value|IFDEQ digest|IFDNE digest] [GET] \
+            [EX seconds:int|PX milliseconds:int|\
             EXAT unix-time-seconds:time|PXAT unix-time-milliseconds:time|KEEPTTL]")
         .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_ACCESS_UPDATE).varying(access_of_set)])
         .docs(Group::String, "1.0.0", "Set the string value of a key"),
@@ -40,9 +48,14 @@ const COMMANDS: &[CommandInfo] = &[
 #[rustfmt::skip]
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Set>(), Row::growing::<SetWith>(), Row::growing::<SetNx>(), Row::write::<DelEx>()],
+    operations: &[
+        Row::growing::<Set>(), Row::growing::<SetWith>(), Row::growing::<SetWith>().extended::<SetWith>(),
+        Row::growing::<SetNx>(), Row::write::<DelEx>(), Row::write::<DelEx>().extended::<DelEx>(),
+        Row::read::<Digest>(),
+    ],
     #[cfg(test)]
     examples: &[
+        "set k v ifdeq 0123456789abcdef", "delex k ifdne 0123456789abcdef", "delifeq k v", "digest k",
         "delex k", "delex k ifne v", "getset k v", "psetex k 10 v", "setex k 10 v", "setnx k v", "set k v",
         "set k v xx get keepttl", "set k v nx", "set k v ifeq w get ex 10", "set k v ifne w keepttl",
         "set k v nx pxat 10",
@@ -52,7 +65,9 @@ pub(crate) const FAMILY: Family = Family {
 /// SET reveals the old value only with an option that returns or compares it.
 fn access_of_set(args: &[Bytes]) -> KeyAccess {
     let reveals = |option: &Bytes| {
-        ["get", "ifeq", "ifne"].iter().any(|name| option.eq_ignore_ascii_case(name.as_bytes()))
+        ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
+            .iter()
+            .any(|name| option.eq_ignore_ascii_case(name.as_bytes()))
     };
     if args.iter().skip(3).any(reveals) { KeyAccess::RW_ACCESS_UPDATE } else { KeyAccess::OW_UPDATE }
 }
@@ -125,6 +140,11 @@ enum Compare<'a> {
     Equal(Blob<'a>),
     /// IFNE. It holds for a key that does not exist.
     Unequal(Blob<'a>),
+    /// IFDEQ and IFDNE: the same for the value's digest.
+    Digest {
+        digits: Blob<'a>,
+        is_equal: bool,
+    },
 }
 
 impl<'a> Compare<'a> {
@@ -134,12 +154,21 @@ impl<'a> Compare<'a> {
             Self::Any => true,
             Self::Equal(Blob(text)) => old()? == Some(text),
             Self::Unequal(Blob(text)) => old()? != Some(text),
+            Self::Digest { digits: Blob(digits), is_equal } => match old()? {
+                Some(_) if digits.len() != 16 => {
+                    return Err(CommandError::Text("ERR must be exactly 16 hexadecimal characters"));
+                }
+                old => old.is_some_and(|it| digest(it).eq_ignore_ascii_case(digits)) == is_equal,
+            },
         })
     }
 }
 
 impl<'a> Parse<'a> for Compare<'a> {
     fn parse(args: &mut Parser<'a>) -> Result<Self, CommandError> {
+        if let Some(is_equal) = args.one_of(&[("IFDEQ", true), ("IFDNE", false)]) {
+            return Ok(Self::Digest { digits: args.take()?, is_equal });
+        }
         let is_equal = args.one_of(&[("IFEQ", true), ("IFNE", false)]).ok_or(CommandError::Syntax)?;
         let text = Blob::checked(args.word()?)?;
         Ok(if is_equal { Self::Equal(text) } else { Self::Unequal(text) })
@@ -150,14 +179,16 @@ impl<'a> Argument<'a> for Compare<'a> {
     fn check(self, longest: usize) -> Result<(), CommandError> {
         match self {
             Self::Any => Ok(()),
-            Self::Equal(text) | Self::Unequal(text) => text.check(longest),
+            Self::Equal(text) | Self::Unequal(text) | Self::Digest { digits: text, .. } => {
+                text.check(longest)
+            }
         }
     }
 
     fn room(self) -> usize {
         match self {
             Self::Any => 1,
-            Self::Equal(text) | Self::Unequal(text) => 1 + text.room(),
+            Self::Equal(text) | Self::Unequal(text) | Self::Digest { digits: text, .. } => 1 + text.room(),
         }
     }
 
@@ -166,6 +197,7 @@ impl<'a> Argument<'a> for Compare<'a> {
             Self::Any => to.byte(0),
             Self::Equal(text) => text.pack(to.byte(1)),
             Self::Unequal(text) => text.pack(to.byte(2)),
+            Self::Digest { digits, is_equal } => digits.pack(to.byte(4 - u8::from(is_equal))),
         }
     }
 
@@ -174,6 +206,7 @@ impl<'a> Argument<'a> for Compare<'a> {
             0 => Some(Self::Any),
             1 => Blob::unpack(from).map(Self::Equal),
             2 => Blob::unpack(from).map(Self::Unequal),
+            kind @ (3 | 4) => Some(Self::Digest { digits: Blob::unpack(from)?, is_equal: kind == 3 }),
             _ => None,
         }
     }
@@ -183,6 +216,9 @@ impl<'a> Argument<'a> for Compare<'a> {
             Self::Any => words,
             Self::Equal(text) => text.words(words.and(b"IFEQ")),
             Self::Unequal(text) => text.words(words.and(b"IFNE")),
+            Self::Digest { digits, is_equal } => {
+                digits.words(words.and(if is_equal { b"IFDEQ" } else { b"IFDNE" }))
+            }
         }
     }
 }
@@ -204,11 +240,16 @@ type SetArguments<'a> = (Flags, Compare<'a>, Lifetime, Key<'a>, Blob<'a>);
 
 impl Operation for SetWith {
     const OPCODE: u8 = 0x08;
+    const EXTENDED: Option<u8> = Some(0x0e);
     const NAME: &'static str = "SET";
     type Arguments<'a> = SetArguments<'a>;
 
-    fn cost<'a>(meter: &mut Meter<'a>, (flags, _, _, Key(key), Blob(value)): SetArguments<'a>) -> u64 {
-        let returned = if flags.has(Flags::GET) { meter.len(key) } else { 0 };
+    fn cost<'a>(meter: &mut Meter<'a>, (flags, compare, _, Key(key), Blob(value)): SetArguments<'a>) -> u64 {
+        let returned = if flags.has(Flags::GET) || matches!(compare, Compare::Digest { .. }) {
+            meter.len(key)
+        } else {
+            0
+        };
         meter.writes(key, value.len());
         STORE + copying(value.len()) + copying(returned)
     }
@@ -230,7 +271,12 @@ impl Operation for SetWith {
     }
 
     fn work(db: Db<'_>, packed: &[u8]) -> u64 {
-        work_of_set::<Self>(db, packed)
+        // The second byte is above 2 if the old value is hashed.
+        if packed.get(1) > Some(&2) { metered::<Self>(db, packed) } else { work_of_set::<Self>(db, packed) }
+    }
+
+    fn is_extended((_, compare, ..): Self::Arguments<'_>) -> bool {
+        matches!(compare, Compare::Digest { .. })
     }
 }
 
@@ -345,6 +391,7 @@ struct DelEx;
 
 impl Operation for DelEx {
     const OPCODE: u8 = 0x0c;
+    const EXTENDED: Option<u8> = Some(0x0f);
     const NAME: &'static str = "DELEX";
     type Arguments<'a> = (Compare<'a>, Key<'a>);
 
@@ -354,6 +401,10 @@ impl Operation for DelEx {
 
     fn words((compare, key): Self::Arguments<'_>) -> Words {
         (key, compare).words(Words::of(Self::NAME))
+    }
+
+    fn is_extended((compare, _): Self::Arguments<'_>) -> bool {
+        matches!(compare, Compare::Digest { .. })
     }
 }
 
@@ -368,7 +419,32 @@ impl Write for DelEx {
     }
 }
 
-/// `SET key value [NX | XX | IFEQ value | IFNE value] [GET] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]`
+/// In hexadecimal digits.
+fn digest(value: &[u8]) -> Vec<u8> {
+    alloc::format!("{:016x}", xxhash_rust::xxh3::xxh3_64(value)).into()
+}
+
+struct Digest;
+
+impl Operation for Digest {
+    const OPCODE: u8 = 0x8a;
+    const LEVEL: u64 = 2;
+    const NAME: &'static str = "DIGEST";
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
+        FIND + copying(meter.len(key))
+    }
+}
+
+impl Read for Digest {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        reply::bulk_or_null(out, db.string(key)?.map(digest).as_deref());
+        Ok(())
+    }
+}
+
+/// `SET key value [NX | XX | IFEQ value | IFNE value|IFDEQ digest|IFDNE digest] [GET] [EX seconds | PX … | EXAT … | PXAT … | KEEPTTL]`
 fn set(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let (key, value) = args.take()?;
@@ -404,7 +480,12 @@ fn setex(unit: TimeUnit, name: &'static str, args: &[Bytes], space: &mut BytesMu
     SetWith::encode((Flags::default(), Compare::Any, unit.parse(time, name, false)?, key, value), space)
 }
 
-/// `DELEX key [IFEQ value | IFNE value]`
+fn delifeq(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    let (key, value) = Parser::new(args).take()?;
+    DelEx::encode((Compare::Equal(value), key), space)
+}
+
+/// `DELEX key [IFEQ value | IFNE value|IFDEQ digest|IFDNE digest]`
 fn delex(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let key = args.take()?;

@@ -13,7 +13,7 @@ use crate::kv::store::{Classes, DbMut, Text, Value};
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
     command("bitop", -4, GROW, KeyPositions { first: 2, ..KeyPositions::ALL }, bitop)
-        .with_arguments("operation destkey:key key...")
+        .with_arguments("(AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE) destkey:key key...")
         .with_key_specs(&[
             KeySpec::at(2, KeyAccess::OW_UPDATE),
             KeySpec::new(KeyPositions { first: 3, ..KeyPositions::ALL }, KeyAccess::RO_ACCESS),
@@ -25,9 +25,16 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(crate) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<BitOp>()],
+    operations: &[Row::growing::<BitOp>(), Row::growing::<BitOp>().extended::<BitOp>()],
     #[cfg(test)]
-    examples: &["bitop and d a b", "bitop or d a", "bitop xor d a b c", "bitop not d a"],
+    examples: &[
+        "bitop diff d a b",
+        "bitop one d a",
+        "bitop and d a b",
+        "bitop or d a",
+        "bitop xor d a b c",
+        "bitop not d a",
+    ],
 };
 
 const NOT_HAS_ONE_SOURCE: &str = "ERR BITOP NOT must be called with a single source key.";
@@ -39,11 +46,27 @@ enum Operator {
     Or = 1,
     Xor = 2,
     Not = 3,
+    /// The bits of the first source that no other has.
+    Diff = 4,
+    /// Those of any other that the first lacks.
+    Diff1 = 5,
+    /// Those of the first that another has too.
+    AndOr = 6,
+    /// Those of exactly one.
+    One = 7,
 }
 
 impl Operator {
-    const NAMES: [(&str, Self); 4] =
-        [("AND", Self::And), ("OR", Self::Or), ("XOR", Self::Xor), ("NOT", Self::Not)];
+    const NAMES: [(&str, Self); 8] = [
+        ("AND", Self::And),
+        ("OR", Self::Or),
+        ("XOR", Self::Xor),
+        ("NOT", Self::Not),
+        ("DIFF", Self::Diff),
+        ("DIFF1", Self::Diff1),
+        ("ANDOR", Self::AndOr),
+        ("ONE", Self::One),
+    ];
 
     /// Shorter sources are padded with zeros. Each source is read once, and padding is never visited twice.
     fn combine(self, sources: &[Text<'_>]) -> Vec<u8> {
@@ -51,23 +74,47 @@ impl Operator {
         let len = lengths().max().unwrap_or(0);
         let mut result = match self {
             Self::And | Self::Not => alloc::vec![0xff; lengths().min().unwrap_or(0)],
-            Self::Or | Self::Xor => alloc::vec![0; len],
+            _ => alloc::vec![0; len],
         };
-        let end = result.len();
-        let placed = |at: &mut usize, chunk: &[u8]| core::mem::replace(at, *at + chunk.len());
-        for (at, chunk) in sources
-            .iter()
-            .flat_map(|it| it.chunks(0..end).scan(0, |at, chunk| Some((placed(at, chunk), chunk))))
-        {
-            let pairs = result[at..].iter_mut().zip(chunk);
-            match self {
-                Self::And => pairs.for_each(|(byte, other)| *byte &= other),
-                Self::Or => pairs.for_each(|(byte, other)| *byte |= other),
-                Self::Xor | Self::Not => pairs.for_each(|(byte, other)| *byte ^= other),
+        let (first, others) = sources.split_at(sources.len().min(1));
+        match self {
+            Self::And => merge(&mut result, sources, |byte, other| *byte &= other),
+            Self::Or => merge(&mut result, sources, |byte, other| *byte |= other),
+            Self::Xor | Self::Not => merge(&mut result, sources, |byte, other| *byte ^= other),
+            Self::Diff => {
+                merge(&mut result, first, |byte, own| *byte = own);
+                merge(&mut result, others, |byte, other| *byte &= !other);
+            }
+            Self::Diff1 => {
+                merge(&mut result, others, |byte, other| *byte |= other);
+                merge(&mut result, first, |byte, own| *byte &= !own);
+            }
+            Self::AndOr => {
+                result.truncate(lengths().next().unwrap_or(0));
+                merge(&mut result, others, |byte, other| *byte |= other);
+                merge(&mut result, first, |byte, own| *byte &= own);
+            }
+            Self::One => {
+                let mut seen = alloc::vec![(0, 0); len];
+                merge(&mut seen, sources, |(once, twice), other| {
+                    (*once, *twice) = (*once | other, *twice | *once & other)
+                });
+                result.iter_mut().zip(seen).for_each(|(byte, (once, twice))| *byte = once & !twice);
             }
         }
         result.resize(len, 0);
         result
+    }
+}
+
+/// Passes each byte of each source to `add`, with its place in the result.
+fn merge<T>(result: &mut [T], sources: &[Text<'_>], add: impl Fn(&mut T, u8)) {
+    for source in sources {
+        let mut at = 0;
+        for chunk in source.chunks(0..result.len()) {
+            result[at..].iter_mut().zip(chunk).for_each(|(place, byte)| add(place, *byte));
+            at += chunk.len();
+        }
     }
 }
 
@@ -97,6 +144,7 @@ struct BitOp;
 
 impl Operation for BitOp {
     const OPCODE: u8 = 0x17;
+    const EXTENDED: Option<u8> = Some(0x1d);
     const LEVEL: u64 = 1;
     const NAME: &'static str = "BITOP";
     /// The operator, the destination, and the sources.
@@ -109,7 +157,15 @@ impl Operation for BitOp {
     }
 
     fn is_valid((operator, _, sources): Self::Arguments<'_>) -> bool {
-        operator != Operator::Not || sources.len() == 1
+        match operator {
+            Operator::Not => sources.len() == 1,
+            Operator::Diff | Operator::Diff1 | Operator::AndOr => sources.len() > 1,
+            Operator::And | Operator::Or | Operator::Xor | Operator::One => true,
+        }
+    }
+
+    fn is_extended((operator, ..): Self::Arguments<'_>) -> bool {
+        operator as u8 > Operator::Not as u8
     }
 }
 
@@ -135,12 +191,17 @@ impl Write for BitOp {
     }
 }
 
-/// `BITOP AND | OR | XOR | NOT destkey key [key …]`
+/// `BITOP operator destkey key [key …]`
 fn bitop(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     let mut args = Parser::new(args);
     let arguments = (args.one_of(&Operator::NAMES).ok_or(CommandError::Syntax)?, args.take()?, args.take()?);
     if !BitOp::is_valid(arguments) {
-        return Err(CommandError::Text(NOT_HAS_ONE_SOURCE));
+        return Err(match Operator::NAMES[arguments.0 as usize] {
+            (_, Operator::Not) => CommandError::Text(NOT_HAS_ONE_SOURCE),
+            (name, _) => CommandError::Quoting(
+                alloc::format!("ERR BITOP {name} must be called with at least two source keys.").into(),
+            ),
+        });
     }
     BitOp::encode(arguments, space)
 }

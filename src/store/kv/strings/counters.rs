@@ -39,7 +39,7 @@ pub(crate) const FAMILY: Family = Family {
 
 /// The longest results of INCRBY and INCRBYFLOAT, in bytes.
 const MAX_INTEGER: usize = 20;
-const MAX_FLOAT: usize = 5 * 1024;
+pub(super) const MAX_FLOAT: usize = 5 * 1024;
 
 struct IncrBy;
 

@@ -6,6 +6,7 @@ pub(super) mod bitop;
 pub(super) mod bits;
 pub(super) mod counters;
 pub(super) mod get;
+pub(super) mod increx;
 pub(super) mod lcs;
 mod long_reply;
 pub(super) mod multi_key;
