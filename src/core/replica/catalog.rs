@@ -76,8 +76,12 @@ impl Catalog {
 
     /// The records with [`MemoryLimit::ceilings`], in decimal digits, from cluster version 7 on.
     #[doc(hidden)]
-    pub const CEILINGS: [&str; 3] =
-        ["config/proto-max-bulk-len", "config/command-max-growth", "config/command-max-work-ms"];
+    pub const CEILINGS: [&str; 4] = [
+        "config/proto-max-bulk-len",
+        "config/command-max-growth",
+        "config/command-max-work-ms",
+        "config/stream-node-max-entries",
+    ];
     /// The record with the letters of `notify-keyspace-events`.
     pub const KEYSPACE_EVENTS: &[u8] = b"config/notify-keyspace-events";
 

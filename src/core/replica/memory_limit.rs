@@ -11,9 +11,9 @@ pub struct MemoryLimit {
     /// The other policies that evict, which only the key-value store has.
     #[doc(hidden)]
     pub choice: Option<Choice>,
-    /// `proto-max-bulk-len` in bytes, `command-max-growth` in bytes and `command-max-work-ms`. 0 is the default.
+    /// The values of [`Catalog::CEILINGS`](super::Catalog::CEILINGS). 0 is the default.
     #[doc(hidden)]
-    pub ceilings: [u64; 3],
+    pub ceilings: [u64; 4],
 }
 
 /// How the leader chooses victims.

@@ -66,6 +66,8 @@ pub struct Ceilings {
     pub growth: u64,
     /// Estimated nanoseconds.
     pub work: u64,
+    /// `stream-node-max-entries`.
+    pub(crate) stream_node: u16,
     /// Whether the store is below level 2.
     pub(crate) is_old: bool,
     /// Whether a session keeps the reply.
@@ -84,19 +86,28 @@ impl Ceilings {
         message: MAX_REPLY,
         growth: u64::MAX,
         work: old::WORK,
+        stream_node: 100,
         is_old: true,
         is_kept: false,
     };
 
     /// Those of a cluster at level 2 with these settings.
     pub fn of(limit: &MemoryLimit) -> Self {
-        let ([value, growth, work_ms], or) =
+        let ([value, growth, work_ms, node], or) =
             (limit.ceilings, |set, default| if set == 0 { default } else { set });
         let value = or(value, 128 << 20).min(MAX_BULK_LEN as u64) as usize;
         let message = (2 * value).max(MAX_REPLY);
         let growth = or(growth, or(limit.bytes, 1 << 30).max(message as u64));
         let work = or(work_ms, 60_000).saturating_mul(1_000_000);
-        Self { value, message, growth, work, is_old: false, is_kept: false }
+        Self {
+            value,
+            message,
+            growth,
+            work,
+            stream_node: or(node, 100).min(10_000) as u16,
+            is_old: false,
+            is_kept: false,
+        }
     }
 
     pub(super) fn at(level: u64, limit: &MemoryLimit) -> Self {

@@ -99,6 +99,7 @@ pub use limits::{
     MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE,
 };
 pub use machine::words;
+pub(crate) use streams::claim_ms;
 
 #[doc(hidden)]
 pub use pipeline::pipelined;

@@ -11,7 +11,7 @@ use super::continuation::CatchUp;
 use super::listing::Listing;
 use super::step::{Held, Phase};
 use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
-use crate::command::{Call, CommandError, CommandInfo, Group, Needs};
+use crate::command::{Call, CommandError, CommandInfo, Group, Needs, TimeoutAt};
 use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::server::{InMulti, help};
 use crate::gateway::table::Row;
@@ -240,7 +240,9 @@ impl Connection {
             Needs::Waiting(at) => match kv::timeout(at, arguments) {
                 // Nothing blocks in a transaction, or for a client that has sent its last byte.
                 Some(timeout) if self.transaction.is_none() && !self.inbound.has_ended => {
-                    Blocking::begin(&call, arguments, slot, timeout)
+                    let tries_first = at == TimeoutAt::Block
+                        && step.context.process.version.machine >= kv::level::REDIS_7_4;
+                    Blocking::begin(&call, arguments, slot, timeout, tries_first)
                 }
                 _ => NodeRequest::of(call, slot, is_local),
             },

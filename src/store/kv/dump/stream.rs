@@ -34,6 +34,8 @@ pub struct Stream {
     pub flaw: Option<&'static str>,
     /// Whether it has more than level 1 takes.
     pub(super) has_long: bool,
+    /// Whether its dump is older than Redis 7.0, so that `read` of its groups is worked out.
+    pub(crate) is_estimated: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -49,6 +51,8 @@ pub struct Consumer {
     pub name: Vec<u8>,
     /// No command sets it, so an import loses it.
     pub seen_at: Millis,
+    /// When it last got an entry, if the dump has that apart from `seen_at`. `u64::MAX` is never.
+    pub active_at: Option<Millis>,
     /// Each id with the time of its last delivery, and the number of deliveries.
     pub pending: Vec<(StreamId, Millis, u64)>,
 }
@@ -71,6 +75,7 @@ impl Stream {
             groups: Vec::new(),
             flaw: None,
             has_long: false,
+            is_estimated: false,
         }
     }
 
@@ -78,6 +83,7 @@ impl Stream {
         let consumer = |it: StoredConsumer<'_>| Consumer {
             name: it.name().into(),
             seen_at: it.seen_at(),
+            active_at: None,
             pending: it.pending().collect(),
         };
         let group = |it: StoredGroup<'_>| Group {
@@ -105,6 +111,20 @@ impl Stream {
             self.words.push(Element::named(word));
         }
         self.ids.push((id, self.words.len() - before));
+    }
+
+    /// Works out how many entries each group has read, where its last id lies at an end of the stream.
+    pub(super) fn estimate_reads(&mut self) {
+        let (first, len) = (self.ids.first().map(|it| it.0), self.len() as u64);
+        for group in &mut self.groups {
+            group.read = match first {
+                Some(first) if group.last != self.last => {
+                    (group.last <= first).then_some((group.last == first).into())
+                }
+                _ => Some(len),
+            };
+        }
+        self.is_estimated = true;
     }
 
     /// Finds what a command would refuse, so that an import does not fail halfway.
@@ -183,7 +203,7 @@ impl Stream {
         let deleted = gone.into_iter().filter(move |id| first.is_some_and(|first| *id > first));
         let Self { last, max_deleted, added, .. } = *self;
         let head = format!("{} ENTRIESADDED {added} MAXDELETEDID {max_deleted}", last.max(max_deleted));
-        let end = [("XTRIM", trim), ("XSETID", head), ("XSETID", last.to_string())];
+        let end = [("XTRIM", trim), ("XSETID", head)];
         create
             .chain(adds)
             .chain(self.groups.iter().flat_map(Group::commands))

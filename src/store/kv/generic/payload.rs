@@ -182,7 +182,8 @@ fn put(db: &mut DbMut<'_>, key: &[u8], value: dump::Value<'_>) -> Replied {
         dump::Value::Collection(all) => put_collection(db, key, all)?,
         dump::Value::Stream(all) => {
             db.delete(key);
-            db.edit_stream(key, |stream| fill(stream, all))?;
+            let is_old = db.ceilings().is_old;
+            db.edit_stream(key, |stream| fill(stream, all, is_old))?;
         }
         dump::Value::Library(_) | dump::Value::Other(_) => return Err(BAD_FORMAT),
     }
@@ -215,7 +216,7 @@ fn put_collection(db: &mut DbMut<'_>, key: &[u8], all: &dump::Collection) -> Rep
     })
 }
 
-fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream) {
+fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream, is_old: bool) {
     for (id, words) in all.entries() {
         stream.append(id, words.as_chunks().0.iter().map(|&[name, value]| (name, value)));
     }
@@ -223,10 +224,18 @@ fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream) {
     (head.last, head.max_deleted, head.added) = (all.last, all.max_deleted, all.added);
     stream.set_head(head);
     for stream::Group { name, last, read, consumers } in &all.groups {
-        stream.create_group(name, *last, read.map(u64::cast_signed));
+        stream.create_group(
+            name,
+            *last,
+            read.filter(|_| !(is_old && all.is_estimated)).map(u64::cast_signed),
+        );
         let Some(group) = stream.view().group(name) else { continue };
         for consumer in consumers {
-            let owner = stream.see(group, &consumer.name, consumer.seen_at);
+            let active = consumer
+                .active_at
+                .filter(|_| !is_old)
+                .map_or(Some(consumer.seen_at), |at| (at < u64::MAX).then_some(at));
+            let owner = stream.set_consumer(group, &consumer.name, consumer.seen_at, |_| active);
             for &(id, delivered, deliveries) in &consumer.pending {
                 stream.assign(group, Pending { id, owner, delivered, deliveries });
             }

@@ -2,7 +2,10 @@
 
 use alloc::vec::Vec;
 
+use bytes::{Bytes, BytesMut};
+
 use super::arguments::{Rest, parts};
+use super::references::{Referring, Trims};
 use super::remove::{Delete, Shorten, Trim};
 use super::shared::{checked, existing, row};
 use crate::command::{CommandError, CommandInfo, GROW_FAST, KeyAccess};
@@ -14,9 +17,9 @@ use crate::kv::store::{Db, DbMut, StreamId};
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[
-    row("xadd", -5, GROW_FAST, |args, space| checked::<Add, _>(args, space, Addition::parse),
-        "Add an entry at the end of a stream")
-        .with_arguments("key [NOMKSTREAM] [(MAXLEN|MINID) [=|~] threshold [LIMIT count:int]] (*|id) (field value)...")
+    row("xadd", -5, GROW_FAST, xadd, "Add an entry at the end of a stream")
+        .with_arguments("key [NOMKSTREAM] [KEEPREF|DELREF|ACKED] [(MAXLEN|MINID) [=|~] threshold [LIMIT count:int]] \
+            (*|id) (field value)...")
         .using(KeyAccess::RW_UPDATE),
     row("xsetid", -3, GROW_FAST, |args, space| checked::<SetId, _>(args, space, NewHead::parse),
         "Set the last id of a stream, and its counters")
@@ -27,10 +30,11 @@ const COMMANDS: &[CommandInfo] = &[
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::growing::<Add>(), Row::growing::<SetId>()],
+    operations: &[Row::growing::<Add>(), Row::growing::<Referring<Add, 0x6a>>(), Row::growing::<SetId>()],
     #[cfg(test)]
     examples: &[
         "xadd k * f v",
+        "xadd k acked maxlen 1 * f v",
         "xadd k nomkstream maxlen ~ 5 limit 9 1-* f v g w",
         "xsetid k 1-1 entriesadded 3",
     ],
@@ -103,7 +107,17 @@ impl<'a> Addition<'a> {
     }
 }
 
+fn xadd(args: &[Bytes], space: &mut BytesMut) -> Parsed {
+    Referring::<Add, 0x6a>::choose(args, space)
+}
+
 struct Add;
+
+impl Trims for Add {
+    fn trim(words: Rest<'_>) -> Result<Trim, CommandError> {
+        Addition::parse(words).map(|it| it.trim)
+    }
+}
 
 impl Operation for Add {
     const OPCODE: u8 = 0x60;
@@ -132,15 +146,22 @@ impl Write for Add {
             const OLD: CommandError = CommandError::Limit("ERR Elements are too large to be stored");
             return Err(if db.ceilings().is_old { OLD } else { CommandError::ValueTooLong });
         }
+        let ceilings = db.ceilings();
         db.edit_stream(key, |stream| {
             if !addition.creates && !stream.view().exists() {
                 reply::null(out);
                 return Ok(());
             }
-            let (id, mut fields) = (addition.id_after(stream.view().head().last, now)?, addition.fields);
+            let mut head = stream.view().head();
+            let (id, mut fields) = (addition.id_after(head.last, now)?, addition.fields);
+            addition.trim.check_work(stream.view(), &ceilings)?;
+            if stream.view().len() == 0 && head.added > 0 && !ceilings.is_old {
+                head.origin = head.added;
+                stream.set_head(head);
+            }
             stream.append(id, core::iter::from_fn(|| Some((fields.next()?.0, fields.next()?.0))));
             stream.notify("xadd");
-            addition.trim.apply(stream);
+            addition.trim.apply(stream, &ceilings);
             write_id(out, id);
             Ok(())
         })?
@@ -196,9 +217,13 @@ impl Write for SetId {
         const BELOW_TOP: &str = "ERR The ID specified in XSETID is smaller than the target stream top item";
         const BELOW_LENGTH: &str =
             "ERR The entries_added specified in XSETID is smaller than the target stream length";
-        let new = NewHead::parse(words)?;
+        const REUSES: &str = "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id";
+        let (new, is_old) = (NewHead::parse(words)?, db.ceilings().is_old);
         db.edit_stream(key, |stream| {
             let old = existing(stream.view())?;
+            if !is_old && new.last < old.head().max_deleted {
+                return Err(CommandError::Text(REUSES));
+            }
             if old.last().is_some_and(|top| new.last < top.id()) {
                 return Err(CommandError::Text(BELOW_TOP));
             }

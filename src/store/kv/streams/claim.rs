@@ -137,6 +137,9 @@ impl Write for Claim {
                 group.last = request.last;
                 stream.update_group(name, group);
             }
+            if !ceilings.is_old {
+                stream.hear(group, request.consumer, now);
+            }
             let (start, mut count) = (out.len(), 0);
             for &id in &request.ids {
                 let Some(entry) = stream.view().get(id) else {
@@ -246,6 +249,9 @@ impl Write for AutoClaim {
                 write_id(out, cursor);
                 reply::array(out, claimed.len());
             });
+            if !ceilings.is_old {
+                stream.hear(group, search.consumer, now);
+            }
             reply::array(out, gone.len());
             for id in gone {
                 write_id(out, id);

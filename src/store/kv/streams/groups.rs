@@ -163,7 +163,7 @@ impl<'a> Request<'a> {
                 let group = found?;
                 let is_new = old.consumer(group, argument).is_none();
                 if is_new {
-                    stream.see(group, argument, now);
+                    stream.set_consumer(group, argument, now, |_| ceilings.is_old.then_some(now));
                 }
                 reply::count(out, is_new.into());
             }

@@ -124,9 +124,12 @@ impl Report<'_> {
 
     fn consumers(&mut self, group: ConsumerGroup, now: Millis) -> Replied {
         self.list(self.stream.consumers(group), |it, (name, consumer)| {
-            it.named(3, name);
+            it.named(4 - usize::from(it.ceilings.is_old), name);
             it.count("pending", it.stream.all_pending(group, Some(consumer.number)).len());
             it.number("idle", Some(now.saturating_sub(consumer.seen) as i64));
+            if !it.ceilings.is_old {
+                it.number("inactive", Some(consumer.active.map_or(-1, |at| now.saturating_sub(at) as i64)));
+            }
             Ok(())
         })
     }
@@ -150,7 +153,7 @@ impl Report<'_> {
     /// Begins a map of `fields` fields with the seven that both forms of STREAM have.
     fn head(&mut self, fields: usize) {
         let (len, Counters { head, first, .. }) = (self.stream.len(), self.counters);
-        let nodes = len.div_ceil(per_node(self.stream));
+        let nodes = len.div_ceil(per_node(self.stream, self.ceilings));
         reply::map(self.out, fields);
         self.count("length", len);
         self.count("radix-tree-keys", nodes);
@@ -188,8 +191,11 @@ impl Report<'_> {
             it.pending(group, None, most)?;
             it.field("consumers");
             it.list(it.stream.consumers(group), |it, (name, consumer)| {
-                it.named(4, name);
+                it.named(5 - usize::from(it.ceilings.is_old), name);
                 it.number("seen-time", Some(consumer.seen as i64));
+                if !it.ceilings.is_old {
+                    it.number("active-time", Some(consumer.active.map_or(-1, u64::cast_signed)));
+                }
                 it.pending(group, Some(consumer.number), most)
             })
         })
@@ -242,8 +248,13 @@ impl Operation for Describe {
 impl Read for Describe {
     fn run(db: Db<'_>, (Blob(name), Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let stream = existing(db.stream(key)?)?;
-        let mut report =
-            Report { ceilings: db.ceilings(), stream, counters: Counters::of(stream), start: out.len(), out };
+        let mut report = Report {
+            ceilings: db.ceilings(),
+            stream,
+            counters: Counters::of(stream, db.ceilings().is_old),
+            start: out.len(),
+            out,
+        };
         match Subject::parse(name, words)? {
             Subject::Consumers(name) => report.consumers(group_in(stream, key, name)?, db.unix_ms()),
             Subject::Groups => report.groups(),

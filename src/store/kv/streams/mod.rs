@@ -15,6 +15,7 @@ mod lag;
 mod pending;
 mod range;
 mod read;
+mod references;
 mod remove;
 mod shared;
 
@@ -22,6 +23,7 @@ mod shared;
 mod tests;
 
 pub(super) use add::{adds, may_remove_newest};
+pub(crate) use read::claim_ms;
 pub(super) use read::{block_ms, last_ids, with_ids};
 
 use super::encoding::Family;
@@ -34,5 +36,6 @@ pub(super) const FAMILIES: &[Family] = &[
     pending::FAMILY,
     range::FAMILY,
     read::FAMILY,
+    references::FAMILY,
     remove::FAMILY,
 ];

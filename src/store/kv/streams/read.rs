@@ -8,17 +8,18 @@ use core::ops::Range;
 use bytes::{Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::arguments::{Rest, id};
+use super::arguments::{INVALID_ID, Rest, id};
 use super::lag::Counters;
-use super::shared::{group_of, prepend, row, showing};
+use super::pending::is_idle;
+use super::shared::{group_of, prepend, quoting, row, showing};
 use crate::codec::resp::Value;
 use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec, TimeoutAt};
 use crate::kv::collections::{write_entry, write_id};
-use crate::kv::encoding::meter::{FIND, combining, touching};
+use crate::kv::encoding::meter::{FIND, combining, touching, walking};
 use crate::kv::encoding::*;
-use crate::kv::limits::MAX_BULK_LEN;
+use crate::kv::limits::{Ceilings, MAX_BULK_LEN};
 use crate::kv::reply::{self, Protocol};
-use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, StreamId, StreamMut, StreamRef};
+use crate::kv::store::{ConsumerGroup, Db, DbMut, Pending, StreamEntry, StreamId, StreamMut, StreamRef};
 use crate::time::Millis;
 
 #[rustfmt::skip]
@@ -32,7 +33,8 @@ const COMMANDS: &[CommandInfo] = &[
         .by_protocol(),
     row("xreadgroup", -7, &["write", "blocking", "movablekeys"], |args, space| ReadGroup::encode(words_of(args, true)?, space),
         "Deliver new entries of streams to a consumer, or its pending ones again, or wait for some")
-        .with_arguments("GROUP (group consumer) [COUNT count:int] [BLOCK milliseconds:int] [NOACK] STREAMS key... id...")
+        .with_arguments("GROUP (group consumer) [COUNT count:int] [BLOCK milliseconds:int] [CLAIM min-idle-time:int] \
+            [NOACK] STREAMS key... id...")
         .with_keys(KeyPositions::NONE)
         .with_key_specs(&[KEYS.after("STREAMS", 4, 2).parsed_by(streams_at)])
         .blocking(TimeoutAt::Block)
@@ -46,19 +48,28 @@ pub(super) const FAMILY: Family = Family {
     operations: &[
         Row::read::<ReadStreams>().blocking::<ReadStreams>(),
         Row::write::<ReadGroup>().blocking::<ReadGroup>(),
+        Row::write::<ReadGroup>().blocking::<ReadGroup>().extended::<ReadGroup>(),
         Row::read::<LastIds>(),
     ],
     #[cfg(test)]
-    examples: &["xread count 2 block 5 streams a b 0 $", "xreadgroup group g c noack streams a b > 0"],
+    examples: &[
+        "xreadgroup group g c claim 5 streams a >",
+        "xread count 2 block 5 streams a b 0 $",
+        "xreadgroup group g c noack streams a b > 0",
+    ],
 };
 
-const UNBALANCED: &str =
-    "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.";
 const ONLY_GROUP: &str = "ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.";
 const ONLY_NOACK: &str = "ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.";
-const NO_DOLLAR: &str = "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of \
-    this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an \
-    empty result set.";
+const ONLY_CLAIM: &str = "ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.";
+const UNBALANCED: [&str; 3] =
+    ["ERR Unbalanced '", "' list of streams: for each stream key an ID or '", "' must be specified."];
+const MEANINGLESS: [&str; 3] = [
+    "ERR The ",
+    " ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+     specifying a proper ID, or use the > ID to get new messages. The ",
+    " ID would just return an empty result set.",
+];
 const NO_ARROW: &str =
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.";
 
@@ -68,7 +79,10 @@ pub(in crate::kv) struct Request<'a> {
     reader: Option<[&'a [u8]; 2]>,
     count: usize,
     block_ms: Option<Millis>,
+    claim_ms: Option<Millis>,
     needs_ack: bool,
+    /// Whether the store is below level 2.
+    is_old: bool,
     /// The keys, and then as many ids.
     streams: Rest<'a>,
 }
@@ -76,6 +90,7 @@ pub(in crate::kv) struct Request<'a> {
 impl<'a> Request<'a> {
     pub(in crate::kv) fn parse(mut words: Rest<'a>, has_group: bool) -> Result<Self, CommandError> {
         let (mut reader, mut count, mut block_ms, mut needs_ack) = (None, 0, None, true);
+        let mut claim_ms = None;
         let only_with_group = |error| if has_group { Ok(()) } else { Err(CommandError::Text(error)) };
         while !words.option("STREAMS", 1) {
             if words.option("GROUP", 2) {
@@ -86,6 +101,13 @@ impl<'a> Request<'a> {
             } else if words.option("BLOCK", 1) {
                 let ms = words.integer_or("ERR timeout is not an integer or out of range")?;
                 block_ms = Some(ms.try_into().map_err(|_| CommandError::Text("ERR timeout is negative"))?);
+            } else if words.option("CLAIM", 1) {
+                only_with_group(ONLY_CLAIM)?;
+                let ms = words.integer_or("ERR min-idle-time is not an integer or out of range")?;
+                claim_ms = Some(
+                    ms.try_into()
+                        .map_err(|_| CommandError::Text("ERR min-idle-time must be a positive integer"))?,
+                );
             } else if words.option("NOACK", 0) {
                 only_with_group(ONLY_NOACK)?;
                 needs_ack = false;
@@ -95,13 +117,19 @@ impl<'a> Request<'a> {
         }
         let count = if count == 0 { usize::MAX } else { count };
         match words.len() {
-            len if len % 2 == 1 => Err(CommandError::Text(UNBALANCED)),
+            len if len % 2 == 1 => {
+                Err(quoting(&UNBALANCED, if has_group { &[b"xreadgroup", b">"] } else { &[b"xread", b"$"] }))
+            }
             _ if has_group && reader.is_none() => {
                 Err(CommandError::Text("ERR Missing GROUP option for XREADGROUP"))
             }
 
-            _ => Ok(Self { reader, count, block_ms, needs_ack, streams: words }),
+            _ => Ok(Self { reader, count, block_ms, claim_ms, needs_ack, is_old: false, streams: words }),
         }
+    }
+
+    fn within(self, ceilings: Ceilings) -> Self {
+        Self { is_old: ceilings.is_old, ..self }
     }
 
     /// Each key with the word for its id.
@@ -114,7 +142,9 @@ impl<'a> Request<'a> {
         let find = |[group, _]: [&[u8]; 2]| group_of(stream, key, group, " in XREADGROUP with GROUP option");
         Ok(match (self.reader.map(find).transpose()?, word) {
             (None, b">") => return Err(CommandError::Text(NO_ARROW)),
-            (Some(_), b"$") => return Err(CommandError::Text(NO_DOLLAR)),
+            (_, b"+") if self.is_old => return Err(INVALID_ID),
+            (Some(_), b"$" | b"+") => return Err(quoting(&MEANINGLESS, &[word, word])),
+            (None, b"+") => Source::Entries(stream.len().saturating_sub(1)..stream.len()),
             (None, b"$") => Source::Entries(0..0),
             (None, _) => Source::Entries(stream.after(id(word)?)),
             (Some(group), _) => match if word == b">" { None } else { id(word)?.next() } {
@@ -168,7 +198,9 @@ impl<'a> Request<'a> {
     fn cost(self, meter: &mut Meter<'a>) -> u64 {
         let mut left = meter.ceilings().stream_read().0;
         let each = self.streams().map(|(key, word)| {
-            let stored = |stream: StreamRef<'_>| match self.source(stream, key, word) {
+            let stored = |stream: StreamRef<'_>| match self.within(meter.ceilings()).source(stream, key, word)
+            {
+                Ok(Source::New(_, ranks)) if self.claim_ms.is_some() => ranks.len() + stream.rows() / 2,
                 Ok(Source::Entries(ranks) | Source::New(_, ranks)) => ranks.len(),
                 Ok(Source::History(group, _)) => stream.all_pending(group, None).len(),
                 Err(_) => 0,
@@ -177,6 +209,9 @@ impl<'a> Request<'a> {
             left -= count;
             let pending = match self.reader {
                 None => 0,
+                Some(_) if self.claim_ms.is_some() => {
+                    touching(4 + 3 * count) + walking(meter.in_stream(key, |it| it.rows()))
+                }
                 Some(_) if word == b">" => touching(4) + combining(count),
                 Some(_) => touching(2 + 2 * count),
             };
@@ -242,6 +277,11 @@ pub(in crate::kv) fn block_ms(args: &[Bytes]) -> Option<Millis> {
     Request::parse(Parser::new(args).take().ok()?, has_group).ok()?.block_ms
 }
 
+/// The CLAIM of a client's XREADGROUP.
+pub(crate) fn claim_ms(args: &[Bytes]) -> Option<Millis> {
+    Request::parse(Parser::new(args).take().ok()?, true).ok()?.claim_ms
+}
+
 /// The words of an encoded XREAD that has a `$`, and the number of its streams.
 fn with_dollar(packed: &[u8]) -> Option<(Vec<Bytes>, usize)> {
     let words = whole::<ReadStreams>(packed.strip_prefix(&[ReadStreams::OPCODE])?).ok()?;
@@ -299,7 +339,7 @@ impl Operation for ReadStreams {
 impl Read for ReadStreams {
     fn run(db: Db<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let ceilings = db.ceilings();
-        let request = Request::parse(words, false)?;
+        let request = Request::parse(words, false)?.within(ceilings);
         request.has_reply(db)?;
         let most =
             if db.is_all_or_nothing() { (usize::MAX, ceilings.reply()) } else { ceilings.stream_read() };
@@ -317,7 +357,7 @@ impl Read for ReadStreams {
     }
 }
 
-/// XREADGROUP. It changes nothing unless it is ready.
+/// XREADGROUP. Unless it is ready, it only notes that its consumer was seen.
 pub(in crate::kv) struct ReadGroup;
 
 impl Blocks for ReadGroup {
@@ -336,6 +376,7 @@ impl Blocks for ReadGroup {
 
 impl Operation for ReadGroup {
     const OPCODE: u8 = 0x64;
+    const EXTENDED: Option<u8> = Some(0x6e);
     const LEVEL: u64 = 1;
     const NAME: &'static str = "XREADGROUP";
     type Arguments<'a> = Rest<'a>;
@@ -343,43 +384,95 @@ impl Operation for ReadGroup {
     fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
         Request::parse(words, true).map_or(FIND, |request| request.cost(meter))
     }
+
+    fn is_extended(words: Self::Arguments<'_>) -> bool {
+        Request::parse(words, true).is_ok_and(|it| it.claim_ms.is_some())
+    }
 }
 
 impl Write for ReadGroup {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let request = Request::parse(words, true)?;
+        let request = Request::parse(words, true)?.within(db.ceilings());
         // An error of a later stream must come before the first one changes.
         if request.streams.len() > 2 {
             request.has_reply(db.as_read())?;
         }
         let (protocol, now) = (db.protocol(), db.as_read().unix_ms());
         let [name, consumer] = request.reader.unwrap_or_default();
+        let hear = |stream: &mut StreamMut<'_, '_>, group| {
+            if request.is_old { stream.see(group, consumer, now) } else { stream.hear(group, consumer, now) }
+        };
         request.reply(db.ceilings().stream_read(), protocol, out, |key, word, room, out| {
             db.edit_stream(key, |stream| match request.source(stream.view(), key, word)? {
-                Source::New(mut group, ranks) if !ranks.is_empty() => {
-                    let (counters, mut ids) = (Counters::of(stream.view()), Vec::new());
-                    room.fill(stream.view().walk(ranks), out, |out, entry| {
-                        write_entry(out, entry);
-                        counters.advance(&mut group, entry.id());
-                        ids.push(entry.id());
-                    });
-                    stream.update_group(name, group);
-                    let owner = stream.see(group, consumer, now);
-                    if request.needs_ack {
-                        stream.deliver(group, owner, &ids, now);
+                Source::New(mut group, ranks) => {
+                    let claimed = request
+                        .claim_ms
+                        .map_or(0, |idle| reclaim(stream, (group, consumer), idle, now, room, out));
+                    let (counters, mut ids) = (Counters::of(stream.view(), request.is_old), Vec::new());
+                    Room { entries: room.entries - claimed, ..room }.fill(
+                        stream.view().walk(ranks),
+                        out,
+                        |out, entry| {
+                            write_delivery(out, entry, request.claim_ms.map(|_| [0; 2]));
+                            counters.advance(&mut group, entry.id());
+                            ids.push(entry.id());
+                        },
+                    );
+                    if !ids.is_empty() {
+                        stream.update_group(name, group);
                     }
-                    Ok(Some(ids.len()))
+                    if !ids.is_empty() && request.needs_ack {
+                        let owner = stream.see(group, consumer, now);
+                        stream.deliver(group, owner, &ids, now);
+                    } else if !ids.is_empty() || !request.is_old {
+                        hear(stream, group);
+                    }
+                    Ok(Some(claimed + ids.len()).filter(|count| *count > 0))
                 }
                 Source::History(group, first) => {
-                    let owner = stream.see(group, consumer, now);
+                    let owner = hear(stream, group);
                     Ok(Some(deliver_again(stream, (group, owner, first), now, room, protocol, out)))
                 }
-                Source::New(..) | Source::Entries(_) => Ok(None),
+                Source::Entries(_) => Ok(None),
             })?
         })
     }
+}
+
+/// Appends an entry. With CLAIM it also has its idle time, and the number of its earlier deliveries.
+fn write_delivery(out: &mut Vec<u8>, entry: StreamEntry<'_>, history: Option<[u64; 2]>) {
+    let start = out.len();
+    write_entry(out, entry);
+    if let Some(numbers) = history {
+        out[start..start + 2].copy_from_slice(b"*4");
+        numbers.into_iter().for_each(|it| reply::integer(out, it.cast_signed()));
+    }
+}
+
+/// Gives a consumer the pending entries that were idle for so long, the idlest first. Returns how many.
+fn reclaim(
+    stream: &mut StreamMut<'_, '_>,
+    (group, consumer): (ConsumerGroup, &[u8]),
+    idle: Millis,
+    now: Millis,
+    room: Room,
+    out: &mut Vec<u8>,
+) -> usize {
+    let (view, mut claimed) = (stream.view(), Vec::new());
+    let mut due: Vec<_> =
+        view.all_pending(group, None).walk().filter(|it| is_idle(*it, idle.cast_signed(), now)).collect();
+    due.sort_by_key(|it| it.delivered);
+    room.fill(due.into_iter().filter_map(|it| Some((it, view.get(it.id)?))), out, |out, (old, entry)| {
+        write_delivery(out, entry, Some([now.saturating_sub(old.delivered), old.deliveries]));
+        claimed.push(old);
+    });
+    for &Pending { id, deliveries, .. } in &claimed {
+        let owner = stream.see(group, consumer, now);
+        stream.assign(group, Pending { id, owner, delivered: now, deliveries: deliveries.wrapping_add(1) });
+    }
+    claimed.len()
 }
 
 /// Appends the pending entries of a consumer from the id `first` on. Returns how many.

@@ -3,7 +3,8 @@
 use alloc::vec::Vec;
 
 use super::arguments::{Rest, id, saturated};
-use super::shared::{checked, row};
+use super::references::{References, Referring, Trims};
+use super::shared::row;
 use crate::command::{CommandError, CommandInfo, KeyAccess, WRITE, WRITE_FAST};
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
@@ -16,31 +17,35 @@ const COMMANDS: &[CommandInfo] = &[
     row("xdel", -3, WRITE_FAST, positional::<Delete>, "Remove entries of a stream by their ids")
         .with_arguments("key id...")
         .using(KeyAccess::RW_DELETE),
-    row("xtrim", -4, WRITE, |args, space| checked::<Shorten, _>(args, space, Trim::parse),
+    row("xtrim", -4, WRITE, Referring::<Shorten, 0x6b>::choose,
         "Remove the oldest entries of a stream")
-        .with_arguments("key (MAXLEN|MINID) [=|~] threshold [LIMIT count:int]")
+        .with_arguments("key (MAXLEN|MINID) [=|~] threshold [LIMIT count:int] [KEEPREF|DELREF|ACKED]")
         .using(KeyAccess::RW_DELETE)
         .complexity("O(log N)"),
 ];
 
 pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
-    operations: &[Row::write::<Shorten>(), Row::write::<Delete>()],
+    operations: &[Row::write::<Shorten>(), Row::write::<Referring<Shorten, 0x6b>>(), Row::write::<Delete>()],
     #[cfg(test)]
-    examples: &["xdel k 1-1 2", "xtrim k maxlen 5", "xtrim k minid ~ 5-1 limit 100"],
+    examples: &[
+        "xdel k 1-1 2",
+        "xtrim k maxlen 5",
+        "xtrim k maxlen 5 delref",
+        "xtrim k minid ~ 5-1 limit 100",
+    ],
 };
 
-/// With its default settings, Redis packs entries into nodes of at most so many entries and bytes.
-const NODE_ENTRIES: usize = 100;
+/// With its default settings, Redis packs entries into nodes of at most so many bytes.
 const NODE_BYTES: usize = 4096;
 
-/// The most entries that `~` removes without a LIMIT.
-const DEFAULT_LIMIT: usize = 100 * NODE_ENTRIES;
+/// The most nodes that `~` removes without a LIMIT.
+const DEFAULT_LIMIT: usize = 100;
 
 /// About how many entries of this stream Redis would have in a node. `~` removes multiples of that.
-pub(super) fn per_node(stream: StreamRef<'_>) -> usize {
+pub(super) fn per_node(stream: StreamRef<'_>, ceilings: Ceilings) -> usize {
     let each = stream.bytes().checked_div(stream.len()).unwrap_or(0);
-    (NODE_BYTES / each.max(1)).clamp(1, NODE_ENTRIES)
+    (NODE_BYTES / each.max(1)).clamp(1, ceilings.stream_node.into())
 }
 
 #[derive(Clone, Copy)]
@@ -55,6 +60,7 @@ pub(super) struct Trim {
     is_approximate: bool,
     /// 0 is none.
     limit: Option<u64>,
+    pub(super) references: Option<References>,
 }
 
 impl Trim {
@@ -68,7 +74,7 @@ impl Trim {
         trim.check(true).map(|()| trim)
     }
 
-    /// Takes MAXLEN, MINID or LIMIT with its values. Returns whether one was next.
+    /// Takes an option with its values. Returns whether one was next.
     pub(super) fn take_option(&mut self, words: &mut Rest<'_>) -> Result<bool, CommandError> {
         const BOTH: &str = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
         if words.option("LIMIT", 1) {
@@ -77,7 +83,7 @@ impl Trim {
         }
         let is_length = words.option("MAXLEN", 1);
         if !is_length && !words.option("MINID", 1) {
-            return Ok(false);
+            return Ok(References::take(words, &mut self.references));
         }
         if self.threshold.is_some() {
             return Err(CommandError::Text(BOTH));
@@ -112,22 +118,47 @@ impl Trim {
         }))
     }
 
-    /// Returns how many entries it has removed.
-    pub(super) fn apply(self, stream: &mut StreamMut<'_, '_>) -> usize {
-        let old = stream.view();
-        let mut count = match self.threshold {
+    /// How many entries are too many.
+    fn surplus(self, stream: StreamRef<'_>, ceilings: &Ceilings) -> usize {
+        let count = match self.threshold {
             None => return 0,
-            Some(Threshold::Length(len)) => old.len().saturating_sub(len),
-            Some(Threshold::Id(id)) => old.rank(id),
+            Some(Threshold::Length(len)) => stream.len().saturating_sub(len),
+            Some(Threshold::Id(id)) => stream.rank(id),
         };
-        if self.is_approximate {
-            let limit = self.limit.map_or(DEFAULT_LIMIT, saturated);
-            count = if limit == 0 { count } else { count.min(limit) };
-            // The last node need not be full.
-            count -= if count < old.len() { count % per_node(old) } else { 0 };
+        if !self.is_approximate {
+            return count;
         }
+        let limit = self.limit.map_or(DEFAULT_LIMIT * usize::from(ceilings.stream_node), saturated);
+        let count = if limit == 0 { count } else { count.min(limit) };
+        // The last node need not be full, and from level 2 on neither need the first.
+        if count == 0 || count == stream.len() {
+            return count;
+        }
+        let (head, each) = (stream.head(), per_node(stream, *ceilings) as u64);
+        let gone = if ceilings.is_old {
+            0
+        } else {
+            head.added.saturating_sub(head.origin).saturating_sub(stream.len() as u64)
+        };
+        count.saturating_sub(((gone % each + count as u64) % each) as usize)
+    }
+
+    /// How many lookups its option for references takes.
+    pub(super) fn lookups(self, stream: StreamRef<'_>, ceilings: &Ceilings) -> usize {
+        self.references.map_or(0, |it| it.lookups(stream, 1 + self.surplus(stream, ceilings)))
+    }
+
+    #[inline]
+    pub(super) fn check_work(self, stream: StreamRef<'_>, ceilings: &Ceilings) -> Replied {
+        self.references.map_or(Ok(()), |_| ceilings.check_work(self.lookups(stream, ceilings), 0))
+    }
+
+    /// Returns how many entries it has removed.
+    pub(super) fn apply(self, stream: &mut StreamMut<'_, '_>, ceilings: &Ceilings) -> usize {
+        let surplus @ 1.. = self.surplus(stream.view(), ceilings) else { return 0 };
+        let end = if let Some(Threshold::Id(_)) = self.threshold { surplus } else { usize::MAX };
+        let count = self.references.unwrap_or_default().trim(stream, surplus, end);
         if count > 0 {
-            stream.trim(count);
             stream.notify("xtrim");
         }
         count
@@ -135,6 +166,12 @@ impl Trim {
 }
 
 pub(super) struct Shorten;
+
+impl Trims for Shorten {
+    fn trim(words: Rest<'_>) -> Result<Trim, CommandError> {
+        Trim::parse(words)
+    }
+}
 
 impl Operation for Shorten {
     const OPCODE: u8 = 0x62;
@@ -152,8 +189,11 @@ impl Write for Shorten {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let trim = Trim::parse(words)?;
-        db.edit_stream(key, |stream| reply::count(out, trim.apply(stream)))
+        let (trim, ceilings) = (Trim::parse(words)?, db.ceilings());
+        db.edit_stream(key, |stream| {
+            trim.check_work(stream.view(), &ceilings)
+                .map(|()| reply::count(out, trim.apply(stream, &ceilings)))
+        })?
     }
 }
 

@@ -9,7 +9,7 @@ const MIB: u64 = 1 << 20;
 /// With `proto-max-bulk-len`, `command-max-growth` and `command-max-work-ms`.
 fn with(ceilings: [u64; 3]) -> Client {
     let (mut client, mut limit) = (Client::at_level(2), MemoryLimit::default());
-    limit.ceilings = ceilings;
+    limit.ceilings[..3].copy_from_slice(&ceilings);
     client.store.limit_memory(limit);
     client
 }

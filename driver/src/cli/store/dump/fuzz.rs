@@ -221,7 +221,10 @@ fn keys_of(replay: &Replay) -> Vec<Key> {
             *all = sorted(all);
         } else if let Owned::Stream(all) = &mut key.value {
             // No command restores it.
-            all.groups.iter_mut().flat_map(|it| &mut it.consumers).for_each(|it| it.seen_at = 0);
+            all.groups
+                .iter_mut()
+                .flat_map(|it| &mut it.consumers)
+                .for_each(|it| (it.seen_at, it.active_at) = (0, None));
         }
     }
     keys.sort_by(|a, b| (a.db, &a.key).cmp(&(b.db, &b.key)));

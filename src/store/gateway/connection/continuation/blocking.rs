@@ -7,6 +7,8 @@
 //!                                  └► Finishing ─► its reply
 //! ```
 //!
+//! XREADGROUP begins with a try too, which shows its consumer alive. With CLAIM it repeats that now and then.
+//!
 //! The connection keeps the time. At the timeout it withdraws the command, and a reply that is under way wins. The
 //! leader may be deposed without knowing it, so a linearizable read confirms that nothing was there.
 
@@ -47,6 +49,8 @@ enum Stage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::gateway) enum End {
     Timeout,
+    /// It is tried again, because pending entries may have become idle.
+    Retry,
     /// CLIENT UNBLOCK.
     Unblocked {
         is_error: bool,
@@ -66,6 +70,8 @@ pub(crate) struct Blocking {
     timeout: Micros,
     /// When the command was started.
     pub(in crate::gateway) since: Micros,
+    /// The interval of tries, and the time of the last one.
+    retries: Option<(Micros, Micros)>,
     stage: Stage,
     end: Option<End>,
 }
@@ -77,12 +83,15 @@ impl Blocking {
         arguments: &[Bytes],
         slot: u16,
         timeout: Micros,
+        tries_first: bool,
     ) -> NodeRequest {
         // It may wait for long, and must not keep the memory of others alive.
         let (call, stage, bytes) = match call {
-            Call::Write(command) => {
-                (Call::Write(Bytes::copy_from_slice(command)), Stage::Waiting, command.len())
-            }
+            Call::Write(command) => (
+                Call::Write(Bytes::copy_from_slice(command)),
+                if tries_first { Stage::Trying } else { Stage::Waiting },
+                command.len(),
+            ),
             Call::Read(query) => {
                 let stage = if kv::anchor(query).is_some() { Stage::Anchoring } else { Stage::Trying };
                 (Call::Read(Bytes::copy_from_slice(query)), stage, query.len())
@@ -91,7 +100,9 @@ impl Blocking {
         let mut words = Vec::new();
         write::request(&mut words, arguments);
         let bytes = bytes + words.len();
-        let blocking = Box::new(Self { call, words, timeout, since: 0, stage, end: None });
+        let claim_ms = tries_first.then(|| kv::claim_ms(arguments)).flatten();
+        let retries = claim_ms.map(|idle| (1_000 * (idle / 10).clamp(20, 1_000), 0));
+        let blocking = Box::new(Self { call, words, timeout, since: 0, retries, stage, end: None });
         let request = NodeRequest { slot, ..NodeRequest::new(Kind::Write, blocking.request(0), bytes) };
         request.then(Continuation::Block(blocking))
     }
@@ -108,8 +119,13 @@ impl Blocking {
         }
     }
 
-    /// When the timeout is due.
+    /// When the timeout or the next try is due.
     pub(in crate::gateway) fn due(&self) -> Option<Micros> {
+        let retry = self.retries.filter(|_| self.stage == Stage::Waiting && self.end.is_none());
+        retry.map(|(interval, last)| last + interval).into_iter().chain(self.deadline()).min()
+    }
+
+    fn deadline(&self) -> Option<Micros> {
         (self.timeout > 0 && self.end.is_none()).then(|| self.since.saturating_add(self.timeout))
     }
 
@@ -131,7 +147,14 @@ impl Blocking {
             (_, _, b"" | NULL | NULL_OF_RESP2) => false,
             _ => return Err(Outcome::Reply(reply)),
         };
+        if let (Stage::Trying, Some((_, last))) = (self.stage, &mut self.retries) {
+            *last = now;
+        }
         self.stage = match (self.stage, &self.end) {
+            (_, Some(End::Retry)) => {
+                self.end = None;
+                Stage::Trying
+            }
             (_, Some(End::Gone)) => return end(b""),
             (_, Some(End::Denied(error))) => return Err(Outcome::Reply(error.clone())),
             (_, Some(End::Unblocked { is_error: true })) => return end(UNBLOCKED),
@@ -158,7 +181,7 @@ impl Connection {
 
     /// Whether a command such as `BLPOP` waits, so that [`Event::Unblock`](crate::gateway::Event::Unblock) ends it.
     pub fn is_waiting(&self) -> bool {
-        self.blocking().is_some_and(|blocking| blocking.end.is_none())
+        self.blocking().is_some_and(|blocking| matches!(blocking.end, None | Some(End::Retry)))
     }
 
     /// Ends the wait of a blocking command at its timeout, or if its client is gone.
@@ -169,8 +192,10 @@ impl Connection {
             // As in Redis, the commands behind it do not run.
             self.close_after_replies();
             self.end_wait(End::Gone, step);
-        } else if blocking.due().is_some_and(|at| at <= step.now.mono) {
+        } else if blocking.deadline().is_some_and(|at| at <= step.now.mono) {
             self.end_wait(End::Timeout, step);
+        } else if blocking.due().is_some_and(|at| at <= step.now.mono) {
+            self.end_wait(End::Retry, step);
         }
     }
 
@@ -192,7 +217,7 @@ impl Connection {
             return;
         };
         let is_at_the_node = blocking.end.is_none() && blocking.stage == Stage::Waiting;
-        if blocking.end.is_none() || matches!(end, End::Gone | End::Denied(_)) {
+        if matches!(blocking.end, None | Some(End::Retry)) || matches!(end, End::Gone | End::Denied(_)) {
             blocking.end = Some(end);
         }
         if is_at_the_node {

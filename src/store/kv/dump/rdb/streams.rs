@@ -8,7 +8,6 @@
 //! Type 19 adds counters to type 15, 21 a second time of each consumer, 26 the ids of producers, and 27
 //! pending entries without a consumer.
 
-use alloc::vec;
 use alloc::vec::Vec;
 
 use alloc::collections::BTreeMap;
@@ -92,6 +91,9 @@ impl Reader<'_> {
             let group = self.group(code, &mut all.flaw)?;
             all.groups.push(group);
         }
+        if code < STREAM {
+            all.estimate_reads();
+        }
         if code >= 26 {
             self.pass(&[Number, Number, Many(&[Text, Many(&[Text, Number, Number])]), Number, Number])?;
         }
@@ -112,9 +114,14 @@ impl Reader<'_> {
             pending.insert(id_of(self.array()?), (u64::from_le_bytes(self.array()?), self.number()?));
         }
         for _ in 0..self.number()? {
-            let mut consumer =
-                Consumer { name: self.text()?, seen_at: u64::from_le_bytes(self.array()?), pending: vec![] };
-            self.bytes(if code >= 21 { 8 } else { 0 })?;
+            let mut consumer = Consumer {
+                name: self.text()?,
+                seen_at: u64::from_le_bytes(self.array()?),
+                ..Consumer::default()
+            };
+            if code >= 21 {
+                consumer.active_at = Some(u64::from_le_bytes(self.array()?));
+            }
             for _ in 0..self.number()? {
                 let id = id_of(self.array()?);
                 let (at, count) =
@@ -236,7 +243,7 @@ impl Writer<'_> {
             self.number(count);
         }
         self.number(consumers.len() as u64);
-        for Consumer { name, seen_at, pending } in consumers {
+        for Consumer { name, seen_at, pending, .. } in consumers {
             self.text(name);
             self.put(&seen_at.to_le_bytes());
             self.number(pending.len() as u64);

@@ -3,7 +3,7 @@
 //! | table | key | value |
 //! | --- | --- | --- |
 //! | 1 | name of a group | its number `n`, last delivered id, entries read |
-//! | 4n | name of a consumer | its number, when it was seen |
+//! | 4n | name of a consumer | its number, when it was seen, and when it last got an entry if that differs |
 //! | 4n + 1 | number of a consumer | its name |
 //! | 4n + 2 | number of a consumer, pending id | |
 //! | 4n + 3 | pending id | number of its consumer, time and count of deliveries |
@@ -58,12 +58,18 @@ impl ConsumerGroup {
 pub(crate) struct Consumer {
     pub(crate) number: u64,
     pub(crate) seen: Millis,
+    /// When it last got an entry.
+    pub(crate) active: Option<Millis>,
 }
 
 impl Consumer {
     fn of(row: Element<'_>) -> Self {
-        let ([number, seen], _) = unpack(row.value);
-        Self { number, seen }
+        let ([number, seen], rest) = unpack(row.value);
+        Self {
+            number,
+            seen,
+            active: if rest.is_empty() { Some(seen) } else { unpack::<1>(rest).0[0].checked_sub(1) },
+        }
     }
 }
 
@@ -234,10 +240,27 @@ impl StreamMut<'_, '_> {
         self.remove_row(&pack(&[GROUPS], name));
     }
 
-    /// Notes that a consumer was seen, or creates it with its event. Returns its number.
+    /// Notes that a consumer gets an entry, or creates it with its event. Returns its number.
     pub(crate) fn see(&mut self, group: ConsumerGroup, name: &[u8], now: Millis) -> u64 {
-        let number = match self.view().consumer(group, name) {
-            Some(consumer) if consumer.seen == now => return consumer.number,
+        self.set_consumer(group, name, now, |_| Some(now))
+    }
+
+    /// The same for one that has asked, and may get nothing.
+    pub(crate) fn hear(&mut self, group: ConsumerGroup, name: &[u8], now: Millis) -> u64 {
+        self.set_consumer(group, name, now, |old| old)
+    }
+
+    pub(crate) fn set_consumer(
+        &mut self,
+        group: ConsumerGroup,
+        name: &[u8],
+        seen: Millis,
+        active: impl FnOnce(Option<Millis>) -> Option<Millis>,
+    ) -> u64 {
+        let old = self.view().consumer(group, name);
+        let active = active(old.and_then(|it| it.active));
+        let number = match old {
+            Some(consumer) if (consumer.seen, consumer.active) == (seen, active) => return consumer.number,
             Some(consumer) => consumer.number,
             None => {
                 let number = self.next_number();
@@ -246,7 +269,11 @@ impl StreamMut<'_, '_> {
                 number
             }
         };
-        self.put(&pack(&[group.table(CONSUMERS)], name), &pack(&[number, now], &[]));
+        let numbers = [number, seen, active.map_or(0, |at| at.wrapping_add(1))];
+        self.put(
+            &pack(&[group.table(CONSUMERS)], name),
+            &pack(&numbers[..2 + usize::from(active != Some(seen))], &[]),
+        );
         number
     }
 

@@ -118,6 +118,8 @@ pub(crate) struct Head {
     pub(crate) added: u64,
     /// How many groups and consumers were ever created. Each is known by its number.
     pub(super) numbered: u64,
+    /// From level 2 on: `added` when it was last empty. The nodes that Redis trims count from there.
+    pub(crate) origin: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -144,9 +146,9 @@ impl<'a> StreamRef<'a> {
 
     pub(crate) fn head(self) -> Head {
         let row = self.0.index().get(0).unwrap_or_default();
-        let ([ms, seq, deleted_ms, deleted_seq, added, numbered], _) = unpack(row.value);
+        let ([ms, seq, deleted_ms, deleted_seq, added, numbered, origin], _) = unpack(row.value);
         let max_deleted = StreamId { ms: deleted_ms, seq: deleted_seq };
-        Head { last: StreamId { ms, seq }, max_deleted, added, numbered }
+        Head { last: StreamId { ms, seq }, max_deleted, added, numbered, origin }
     }
 
     /// The number of entries before `id`.
@@ -191,10 +193,10 @@ impl StreamMut<'_, '_> {
     }
 
     /// Creates the key if it is missing.
-    pub(crate) fn set_head(&mut self, Head { last, max_deleted, added, numbered }: Head) {
+    pub(crate) fn set_head(&mut self, Head { last, max_deleted, added, numbered, origin }: Head) {
         self.0.enlarge();
-        let numbers = [last.ms, last.seq, max_deleted.ms, max_deleted.seq, added, numbered];
-        self.put(HEAD, &pack(&numbers, &[]));
+        let numbers = [last.ms, last.seq, max_deleted.ms, max_deleted.seq, added, numbered, origin];
+        self.put(HEAD, &pack(&numbers[..6 + usize::from(origin > 0)], &[]));
     }
 
     /// Creates or replaces a row.

@@ -220,7 +220,7 @@ impl Replay {
             store.raised(KvStore::LEVEL);
             // The cluster judges the result by its own settings.
             let mut limit = quorate::replica::MemoryLimit::default();
-            limit.ceilings = [u64::MAX; 3];
+            limit.ceilings[..3].fill(u64::MAX);
             store.limit_memory(limit);
             store.correct_unix_time(-1);
             store

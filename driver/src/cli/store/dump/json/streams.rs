@@ -95,7 +95,7 @@ impl<'a> Line<'a> {
             }
             Some(())
         })?;
-        Some(Consumer { name: own?, seen_at: 0, pending })
+        Some(Consumer { name: own?, pending, ..Consumer::default() })
     }
 
     fn fields(
