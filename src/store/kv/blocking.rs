@@ -48,7 +48,8 @@ fn seconds(word: &[u8]) -> Result<Micros, CommandError> {
     let Score(seconds) =
         Score::from_text(word).ok_or(CommandError::Text("ERR timeout is not a float or out of range"))?;
     match seconds * 1e3 {
-        ms if ms <= -1.0 || ms >= i64::MAX as f64 => Err(CommandError::Text("ERR timeout is negative")),
+        ms if ms >= i64::MAX as f64 => Err(CommandError::Text("ERR timeout is out of range")),
+        ms if ms <= -1.0 => Err(CommandError::Text("ERR timeout is negative")),
         ms if ms <= 0.0 => Ok(0),
         ms => Ok(((ms * 1e3) as Micros).max(1_000)),
     }

@@ -279,6 +279,7 @@ impl StateMachine for KvStore {
 #[inline(always)]
 fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut Vec<u8>) -> Answer {
     store.time.log_ms = at.unix_ms;
+    store.idle.note_entry(at.index, at.unix_ms);
     store.has_long_elements |= command.len() > MAX_VALUE;
     if !store.has_room_for(command, out) {
         return Answer::Appended;

@@ -38,8 +38,8 @@ const OBJECT: &[CommandInfo] = &[
         "Return the encoding that Redis would choose for the value."),
     row("object|freq", 3, |args, space| positional::<Frequency>(&args[1..], space),
         "Return how often this node knows the key to be read, under an LFU policy."),
-    row("object|idletime", 3, |args, space| ask(Fact::IdleTime, args, space),
-        "Fail if the key exists: this server does not record the times of accesses."),
+    row("object|idletime", 3, |args, space| positional::<IdleTime>(&args[1..], space),
+        "Return the seconds since the key was written, or read at this node.").from_level(2),
     row("object|refcount", 3, |args, space| ask(Fact::References, args, space), "Return 1 if the key exists."),
     help("object|help").also_in(Categories::of("keyspace")),
 ];
@@ -56,6 +56,7 @@ pub(super) const FAMILY: Family = Family {
     commands: COMMANDS,
     operations: &[
         Row::read::<Inspect>(),
+        Row { in_pieces: Some(IdleTime::at_this_node), ..Row::read::<IdleTime>() },
         Row { in_pieces: Some(Frequency::at_this_node), ..Row::read::<Frequency>() },
     ],
     #[cfg(test)]
@@ -77,6 +78,7 @@ const NO_IDLE_TIME: &str = "ERR idle time not tracked: reads are no part of the 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fact {
     Encoding = 0,
+    /// Only older builds ask for it.
     IdleTime = 1,
     References = 2,
     Usage = 3,
@@ -126,7 +128,7 @@ impl Operation for Inspect {
 impl Read for Inspect {
     fn run(db: Db<'_>, (fact, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         // As in Redis, only OBJECT counts a hit or a miss.
-        let Some(entry) = (if fact == Fact::Usage { db.peek(key) } else { db.get(key) }) else {
+        let Some(entry) = (if fact == Fact::Usage { db.peek(key) } else { db.inspect(key) }) else {
             reply::null(out);
             return Ok(());
         };
@@ -174,6 +176,45 @@ impl Frequency {
 }
 
 impl Read for Frequency {
+    fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
+        Self::answer(db, key, 0, out);
+        Ok(())
+    }
+}
+
+/// The same holds for idle times.
+struct IdleTime;
+
+impl Operation for IdleTime {
+    const OPCODE: u8 = 0xef;
+    const LEVEL: u64 = 2;
+    const NAME: &'static str = "OBJECT";
+    type Arguments<'a> = Key<'a>;
+
+    fn cost<'a>(_: &mut Meter<'a>, _: Key<'a>) -> u64 {
+        FIND
+    }
+
+    fn words(key: Key<'_>) -> Words {
+        key.words(Words::of(Self::NAME).and(b"IDLETIME"))
+    }
+}
+
+impl IdleTime {
+    fn answer(db: Db<'_>, key: &[u8], most: u32, out: &mut Vec<u8>) {
+        match db.idle_time(key) {
+            Some(seconds) => reply::integer(out, seconds.min(most.into()).cast_signed()),
+            None => reply::null(out),
+        }
+    }
+
+    fn at_this_node(db: Db<'_>, packed: &[u8], out: &mut Vec<u8>) -> Result<Answer, Refused> {
+        Self::answer(db, whole::<Self>(packed)?.0, u32::MAX, out);
+        Ok(Answer::Appended)
+    }
+}
+
+impl Read for IdleTime {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
         Self::answer(db, key, 0, out);
         Ok(())

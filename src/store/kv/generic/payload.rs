@@ -120,7 +120,7 @@ impl Write for Restore {
         out: &mut Vec<u8>,
     ) -> Replied {
         let (ttl, payload) = (words.word()?, words.word()?);
-        let ((replaces, unit), existed) = (options(words)?, db.get(key).is_some());
+        let ((replaces, unit, idle_time, frequency), existed) = (options(words)?, db.get(key).is_some());
         if existed && !replaces {
             return Err(Text("BUSYKEY Target key name already exists."));
         }
@@ -139,6 +139,7 @@ impl Write for Restore {
         });
         done?;
         if db.get(key).is_some() {
+            db.restore_use(key, idle_time, frequency);
             db.notify(Classes::NEW, "new", key);
             db.notify(Classes::GENERIC, "restore", key);
         } else if existed {
@@ -149,27 +150,26 @@ impl Write for Restore {
     }
 }
 
-/// Whether a key is replaced, and the unit of its time. IDLETIME and FREQ are only checked.
-fn options(mut words: Rest<'_>) -> Result<(bool, TimeUnit), CommandError> {
-    let (mut replaces, mut unit, mut has_idle_time, mut has_frequency) =
-        (false, TimeUnit::Millis, false, false);
+/// Whether a key is replaced, the unit of its time, IDLETIME and FREQ.
+fn options(mut words: Rest<'_>) -> Result<(bool, TimeUnit, Option<u64>, Option<u8>), CommandError> {
+    let (mut replaces, mut unit, mut idle_time, mut frequency) = (false, TimeUnit::Millis, None, None);
     while words.len() > 0 {
         if words.option("REPLACE", 0) {
             replaces = true;
         } else if words.option("ABSTTL", 0) {
             unit = TimeUnit::UnixMillis;
-        } else if !has_frequency && words.option("IDLETIME", 1) {
-            words.natural("ERR Invalid IDLETIME value, must be >= 0")?;
-            has_idle_time = true;
-        } else if !has_idle_time && words.option("FREQ", 1) {
-            u8::try_from(words.integer()?)
-                .or(Err(Text("ERR Invalid FREQ value, must be >= 0 and <= 255")))?;
-            has_frequency = true;
+        } else if frequency.is_none() && words.option("IDLETIME", 1) {
+            idle_time = Some(words.natural("ERR Invalid IDLETIME value, must be >= 0")?);
+        } else if idle_time.is_none() && words.option("FREQ", 1) {
+            frequency = Some(
+                u8::try_from(words.integer()?)
+                    .or(Err(Text("ERR Invalid FREQ value, must be >= 0 and <= 255")))?,
+            );
         } else {
             return Err(CommandError::Syntax);
         }
     }
-    Ok((replaces, unit))
+    Ok((replaces, unit, idle_time, frequency))
 }
 
 /// Replaces a key, or fails without a change.

@@ -10,7 +10,7 @@ use super::encoding::*;
 use super::reply;
 use super::store::{Classes, Db, DbMut, Entry, Value};
 use crate::command::{
-    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, READ, command,
+    CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, Pause, READ, command,
 };
 use crate::kv::limits::{Ceilings, old};
 
@@ -21,7 +21,7 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::HyperLogLog, "2.8.9", "Let a HyperLogLog count elements")
         .complexity("O(1) for each element.").from_level(1),
     command("pfcount", -2, READ, KeyPositions::ALL, positional::<Count>)
-        .with_arguments("key...").using(KeyAccess::RW_ACCESS)
+        .with_arguments("key...").using(KeyAccess::RW_ACCESS).paused(Pause::AsWrite)
         .docs(Group::HyperLogLog, "2.8.9", "Estimate how many different elements HyperLogLogs have seen")
         .complexity("O(1) for each key.").from_level(1),
     command("pfmerge", -2, GROW, KeyPositions::ALL, positional::<Merge>)

@@ -200,7 +200,7 @@ impl Operation for Ttl {
 
 impl Read for Ttl {
     fn run(db: Db<'_>, (unit, Key(key)): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let time = match db.get(key).map(Entry::deadline) {
+        let time = match db.inspect(key).map(Entry::deadline) {
             None => -2,
             Some(0) => -1,
             Some(deadline) => {

@@ -111,7 +111,7 @@ impl Operation for Type {
 
 impl Read for Type {
     fn run(db: Db<'_>, Key(key): Key<'_>, out: &mut Vec<u8>) -> Replied {
-        reply::simple(out, db.get(key).map_or("none", |entry| entry.value().type_name()).as_bytes());
+        reply::simple(out, db.inspect(key).map_or("none", |entry| entry.value().type_name()).as_bytes());
         Ok(())
     }
 }

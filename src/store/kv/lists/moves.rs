@@ -35,7 +35,7 @@ const COMMANDS: &[CommandInfo] = &[
         .from_level(1),
 ];
 
-const BLOCKING: &[&str] = &["write", "denyoom", "noscript", "blocking"];
+const BLOCKING: &[&str] = &["write", "denyoom", "blocking"];
 
 const KEY_SPECS: &[KeySpec] =
     &[KeySpec::at(1, KeyAccess::RW_ACCESS_DELETE), KeySpec::at(2, KeyAccess::RW_INSERT)];

@@ -27,9 +27,9 @@ const COMMANDS: &[CommandInfo] = &[
         .docs(Group::List, "7.0.0", "LMPOP, which waits until one of the lists has an element")
         .complexity("O(K + log N + M) for K keys and M returned elements.")
         .by_protocol().blocking(First).from_level(1),
-    blocking::pop("blpop", &["write", "noscript", "blocking"], |args, space| bpop(End::Left, args, space))
+    blocking::pop("blpop", &["write", "blocking"], |args, space| bpop(End::Left, args, space))
         .docs(Group::List, "2.0.0", "Wait until one of the lists has an element, and pop it at the left end"),
-    blocking::pop("brpop", &["write", "noscript", "blocking"], |args, space| bpop(End::Right, args, space))
+    blocking::pop("brpop", &["write", "blocking"], |args, space| bpop(End::Right, args, space))
         .docs(Group::List, "2.0.0", "Wait until one of the lists has an element, and pop it at the right end"),
     command("lmpop", -4, &["write", "movablekeys"], KeyPositions::NONE, lmpop)
         .with_arguments("numkeys:int key... (LEFT|RIGHT) [COUNT count:int]")

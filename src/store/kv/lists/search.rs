@@ -282,6 +282,11 @@ fn lpos(args: &[Bytes], space: &mut BytesMut) -> Parsed {
     while !args.is_empty() {
         if args.flag("RANK") {
             rank = Some(args.take()?).filter(|rank| *rank != 0).ok_or(CommandError::Text(RANK_IS_ZERO))?;
+            if rank == i64::MIN {
+                return Err(CommandError::Text(
+                    "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+                ));
+            }
         } else if args.flag("COUNT") {
             count = (true, at_least(&mut args, 0, "ERR COUNT can't be negative")?);
         } else if args.flag("MAXLEN") {

@@ -19,7 +19,7 @@ use crate::kv::store::{Db, DbMut, Kind, SortedSetMut};
 
 const COMPLEXITY: &str = "O(log(N)) for each member, where N is the size of the sorted set.";
 
-const BLOCKING: &[&str] = &["write", "noscript", "blocking", "fast"];
+const BLOCKING: &[&str] = &["write", "blocking", "fast"];
 
 #[rustfmt::skip]
 const COMMANDS: &[CommandInfo] = &[

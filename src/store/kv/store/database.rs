@@ -150,11 +150,6 @@ impl<'a> Db<'a> {
         if self.is_brief && !all.is_old { Ceilings { message: 1 << 20, ..all } } else { all }
     }
 
-    /// Whether the store has reached this [level](crate::kv::level).
-    pub(crate) const fn has(self, level: u64) -> bool {
-        self.store.has(level)
-    }
-
     pub(crate) const fn protocol(self) -> Protocol {
         self.protocol
     }
@@ -200,13 +195,34 @@ impl<'a> Db<'a> {
     /// Finds a key that has not expired, and counts a hit or a miss.
     #[inline]
     pub(crate) fn get(self, key: &[u8]) -> Option<Entry<'a>> {
-        let entry = self.peek(key);
-        let count = if entry.is_some() { &self.store.hits } else { &self.store.misses };
-        count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
-        if self.store.recency.is_on() && entry.is_some() {
+        let place = self.store.hasher.place(key);
+        let entry = self.count(self.store.find_at(self.index, place, key))?;
+        self.store.idle.note_read(place, self.now_ms);
+        if self.store.recency.is_on() {
             self.store.note_read(key);
         }
+        Some(entry)
+    }
+
+    /// Like [`get`](Self::get), but the key stays idle.
+    pub(crate) fn inspect(self, key: &[u8]) -> Option<Entry<'a>> {
+        self.count(self.peek(key))
+    }
+
+    #[inline]
+    fn count(self, entry: Option<Entry<'a>>) -> Option<Entry<'a>> {
+        let count = if entry.is_some() { &self.store.hits } else { &self.store.misses };
+        count.store(count.load(Ordering::Relaxed).wrapping_add(1), Ordering::Relaxed);
         entry
+    }
+
+    /// The seconds since `key` was written, or read at this node.
+    pub(crate) fn idle_time(self, key: &[u8]) -> Option<u64> {
+        Some(self.store.idle.of(
+            self.inspect(key)?.0.meta().version,
+            self.store.hasher.place(key),
+            self.now_ms,
+        ))
     }
 
     /// Like [`get`](Self::get), but counts nothing.
@@ -286,7 +302,12 @@ impl<'a> Db<'a> {
 impl KvStore {
     /// The one lookup behind both handles.
     pub(super) fn find(&self, index: DbIndex, key: &[u8]) -> Option<Entry<'_>> {
-        let record = self.databases.get(index.get())?.tree.get(self.hasher.place(key), key)?;
+        self.find_at(index, self.hasher.place(key), key)
+    }
+
+    #[inline(always)]
+    fn find_at(&self, index: DbIndex, place: u64, key: &[u8]) -> Option<Entry<'_>> {
+        let record = self.databases.get(index.get())?.tree.get(place, key)?;
         record.is_live(self.time).then_some(Entry(record))
     }
 

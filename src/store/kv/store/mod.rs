@@ -14,6 +14,7 @@ mod deadlines;
 mod events;
 mod eviction;
 mod hasher;
+mod idle;
 mod libraries;
 mod record;
 mod removal;
@@ -72,7 +73,7 @@ pub struct KvStore {
     pub(super) has_scripts: bool,
     /// The level to which the cluster was raised. Operations of a higher one are unknown opcodes.
     pub(super) level: u64,
-    pub(super) sources: Sources,
+    pub(crate) sources: Sources,
     pub(super) events: Events,
     pub(super) limit: MemoryLimit,
     pub(super) ceilings: Ceilings,
@@ -90,6 +91,9 @@ pub struct KvStore {
     flushes: Vec<(u64, &'static str)>,
     eviction_tries: u64,
     recency: Recency,
+    pub(super) idle: idle::IdleTimes,
+    /// The fields that were removed after their deadline.
+    pub(crate) expired_fields: u64,
     /// While a command of a pipeline runs: its first key, with the place computed for the prefetch.
     pub(super) placed: Placed,
     /// Buffers for a new record or leaf, and for a small collection that is being changed.
@@ -118,6 +122,8 @@ impl KvStore {
             is_all_or_nothing: false,
             eviction_tries: 0,
             recency: Recency::default(),
+            idle: idle::IdleTimes::default(),
+            expired_fields: 0,
             hits: AtomicUsize::new(0),
             misses: AtomicUsize::new(0),
             expired: 0,
@@ -150,6 +156,7 @@ impl KvStore {
             tombstones: self.tombstones.clone(),
             eviction_tries: 0,
             recency: self.recency.fork(),
+            idle: self.idle.fork(),
             flushes: Vec::new(),
             events: Events::default(),
             hits: AtomicUsize::new(0),

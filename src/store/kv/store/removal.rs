@@ -84,16 +84,18 @@ impl KvStore {
             return 0;
         };
         let (key, is_live) = (record.key().to_vec(), record.is_live(self.time));
+        let fields = record.value().as_collection().map_or(0, |it| it.slots());
         let mut db = self.db_mut(index, 0);
         if !is_live {
             db.take(&key);
+            self.expired_fields += fields as u64;
             return 1;
         }
         let removed = db.edit_hash(&key, |hash| {
             hash.notify("hexpired");
             hash.remove_expired(most)
         });
-        removed.unwrap_or_default()
+        removed.inspect(|count| self.expired_fields += *count as u64).unwrap_or_default()
     }
 
     /// Removes an expired field, or what [`remove_soonest`](Self::remove_soonest) does.

@@ -76,7 +76,7 @@ pub(crate) struct Sources {
 }
 
 impl Sources {
-    pub(in crate::kv) fn digest(&self) -> u128 {
+    pub(crate) fn digest(&self) -> u128 {
         self.digest.wrapping_add(self.libraries.digest)
     }
 

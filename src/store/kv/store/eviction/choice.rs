@@ -83,6 +83,20 @@ impl crate::kv::store::Db<'_> {
     }
 }
 
+impl crate::kv::store::DbMut<'_> {
+    /// Takes IDLETIME and FREQ of a key that RESTORE has just written. They are no part of the state.
+    pub(crate) fn restore_use(&mut self, key: &[u8], idle_time: Option<u64>, frequency: Option<u8>) {
+        let (store, version) = (&mut *self.store, self.version);
+        if let Some(seconds) = idle_time {
+            store.idle.restore(version, store.hasher.place(key), seconds);
+        }
+        if let Some(count) = frequency.filter(|_| store.recency.is_on()) {
+            store.recency.fit(store.len());
+            store.recency.set(store.hash_for_recency(key), count, version, Rank::Lfu);
+        }
+    }
+}
+
 impl Evictor for KvStore {
     fn take_reads(&mut self, reads: &mut Vec<u32>) {
         self.recency.take_reads(reads);

@@ -116,7 +116,11 @@ impl Recency {
         self.touches += 1;
         let counts =
             old <= EXACT || crate::rng::Rng::stream(self.touches, 0).below(32 * u64::from(old - EXACT)) == 0;
-        let new = Use::new(hash, old.saturating_add(if counts { reads } else { 0 }), index);
+        self.set(hash, old.saturating_add(if counts { reads } else { 0 }), index, rank);
+    }
+
+    pub(super) fn set(&mut self, hash: u32, count: u8, index: LogIndex, rank: Rank) {
+        let new = Use::new(hash, count, index);
         let at = hash as usize & self.tables[0].len().wrapping_sub(1);
         let slots = self.tables[0].get_mut(at).into_iter().flatten();
         if let Some(slot) =
