@@ -312,6 +312,7 @@ pub struct Node<S: StateMachine> {
     subscriptions: Subscriptions,
     /// While any client caches values.
     tracking: Option<Box<tracking::Tracking>>,
+    max_tracked_keys: usize,
     watch: vitals::Watch,
     /// The newest change of the catalog that the recovered log or a peer has named.
     awaited_amendment: Option<crate::raft::LogId>,
@@ -386,6 +387,7 @@ impl<S: StateMachine> Node<S> {
             requests: Requests::default(),
             subscriptions: Subscriptions::default(),
             tracking: None,
+            max_tracked_keys: usize::MAX,
             watch: vitals::Watch::default(),
             awaited_amendment: None,
             disk: DiskWork::default(),

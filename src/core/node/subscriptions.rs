@@ -185,6 +185,12 @@ impl Subscriptions {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// How many connections have subscriptions, and for how many topics commands wait at this leader.
+    #[doc(hidden)]
+    pub fn listeners(&self) -> [usize; 2] {
+        [self.subscriptions.topics.len(), self.replica().map_or(0, |it| it.awaited_topics())]
+    }
+
     /// The subscribers of this node, and of all that it is connected to.
     pub fn audience(&self) -> &Audience {
         &self.subscriptions.audience

@@ -45,6 +45,8 @@ pub(super) struct Tracking {
     /// Those of a connection that is gone stay until their keys change.
     readers: Table,
     pub(super) bytes: usize,
+    /// The different keys of the readers.
+    keys: usize,
     prefixes: Table,
     /// The lengths that prefixes have had.
     lengths: BTreeSet<usize>,
@@ -59,16 +61,29 @@ impl Tracking {
     fn unregister(&mut self, entry: &(Bytes, u64)) {
         if self.readers.remove(entry) {
             self.bytes -= entry.0.len() + PER_KEY;
+            self.keys -= usize::from(connections(&self.readers, entry.0.clone()).next().is_none());
         }
     }
 
-    fn register<S: StateMachine>(&mut self, entry: (Bytes, u64), out: &mut Actions<S>) {
+    fn register(&mut self, entry: &(Bytes, u64)) {
+        self.keys += usize::from(connections(&self.readers, entry.0.clone()).next().is_none());
         if self.readers.insert(entry.clone()) {
             self.bytes += entry.0.len() + PER_KEY;
         }
-        while self.bytes > budget::TRACKED
-            && let Some(victim) = self.readers.range(&entry..).nth(1).or(self.readers.first()).cloned()
+    }
+
+    /// Invalidates some registrations behind `newest`, while there are too many.
+    fn shrink<S: StateMachine>(
+        &mut self,
+        newest: &(Bytes, u64),
+        most_keys: usize,
+        mut tries: usize,
+        out: &mut Actions<S>,
+    ) {
+        while (self.bytes > budget::TRACKED || (self.keys > most_keys && tries > 0))
+            && let Some(victim) = self.readers.range(newest..).nth(1).or(self.readers.first()).cloned()
         {
+            tries = tries.saturating_sub(1);
             self.unregister(&victim);
             out.push(Action::Invalidate { connection: victim.1, keys: Some(vec![victim.0]) });
         }
@@ -101,7 +116,7 @@ impl Tracking {
     fn invalidate_all<S: StateMachine>(&mut self, now: Micros, out: &mut Actions<S>) {
         self.clients.keys().for_each(|&connection| out.push(Action::Invalidate { connection, keys: None }));
         out.push(Action::Discard(Garbage::Leftovers(Box::new(mem::take(&mut self.readers)))));
-        (self.bytes, self.fresh_at) = (0, now);
+        (self.bytes, self.keys, self.fresh_at) = (0, 0, now);
     }
 
     /// Returns whether the barrier was one of its own.
@@ -117,15 +132,22 @@ impl Tracking {
 pub struct Tracked {
     pub clients: usize,
     pub items: usize,
+    pub keys: usize,
     pub prefixes: usize,
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Sets how many different keys its clients may cache. Beyond that, some are invalidated.
+    pub fn limit_tracked_keys(&mut self, most: usize) {
+        self.max_tracked_keys = most;
+    }
+
     #[doc(hidden)]
     pub fn tracked(&self) -> Tracked {
         self.tracking.as_ref().map_or(Tracked::default(), |it| Tracked {
             clients: it.clients.len(),
             items: it.readers.len(),
+            keys: it.keys,
             prefixes: it.prefixes.len(),
         })
     }
@@ -143,7 +165,10 @@ impl<S: StateMachine> Node<S> {
                 it.clients.insert(connection, (prefixes, skips_own));
             }
             (Interest::Read(keys), Some(it)) => {
-                keys.into_iter().for_each(|key| it.register((key, connection), out))
+                for entry in keys.into_iter().map(|key| (key, connection)) {
+                    it.register(&entry);
+                    it.shrink(&entry, self.max_tracked_keys, 2, out);
+                }
             }
             (Interest::Untrack, Some(it)) => {
                 let (prefixes, _) = it.clients.remove(&connection).unwrap_or_default();
@@ -191,6 +216,7 @@ impl<S: StateMachine> Node<S> {
         if now - it.fresh_at >= bound {
             it.invalidate_all(now, out);
         }
+        it.shrink(&Default::default(), self.max_tracked_keys, 4096, out);
         let (tag, deadline) = (self.requests.tag(), now.saturating_add(bound));
         it.probes.truncate(PROBES as usize);
         it.probes.push_front((tag, now));

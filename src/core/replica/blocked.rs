@@ -91,6 +91,10 @@ impl<S: StateMachine> Replica<S> {
         self.blocked.bytes()
     }
 
+    pub(crate) fn awaited_topics(&self) -> usize {
+        self.blocked.lines.topics()
+    }
+
     /// Admits a [`Request::Block`].
     #[inline(never)]
     pub(super) fn block(&mut self, waiter: Waiter, mut request: Request) -> Result<(), Refused> {

@@ -47,6 +47,7 @@
 //!  connection/  parses, admits, orders and answers        caller    admits what a script calls
 //!  process/     what all connections share                acl/      users and their rules
 //!  table        finds the row of a command                settings  limits of a connection
+//!  trace        what a script has called
 //!  reply        outcomes as replies                       topology  the cluster, as clients see it
 //! ```
 
@@ -62,6 +63,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod topology;
+mod trace;
 
 pub use acl::{Access, UserFile, UserFileError};
 pub(crate) use caller::Caller;
@@ -70,7 +72,7 @@ pub use connection::{
 };
 pub use health::Health;
 pub(crate) use process::is_sentinel_channel;
-pub use process::{CommandStats, Process, SlowCommand, SlowLog, Totals};
+pub use process::{CommandStats, Options, Process, SlowCommand, SlowLog, Totals};
 pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;
 pub use table::{Commands, Service};

@@ -5,7 +5,7 @@ use core::ops::Deref;
 
 use bytes::{Bytes, BytesMut};
 
-use super::server::{RUNNER_COMMANDS, Requires, SERVER_COMMANDS, ServerCommand};
+use super::server::{OF_MEMORY, RUNNER_COMMANDS, Requires, SERVER_COMMANDS, ServerCommand};
 use crate::command::{Call, CommandError, CommandInfo, Needs, is_same, position_by_name};
 use crate::kv::{self, KvStore, Prefix};
 use crate::replica::StateMachine;
@@ -332,7 +332,11 @@ impl Row {
     }
 
     pub(super) fn subcommands(self) -> impl Iterator<Item = Self> {
-        let of_server = self.server().map_or(&[][..], |command| command.subcommands);
+        let of_server = match self {
+Self::Server(command) => command.subcommands,
+Self::Data(info) if self.is_container() && info.name == "memory" => OF_MEMORY,
+Self::Data(_) => &[],
+};
         self.info().subcommands.iter().map(Self::Data).chain(of_server.iter().map(Self::Server))
     }
 

@@ -24,7 +24,7 @@ use super::{Prefix, level, reply, table};
 use crate::command::{Call, CommandError};
 use crate::glob;
 use crate::pubsub::Scope;
-use crate::replica::{Context, EXPIRED_BY_ENTRY};
+use crate::replica::{Context, EXPIRED_BY_ENTRY, MemoryLimit, StateMachine, StateSize, Usage};
 use crate::time::Millis;
 
 pub(super) const OPCODE: u8 = 0x42;
@@ -215,7 +215,7 @@ impl<'a> Draft<'a> {
     /// About how many nanoseconds an encoded command takes.
     pub(crate) fn work(&self, call: &Call) -> u64 {
         let (Call::Write(packed) | Call::Read(packed)) = call;
-        crate::replica::StateMachine::work(self.store, packed).saturating_add(packed.len() as u64)
+        self.store.work(packed).saturating_add(packed.len() as u64)
     }
 
     /// Answers KEYS however many there are, so not within a step. It ends early once the reply `is_unwanted`.
@@ -266,6 +266,9 @@ impl<'a> Draft<'a> {
     pub(crate) fn level(&self) -> u64 {
         self.store.level
     }
+
+    /// For INFO.
+pub(crate) fn statistics(&self) -> (Usage, StateSize, MemoryLimit) { (self.store.usage(), self.store.size(), self.store.limit) }
 
     pub(crate) fn sources(&self) -> &Sources {
         &self.store.sources

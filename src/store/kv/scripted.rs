@@ -68,6 +68,13 @@ pub(crate) fn unrestrict(packed: &Bytes) -> (Option<&[u8]>, Bytes) {
     }
 }
 
+/// Copies of the beginnings of its first words. A transaction has none.
+pub(crate) fn first_words(packed: &Bytes) -> Vec<Bytes> {
+    let (_, script) = unrestrict(packed);
+    let words = fields(behind(WORDS, Prefix::strip(&script).1).unwrap_or_default());
+    words.take(32).map(|word| Bytes::copy_from_slice(&word[..word.len().min(256)])).collect()
+}
+
 /// For the slow log.
 pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
     words(&unrestrict(&Bytes::copy_from_slice(packed)).1, u64::MAX)

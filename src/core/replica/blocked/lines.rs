@@ -62,6 +62,10 @@ impl<T> Lines<T> {
         self.places.is_empty()
     }
 
+    pub(super) fn topics(&self) -> usize {
+        self.topics.len()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.places.len()
     }

@@ -27,6 +27,11 @@ impl<S> LongScript<S> {
         self.stop.clone()
     }
 
+    /// The script as it was sent.
+    pub fn command(&self) -> &Bytes {
+        &self.script
+    }
+
     /// Runs it from its beginning, and drops the fork. `runner` has the limits of long scripts.
     pub fn run(mut self, runner: &mut dyn Runner<S>) -> Box<ScriptDone> {
         let mut reply = Vec::new();

@@ -102,7 +102,7 @@ impl Access {
         self.changed();
     }
 
-    fn changed(&self) {
+    pub(super) fn changed(&self) {
         self.generation.update(|count| count + 1);
     }
 

@@ -67,9 +67,20 @@ struct Stats {
     latencies: OnceCell<Histogram>,
     /// The totals at the last reset.
     before: Cell<Totals>,
+/// Those of its subcommands, whose calls it counts too.
+parts: Vec<Stats>,
 }
 
 impl Stats {
+#[inline]
+fn count(&self, micros: Option<Micros>, failed: bool) {
+let Some(micros) = micros else { return add(&self.rejected, 1) };
+add(&self.calls, 1);
+add(&self.micros, micros);
+add(&self.failed, u64::from(failed));
+self.latencies.get_or_init(Histogram::default).add(micros);
+}
+
     fn totals(&self) -> Totals {
         let Totals { calls, micros, failed, rejected, mut within } = self.before.get();
         for (count, bound) in within.iter_mut().zip(Totals::BOUNDS) {
@@ -101,7 +112,7 @@ fn add(to: &Cell<u64>, n: u64) {
 impl CommandStats {
     /// For these commands, and those of the gateway.
     pub fn new(commands: &'static Commands) -> Self {
-        let all = alloc::vec![Stats::default(); commands.rows().count()];
+        let all = commands.rows().map(|row| Stats { parts: row.subcommands().map(|_| Stats::default()).collect(), ..Stats::default() }).collect();
         Self { commands, all, errors: RefCell::default(), sample: (0, 0), per_second: 0 }
     }
 
@@ -141,7 +152,7 @@ impl CommandStats {
 
     /// For each command that was called: how many calls took at most each power of two of microseconds.
     pub(in crate::gateway) fn histograms(&self) -> impl Iterator<Item = (&'static str, BTreeMap<u64, u64>)> {
-        self.each().filter(|(_, stats)| stats.calls.get() > 0).filter_map(|(name, stats)| {
+        self.leaves().filter(|(_, stats)| stats.calls.get() > 0).filter_map(|(name, stats)| {
             let used =
                 stats.latencies.get()?.0.iter().map(Cell::get).enumerate().filter(|(_, calls)| *calls > 0);
             let sums = used.scan(0, |sum, (bucket, calls)| {
@@ -154,12 +165,20 @@ impl CommandStats {
 
     /// Counts a call that was answered `micros` after it was parsed.
     pub(in crate::gateway) fn answered(&self, command: CommandId, micros: Micros, failed: bool) {
-        let Some(stats) = self.all.get(command.index()) else { return };
-        add(&stats.calls, 1);
-        add(&stats.micros, micros);
-        add(&stats.failed, u64::from(failed));
-        stats.latencies.get_or_init(Histogram::default).add(micros);
+if let Some(stats) = self.all.get(command.index()) { stats.count(Some(micros), failed); }
     }
+
+    /// Counts a call for a subcommand too. A refused one has no time.
+#[cold]
+pub(in crate::gateway) fn count_part(&self, command: CommandId, part: u8, micros: Option<Micros>, failed: bool) {
+if let Some(stats) = self.all.get(command.index()).and_then(|it| it.parts.get(usize::from(part))) { stats.count(micros, failed); }
+}
+
+/// Turns a call that was counted when it was queued into a failed one.
+pub(in crate::gateway) fn failed_in_exec(&self, name: &str, reply: &[u8]) {
+self.leaves().filter(|(it, _)| *it == name).for_each(|(_, stats)| add(&stats.failed, 1));
+self.count_error(reply);
+}
 
     /// Counts a call that was refused.
     pub(in crate::gateway) fn rejected(&self, command: CommandId) {
@@ -187,7 +206,7 @@ impl CommandStats {
     /// Sets all counters to 0.
     pub(in crate::gateway) fn reset(&self) {
         self.errors.take();
-        for stats in &self.all {
+        for stats in self.all.iter().flat_map(|it| it.parts.iter().chain([it])) {
             stats.before.set(stats.totals());
             for count in [&stats.calls, &stats.micros, &stats.rejected, &stats.failed] {
                 count.set(0);
@@ -209,9 +228,17 @@ impl CommandStats {
         self.commands.rows().map(|row| row.info().name).zip(&self.all)
     }
 
+/// The same with subcommands in place of their containers.
+fn leaves(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
+self.commands.rows().zip(&self.all).flat_map(|(row, stats)| {
+let own = (!row.is_container() || row.takes(1)).then_some((row.info().name, stats));
+own.into_iter().chain(row.subcommands().map(|it| it.info().name).zip(&stats.parts))
+})
+}
+
     /// Writes the lines of the section `commandstats`.
     pub(in crate::gateway) fn describe_counts(&self, to: &mut impl Write) -> fmt::Result {
-        for (name, stats) in self.each() {
+        for (name, stats) in self.leaves() {
             let [calls, micros] = [&stats.calls, &stats.micros].map(Cell::get);
             let [rejected, failed] = [&stats.rejected, &stats.failed].map(Cell::get);
             if calls == 0 && rejected == 0 {
@@ -227,12 +254,12 @@ impl CommandStats {
     }
 
     /// Writes the lines of the section `latencystats`.
-    pub(in crate::gateway) fn describe_latencies(&self, to: &mut impl Write) -> fmt::Result {
-        for (name, stats) in self.each() {
+    pub(in crate::gateway) fn describe_latencies(&self, percentiles: &[f64], to: &mut impl Write) -> fmt::Result {
+        for (name, stats) in self.leaves() {
             let Some(latencies) = stats.latencies.get().filter(|_| stats.calls.get() > 0) else { continue };
-            let [p50, p99, p999] = [500, 990, 999].map(|share| latencies.quantile(share));
+            let each = percentiles.iter().map(|it| alloc::format!("p{it}={}.000", latencies.quantile((it * 1e4 + 0.5) as u64)));
             let name = name.to_ascii_lowercase();
-            write!(to, "latency_percentiles_usec_{name}:p50={p50}.000,p99={p99}.000,p99.9={p999}.000\r\n")?;
+            write!(to, "latency_percentiles_usec_{name}:{}\r\n", each.collect::<Vec<_>>().join(","))?;
         }
         Ok(())
     }
@@ -264,10 +291,10 @@ impl Histogram {
         }
     }
 
-    /// The quantile of `share` thousandths: the largest value of its bucket.
+    /// The quantile of `share` millionths: the largest value of its bucket.
     fn quantile(&self, share: u64) -> u64 {
         let total = self.0.iter().fold(0u64, |sum, bucket| sum.saturating_add(bucket.get()));
-        let rank = (u128::from(total) * u128::from(share)).div_ceil(1000);
+        let rank = (u128::from(total) * u128::from(share)).div_ceil(1_000_000).max(1);
         let mut below = 0;
         let at = self.0.iter().position(|bucket| {
             below += u128::from(bucket.get());

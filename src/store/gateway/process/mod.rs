@@ -2,6 +2,8 @@
 
 mod command_stats;
 mod masters;
+mod options;
+mod scripts;
 mod slow_log;
 mod waits;
 mod watchers;
@@ -9,6 +11,8 @@ mod watchers;
 pub use command_stats::{CommandStats, Totals};
 pub(super) use masters::SWITCH_MASTER;
 pub(crate) use masters::is_sentinel_channel;
+pub use options::Options;
+pub(super) use options::OutputLimit;
 pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use waits::{Cause, Clocks};
 
@@ -92,6 +96,21 @@ pub struct Process {
     pub ceilings: Option<Ceilings>,
     pub(super) ceilings_of: crate::raft::LogId,
     pub(super) asked_names: masters::AskedNames,
+    pub(super) options: Options,
+    pub(super) scripts: scripts::Scripts,
+    /// Whether an option may refuse any command.
+    is_guarded: bool,
+    /// Each connection that watches keys holds a clone.
+    pub(super) watching: alloc::sync::Arc<()>,
+    /// The connections with subscriptions, and the keys for which commands wait at this leader.
+    pub(super) listeners: [usize; 2],
+    pub(super) expired_fields: u64,
+    /// Other clients than subscribers that were closed because they read too slowly.
+    pub(super) slow_readers: core::cell::Cell<u64>,
+    /// The bytes of the machine's memory, or 0 if unknown.
+    pub system_memory: u64,
+    /// The drops that wait for another thread, and those that it has done.
+    pub discards: [u64; 2],
     pub(super) watchers: watchers::Watchers,
     /// The connections that track keys, their keys, and their prefixes.
     pub(super) tracked: crate::node::Tracked,
@@ -100,7 +119,7 @@ pub struct Process {
     /// How long the driver has worked and not waited for events, in microseconds.
     pub busy_us: u64,
     /// The counters of `INFO stats` at the last CONFIG RESETSTAT.
-    pub(super) reset_at: core::cell::Cell<[u64; 10]>,
+    pub(super) reset_at: core::cell::Cell<[u64; 16]>,
     /// How many channels, patterns and shard channels have subscribers in the cluster.
     pub topics: [usize; 3],
     /// How much of [`MAX_TOPIC_BYTES`](crate::pubsub::MAX_TOPIC_BYTES) this node uses.
@@ -138,6 +157,7 @@ impl Process {
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());
         (self.topic_bytes, self.tracked) = (node.topic_bytes(), node.tracked());
+self.listeners = node.listeners();
         self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
@@ -164,10 +184,26 @@ impl Process {
         }
     }
 
+    /// Changes the options. Then step [`Event::Wake`](super::Event::Wake) on all connections, as after a change of users.
+    pub fn set_options(&mut self, options: Options) {
+        self.is_guarded = options.busy_after > 0 || options.min_replicas > 0;
+        if core::mem::replace(&mut self.options, options) != self.options {
+            self.access.changed();
+        }
+    }
+
+    /// Whether `min-replicas-to-write` refuses writes. Nodes report once a second.
+    pub(super) fn lacks_replicas(&self, node: &super::Look<'_>, now: Micros) -> bool {
+        let Options { min_replicas, max_lag_seconds, .. } = self.options;
+        let is_recent = |at: &Micros| now.saturating_sub(*at) / 1_000_000 <= max_lag_seconds;
+        let good = || node.connected.iter().filter(|id| **id != node.id && self.reports.heard_at.get(id).is_none_or(is_recent));
+        min_replicas > 0 && max_lag_seconds > 0 && good().count() < min_replicas
+    }
+
     /// Whether anybody wants to see or to hold each command.
     #[inline]
     pub(super) fn is_watched(&self, now: Micros) -> bool {
-        self.watchers.are_active(now) || self.slow_log.takes_all() || self.loading
+        self.watchers.are_active(now) || self.slow_log.takes_all() || self.loading | self.is_guarded
     }
 
     /// Whether the cluster may have users or passwords that are not in force on this node.

@@ -1,5 +1,6 @@
 //! INFO: the server in sections of `name:value` lines.
 
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt::Write;
@@ -11,24 +12,25 @@ use crate::codec::resp::write;
 use crate::command::{Categories, Group, describe};
 use crate::gateway::connection::{Connection, Context, Step};
 use crate::gateway::reply::Reply;
-use crate::gateway::topology;
+use crate::gateway::{Caller, topology};
+use crate::kv::Draft;
 use crate::node::Phase;
 use crate::raft::{self, Entry, PACKED_HEADER};
-use crate::replica::{Saves, StateSize};
+use crate::replica::{Saves, StateSize, Usage};
 use crate::time::Now;
 
 pub(super) const INFO: ServerCommand =
     describe("info", -1, ANY_TIME, "[section...]", "Returns information and statistics about the server.")
         .since(Group::Server, "1.0.0")
         .also_in(Categories::DANGEROUS)
-        .runs(info);
+        .runs(info).in_script(for_script);
 
 pub(super) const LOLWUT: ServerCommand =
     describe("lolwut", -1, &["readonly", "fast"], "[VERSION version:int]", "Returns the version.")
         .since(Group::Connection, "5.0.0")
         .runs(|_, _, _| {
             let text =
-                alloc::format!("Quorate {}, for Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
+                format!("Quorate {}, for Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
             answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
         })
         .unreserved();
@@ -41,31 +43,65 @@ type Section = fn(&mut String, Now, &Context<'_>) -> core::fmt::Result;
 /// Sections that INFO shows only if they are named, or with `all` and `everything`.
 const NOT_BY_DEFAULT: [&str; 2] = ["commandstats", "latencystats"];
 
-const SECTIONS: [(&str, &str, Section); 13] = [
-    ("server", "Server", server),
+const SECTIONS: [(&str, &str, Section); 14] = [
+    ("server", "Server", |to, now, context| server(to, now, context, context.process.options.mode())),
     ("clients", "Clients", clients),
     ("memory", "Memory", memory),
     ("persistence", "Persistence", persistence),
     ("stats", "Stats", stats),
     ("replication", "Replication", replication),
     ("cpu", "CPU", cpu),
+    ("modules", "Modules", |_, _, _| Ok(())),
     ("commandstats", "Commandstats", |to, _, context| context.process.command_stats.describe_counts(to)),
     ("errorstats", "Errorstats", |to, _, context| context.process.command_stats.describe_errors(to)),
-    ("latencystats", "Latencystats", |to, _, context| context.process.command_stats.describe_latencies(to)),
+    ("latencystats", "Latencystats", |to, _, context| match &context.process.options {
+it if it.tracks_latency && !it.percentiles.is_empty() => context.process.command_stats.describe_latencies(&it.percentiles, to),
+_ => Ok(()),
+}),
     ("cluster", "Cluster", cluster_section),
     ("keyspace", "Keyspace", keyspace),
     ("quorate", "Quorate", quorate),
 ];
 
+const OF_SENTINEL: [(&str, &str, Section); 4] = [
+("server", "Server", |to, now, context| server(to, now, context, "sentinel")),
+("clients", "Clients", clients),
+("cpu", "CPU", cpu),
+("sentinel", "Sentinel", |to, _, context| super::sentinel::summarize(to, context)),
+];
+
 /// The reply to INFO: the requested sections, or the default ones.
-fn info(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+fn info(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+let all = if connection.modes.is_sentinel { &OF_SENTINEL[..] } else { &SECTIONS };
+answer(compose(arguments, all, |to, section| section(to, step.now, step.context)))
+}
+
+/// A script runs beside its process, and sees only what the store knows.
+fn for_script(arguments: &[Bytes], caller: &Caller, draft: &Draft<'_>) -> Reply {
+let (usage, size, limit) = draft.statistics();
+let (is_cluster, mut keys) = (!caller.terms.is_standalone, String::new());
+let mode = if is_cluster { "cluster" } else { "standalone" };
+let _ = databases(&mut keys, size, &usage);
+let (used, most, policy) = (usage.bytes.unwrap_or(0), limit.bytes, limit.policy());
+let all = [
+("server", "Server", format!("redis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\n")),
+("memory", "Memory", format!("used_memory:{used}\r\nmaxmemory:{most}\r\nmaxmemory_policy:{policy}\r\n")),
+("persistence", "Persistence", "loading:0\r\naof_enabled:1\r\n".into()),
+("replication", "Replication", "role:master\r\n".into()),
+("cluster", "Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
+("keyspace", "Keyspace", keys),
+];
+compose(arguments, &all, |to, text| to.write_str(text))
+}
+
+fn compose<T>(arguments: &[Bytes], sections: &[(&str, &str, T)], fill: impl Fn(&mut String, &T) -> core::fmt::Result) -> Reply {
     let wanted = rest(arguments, 1);
     let names = |section: &str| wanted.iter().any(|name| name.eq_ignore_ascii_case(section.as_bytes()));
     let everything = names("all") || names("everything");
     let default = wanted.is_empty() || names("default");
     let mut text = String::new();
-    for (name, title, section) in SECTIONS {
-        if !(everything || names(name) || (default && !NOT_BY_DEFAULT.contains(&name))) {
+    for (name, title, section) in sections {
+        if !(everything || names(name) || (default && !NOT_BY_DEFAULT.contains(name))) {
             continue;
         }
         if !text.is_empty() {
@@ -73,15 +109,15 @@ fn info(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer 
         }
         // Writing to a String cannot fail.
         let _ = write!(text, "# {title}\r\n");
-        let _ = section(&mut text, step.now, step.context);
+        let _ = fill(&mut text, section);
     }
-    answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
+    Reply::of(|out| write::verbatim(out, text.as_bytes()))
 }
 
-fn server(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Result {
+fn server(to: &mut String, now: Now, context: &Context<'_>, mode: &str) -> core::fmt::Result {
     let uptime = now.mono.saturating_sub(context.process.started) / 1_000_000;
     write!(to, "redis_version:{REDIS_VERSION}\r\nquorate_version:{}\r\n", env!("CARGO_PKG_VERSION"))?;
-    write!(to, "redis_mode:cluster\r\nos:{}\r\narch_bits:{}\r\n", context.process.os, usize::BITS)?;
+    write!(to, "redis_mode:{mode}\r\nos:{}\r\narch_bits:{}\r\n", context.process.os, usize::BITS)?;
     write!(to, "process_id:{}\r\nrun_id:{:040x}\r\n", context.process.pid, run_id(context))?;
     write!(
         to,
@@ -106,6 +142,9 @@ fn clients(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Resul
     if let Some((_, most)) = super::config::find(&process.settings, b"max-clients") {
         write!(to, "maxclients:{most}\r\n")?;
     }
+let ([subscribers, awaited], watching) = (process.listeners, alloc::sync::Arc::strong_count(&process.watching) - 1);
+write!(to, "pubsub_clients:{subscribers}\r\nwatching_clients:{watching}\r\n")?;
+write!(to, "total_blocking_keys:{awaited}\r\n")?;
     let blocked = process.blocked_clients + process.watchers.waiting(now.mono);
     write!(to, "blocked_clients:{blocked}\r\ntracking_clients:{}\r\n", process.tracked.clients)
 }
@@ -119,6 +158,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("used_memory", used),
         ("used_memory_rss", process.memory),
         ("used_memory_peak", process.memory_peak),
+("total_system_memory", process.system_memory),
         ("maxmemory", limit.bytes),
     ] {
         write!(to, "{name}:{bytes}\r\n{name}_human:")?;
@@ -135,12 +175,13 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     write!(to, "number_of_cached_scripts:{scripts}\r\nnumber_of_libraries:{libraries}\r\n")?;
     write!(to, "number_of_functions:{functions}\r\n")?;
     write!(to, "mem_clients_normal:{}\r\n", process.client_bytes)?;
+write!(to, "mem_not_counted_for_evict:0\r\nlazyfree_pending_objects:{}\r\n", process.discards[0])?;
     write!(to, "mem_sessions:{}\r\n", process.session_bytes)?;
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
 }
 
 /// The memory of the log's entries: their data, and the record that replaces the encoded header.
-fn log_memory(raft: &raft::Status) -> u64 {
+pub(super) fn log_memory(raft: &raft::Status) -> u64 {
     let entries = raft.last.index.saturating_add(1).saturating_sub(raft.first_index);
     let describing = (size_of::<Entry>() as u64).saturating_sub(PACKED_HEADER as u64);
     (raft.log_bytes as u64).saturating_add(entries.saturating_mul(describing))
@@ -159,8 +200,9 @@ fn persistence(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::R
 }
 
 /// The counters that CONFIG RESETSTAT sets back, since the start.
-pub(super) fn counters(process: &crate::gateway::Process) -> [(&'static str, u64); 10] {
-    [
+pub(super) fn counters(process: &crate::gateway::Process) -> [(&'static str, u64); 16] {
+let [logins, commands, keys, channels] = process.access.refused().map(|(_, count)| count);
+[("acl_access_denied_auth", logins), ("acl_access_denied_cmd", commands), ("acl_access_denied_key", keys), ("acl_access_denied_channel", channels), ("expired_subkeys", process.expired_fields), ("lazyfreed_objects", process.discards[1]),
         ("total_connections_received", process.connections_received),
         ("total_net_input_bytes", process.bytes_in),
         ("total_net_output_bytes", process.bytes_out),
@@ -170,7 +212,7 @@ pub(super) fn counters(process: &crate::gateway::Process) -> [(&'static str, u64
         ("evicted_clients", process.evicted_clients),
         ("keyspace_hits", process.usage.hits),
         ("keyspace_misses", process.usage.misses),
-        ("client_output_buffer_limit_disconnections", process.slow_subscribers),
+        ("client_output_buffer_limit_disconnections", process.slow_subscribers + process.slow_readers.get()),
     ]
 }
 
@@ -186,6 +228,7 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("pubsub_channels", process.topics[0] as u64),
         ("pubsub_patterns", process.topics[1] as u64),
         ("pubsubshard_channels", process.topics[2] as u64),
+("tracking_total_keys", process.tracked.keys as u64),
         ("tracking_total_items", process.tracked.items as u64),
         ("tracking_total_prefixes", process.tracked.prefixes as u64),
     ] {
@@ -205,7 +248,7 @@ fn replication(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Res
     let node = context.node;
     let last = node.raft.as_ref().map_or(0, |raft| raft.last.index);
     let replid = node.cluster.unwrap_or_default();
-    if topology::leads(node) {
+if context.process.options.is_standalone { write!(to, "role:master\r\nconnected_slaves:0\r\n")?; } else if topology::leads(node) {
         let replicas =
             || node.members.iter().filter(|&(&id, _)| id != node.id && node.connected.contains(&id));
         write!(to, "role:master\r\nconnected_slaves:{}\r\n", replicas().count())?;
@@ -230,13 +273,17 @@ fn replication(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Res
     write!(to, "master_replid:{replid:040x}\r\nmaster_repl_offset:{last}\r\n")
 }
 
-fn cluster_section(to: &mut String, _: Now, _: &Context<'_>) -> core::fmt::Result {
-    write!(to, "cluster_enabled:1\r\n")
+fn cluster_section(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
+    write!(to, "cluster_enabled:{}\r\n", u8::from(!context.process.options.is_standalone))
 }
 
 fn keyspace(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
-    let others = context.process.usage.other_databases;
-    let first = others.iter().fold(context.node.size, |rest, other| StateSize {
+    databases(to, context.node.size, &context.process.usage)
+}
+
+fn databases(to: &mut String, all: StateSize, usage: &Usage) -> core::fmt::Result {
+let others = usage.other_databases;
+    let first = others.iter().fold(all, |rest, other| StateSize {
         keys: rest.keys.saturating_sub(other.keys),
         mortal: rest.mortal.saturating_sub(other.mortal),
     });
@@ -275,6 +322,9 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         write!(to, "log_held_bytes:{}\r\n", raft.log_bytes)?;
     }
     write!(to, "digest:{:032x}\r\nmembers:{}\r\n", node.digest, node.members.len())?;
+write!(to, "mode:{}\r\n", process.options.mode())?;
+let addresses: Vec<_> = node.members.iter().map(|(id, it)| format!("{id}={}", it.client.replace(topology::is_separator, ""))).collect();
+write!(to, "member_addresses:{}\r\n", addresses.join(","))?;
     write!(to, "connected_members:{}\r\n", node.connected.len())?;
     let absent: Vec<_> =
         node.members.keys().filter(|id| !node.connected.contains(id)).map(ToString::to_string).collect();

@@ -10,6 +10,7 @@ mod config;
 mod connection;
 mod info;
 mod member;
+mod memory;
 mod pubsub;
 mod scripts;
 mod sentinel;
@@ -25,6 +26,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 pub(super) use command::help;
+pub(super) use memory::OF_MEMORY;
 
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;
@@ -52,6 +54,7 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     slowlog::LATENCY,
     info::LOLWUT,
     member::MEMBER,
+    memory::MODULE,
     client::MONITOR,
     transaction::MULTI,
     session::ONCE,
@@ -107,8 +110,8 @@ pub(super) struct ServerCommand {
     pub(super) handler: Handler,
     pub(super) subcommands: &'static [ServerCommand],
     pub(super) in_multi: InMulti,
-    /// The reply to a script at the given Unix time. Without one, scripts cannot call the command.
-    pub(super) in_script: Option<fn(&[Bytes], Millis) -> Reply>,
+    /// The reply to a script. Without one, scripts cannot call the command.
+    pub(super) in_script: Option<InScript>,
     /// Whether a subscriber may send it in RESP2.
     pub(super) is_for_subscribers: bool,
     pub(super) requires: Requires,
@@ -124,6 +127,8 @@ pub(super) struct ServerCommand {
 }
 
 type Handler = fn(&mut Connection, &[Bytes], &mut Step<'_>) -> Answer;
+type InScript = fn(&[Bytes], &super::Caller, &crate::kv::Draft<'_>) -> Reply;
+
 type Redact = fn(&Connection, &[Bytes], &Step<'_>) -> Vec<String>;
 
 /// The result of a handler. An error is a reply too.
@@ -208,7 +213,7 @@ impl ServerCommand {
         self.in_multi(InMulti::Refused)
     }
 
-    const fn in_script(self, reply: fn(&[Bytes], Millis) -> Reply) -> Self {
+    const fn in_script(self, reply: InScript) -> Self {
         Self { in_script: Some(reply), ..self }
     }
 

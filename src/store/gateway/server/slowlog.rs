@@ -25,6 +25,8 @@ pub(super) const SLOWLOG: ServerCommand = container("slowlog", Group::Server, "2
 
 #[rustfmt::skip]
 pub(super) const LATENCY: ServerCommand = container("latency", Group::Server, "2.8.13", "Long waits.", &[
+    describe("latency|doctor", 2, super::ADMIN, "", "Return what 'quorate status' would warn of.")
+        .runs(super::memory::doctor).routine(),
     describe("latency|histogram", -2, super::ADMIN, "[command...]", "Return the latencies of commands.")
         .runs(histogram).routine(),
     describe("latency|history", 3, super::ADMIN, "event", "Return the last waits for one cause.")
@@ -64,8 +66,9 @@ fn histogram(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> An
         .process
         .command_stats
         .histograms()
-        .filter(|(name, _)| asks_for(arguments, name))
-        .collect();
+        .filter(|(name, _)| asks_for(arguments, name) || name.split_once('|').is_some_and(|(it, _)| asks_for(arguments, it)))
+.filter(|_| step.context.process.options.tracks_latency)
+.collect();
     answer(Reply::of(|out| {
         write::map(out, all.len());
         for (name, sums) in all {

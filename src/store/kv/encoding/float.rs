@@ -32,7 +32,7 @@ pub(crate) struct Extended {
 
 impl Extended {
     /// The largest finite number.
-    pub(crate) const MAX: Self = Self { negative: false, exponent: 0x7ffe, mantissa: u64::MAX };
+    pub(crate) const MAX: Self = Self { is_negative: false, exponent: 0x7ffe, significand: u64::MAX };
 
     pub(crate) const ZERO: Self = Self { is_negative: false, exponent: 0, significand: 0 };
     const MAX_EXPONENT: u16 = 0x7fff;
@@ -95,13 +95,13 @@ impl Extended {
     }
 
     pub(crate) const fn negated(self) -> Self {
-        Self { negative: !self.negative, ..self }
+        Self { is_negative: !self.is_negative, ..self }
     }
 
     /// An integer that sorts as the numbers do.
     pub(crate) fn rank(self) -> i128 {
-        let size = i128::from(self.exponent) << 64 | i128::from(self.mantissa);
-        if self.negative { -size } else { size }
+        let size = i128::from(self.exponent) << 64 | i128::from(self.significand);
+        if self.is_negative { -size } else { size }
     }
 
     /// The sum, rounded to even where it is half-way; `None` when it is no finite number.

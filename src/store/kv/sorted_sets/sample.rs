@@ -13,7 +13,7 @@ const COMMANDS: &[CommandInfo] = &[
         .complexity("O(log(N)) for each returned member, where N is the size of the sorted set.")
         .needing(Needs::RandomNumber).by_protocol().from_level(1),
     command("zscan", -3, READ, KeyPositions::ONE, |args, space| scan::parse(Kind::SortedSet, args, space))
-        .with_arguments("key cursor:int [MATCH pattern:pattern] [COUNT count:int]")
+        .with_arguments("key cursor:int [MATCH pattern:pattern] [COUNT count:int] [NOSCORES]")
         .docs(Group::SortedSet, "2.8.0", "Return the members and their scores in several calls")
         .complexity("O(COUNT) for every call. O(N) for a complete iteration.")
         .from_level(1),
