@@ -75,6 +75,8 @@ pub(crate) enum Needs {
     Help,
     /// It is SELECT, which changes the database of its connection, transaction or script.
     Selection,
+    /// It is EVAL_RO, whose text may have to be kept.
+ KeptText,
     /// It may block.
     Waiting(TimeoutAt),
 }

@@ -6,12 +6,15 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::acl::User;
+use super::acl::{User, is_of_redis};
+use super::trace::{Report, Terms};
 use super::reply::{Protocol, Reply};
 use super::settings::Settings;
 use super::table::{Commands, Row};
 use crate::command::{CommandError, CommandInfo, Flag, Needs};
-use crate::time::Millis;
+use crate::kv::Draft;
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
 /// The user of a script.
 #[derive(Debug)]
@@ -20,17 +23,21 @@ pub(crate) struct Caller {
     settings: Settings,
     /// `None` for a user who may do everything.
     user: Option<(Vec<u8>, User)>,
+ pub(crate) terms: Terms,
+ pub(crate) is_standalone: bool,
 }
 
 impl Caller {
     pub(crate) fn new(commands: &'static Commands, settings: Settings) -> Self {
-        Self { commands, settings, user: None }
+        Self { commands, settings, user: None, terms: Terms::default(), is_standalone: false }
     }
 
     /// Becomes the user with these rules.
     pub(crate) fn assume(&mut self, rules: Option<&[u8]>) {
         if self.user.as_ref().map(|(known, _)| &known[..]) != rules {
-            self.user = rules.map(|rules| (rules.into(), User::stored(b"", rules).unwrap_or_default()));
+            let (terms, name, grants) = Terms::decode(rules.unwrap_or_default());
+self.user = rules.map(|rules| (rules.into(), User::stored(name, grants).unwrap_or_default()));
+self.terms = terms;
         }
     }
 
@@ -41,17 +48,19 @@ impl Caller {
     }
 
     /// Returns the row of SELECT, or of a command that the script may encode and run. For an error or another
-    /// server command, appends the reply instead. `unix_ms` is the script's time.
+    /// server command, appends the reply instead.
     pub(crate) fn admit(
         &self,
         words: &[Bytes],
-        unix_ms: Millis,
+        (draft, database): (&Draft<'_>, u8), report: &mut Report,
         out: &mut Vec<u8>,
     ) -> Option<&'static CommandInfo> {
-        let reply = match self.check(words) {
+        let row = self.check(words, report);
+if self.terms.reports_calls && row.is_ok() { report.add(Some(database), words); }
+let reply = match row {
             Ok(Row::Data(info)) => return Some(info),
             Ok(row) if row.needs == Needs::Selection => return Some(row.info()),
-            Ok(Row::Server(command)) => command.in_script?(words, unix_ms),
+            Ok(Row::Server(command)) => command.in_script?(words, self, draft),
             Err(error) => error,
         };
         reply.render(Protocol::Resp3, out);
@@ -59,9 +68,11 @@ impl Caller {
     }
 
     /// Checks a command in Redis's order: name, arity, kind, rights.
-    fn check(&self, words: &[Bytes]) -> Result<Row, Reply> {
+    fn check(&self, words: &[Bytes], report: &mut Report) -> Result<Row, Reply> {
         let row = self.commands.resolve(words).filter(|row| !row.is_container() || words.len() == 1);
-        let row = row.ok_or_else(|| Reply::error("ERR Unknown Redis command called from script"))?;
+        let row = row.ok_or_else(|| {
+let is_known = (1..=words.len().min(2)).any(|len| is_of_redis(&words[..len].join(&b'|').to_ascii_lowercase()));
+Reply::error(if is_known { NOT_ALLOWED } else { "ERR Unknown Redis command called from script" }) })?;
         if !row.takes(words.len()) {
             return Err(Reply::error("ERR Wrong number of args calling Redis command from script"));
         }
@@ -70,7 +81,7 @@ impl Caller {
             Row::Server(command) => command.in_script.is_some() || row.needs == Needs::Selection,
         };
         if !is_callable {
-            return Err(Reply::error("ERR This Redis command is not allowed from script"));
+            return Err(Reply::error(NOT_ALLOWED));
         }
         if let Some((_, user)) = &self.user
             && let Err(denial) = user.authorize(row.info(), words)
@@ -78,12 +89,8 @@ impl Caller {
             if let Some(error) = denial.error_of_pattern(words) {
                 return Err(Reply::error(error));
             }
-            let what = match denial.key {
-                None => "run this command or subcommand",
-                Some(_) if row.channels.is_some() => "publish to the channel mentioned in the command",
-                Some(_) => "access at least one of the keys mentioned in the command arguments",
-            };
-            return Err(Reply::error(&alloc::format!("ERR The user executing the script can't {what}")));
+if self.terms.reports_denials { report.add(None, words); }
+return Err(Reply::error(&alloc::format!("ERR ACL failure in script: {}", denial.text(&user.name))));
         }
         Ok(row)
     }

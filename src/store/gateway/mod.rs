@@ -77,3 +77,4 @@ pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;
 pub use table::{Commands, Service};
 pub use topology::Look;
+pub(crate) use trace::Report;

@@ -8,7 +8,7 @@ use super::place::{Apart, MOST_WORK_IN_STEP, Place};
 use super::{Abort, Host, MAX_EFFECTS, messages};
 use crate::codec::resp::write;
 use crate::command::{Call, CommandError, CommandInfo, Flag, Needs};
-use crate::gateway::Caller;
+use crate::gateway::{Caller, Report};
 use crate::kv::{Draft, OOM, Prefix};
 use crate::pubsub::{Audience, MAX_NAME};
 use crate::replica::Context;
@@ -19,7 +19,10 @@ const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scrip
 pub(super) struct Calls<'a> {
     pub(super) draft: Draft<'a>,
     pub(super) audience: &'a Audience,
-    caller: &'a Caller,
+    pub(super) caller: &'a Caller,
+ pub(super) report: Report,
+/// Whether the request gets an entry of the log.
+pub(super) is_logged: bool,
     place: &'a Place,
     /// The work of the writes of a long script.
     work: u64,
@@ -59,7 +62,7 @@ impl<'a> Calls<'a> {
             audience,
             caller,
             place,
-            work: 0,
+            work: 0, report: Report::default(), is_logged: false,
             rng: Rng::stream(at.unix_ms, at.index),
             database: Prefix::NONE,
             may_write: false,
@@ -69,7 +72,7 @@ impl<'a> Calls<'a> {
     }
 
     fn run(&mut self, words: &[Bytes], is_resp2: bool, out: &mut Vec<u8>) -> Result<(), Abort> {
-        match self.caller.admit(words, self.draft.unix_ms(), out) {
+        match self.caller.admit(words, (&self.draft, self.database.number()), &mut self.report, out) {
             Some(info) if info.has(Flag::Pubsub) => self.message(info, words, out)?,
             Some(info) if info.needs == Needs::Selection => match self.select(words) {
                 Ok(()) => write::simple(out, "OK"),
@@ -108,6 +111,7 @@ impl<'a> Calls<'a> {
                 write::error(out, READ_ONLY);
                 return Ok(());
             }
+if self.caller.terms.lacks_replicas { write::error(out, super::NO_REPLICAS); return Ok(()); }
             if !self.may_grow && info.has(Flag::DenyOom) && !self.draft.has_room() {
                 write::error(out, OOM);
                 return Ok(());

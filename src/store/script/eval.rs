@@ -10,7 +10,7 @@ use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, flags, functions, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
-use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, level, sha_of};
+use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, Sources, level, sha_of};
 use crate::pubsub::MAX_NAME;
 
 /// The replica answers SCRIPT KILL itself while a long script runs.
@@ -102,7 +102,7 @@ impl Eval<'_> {
         match &known {
             None if self.by_sha => return Err(NO_SCRIPT.into()),
             None if !compiles(interpreter, &sha, self.script, out)? => return Ok(()),
-            None if !self.only_reads => calls.draft.remember(self.script, Shelf::Sent),
+            None if calls.is_logged => calls.draft.remember(self.script, Shelf::Sent),
             Some(text) if !self.only_reads && is_fading(&calls.draft, &sha) => {
                 calls.draft.remember(text, Shelf::Used);
             }
@@ -122,12 +122,24 @@ pub(super) fn permit(calls: &mut Calls<'_>, flags: flags::Flags, only_reads: boo
         if only_reads {
             return Err("ERR Can not execute a script with write flag using *_ro command.".into());
         }
+if calls.caller.terms.lacks_replicas { return Err(super::NO_REPLICAS.into()); }
         if !flags.allow_oom && !calls.draft.has_room() {
             return Err(OOM.into());
         }
     }
     (calls.may_write, calls.may_grow) = (!only_reads && !flags.no_writes, flags.are_declared);
     Ok(())
+}
+
+/// Whether the code of an EVAL, EVALSHA or FCALL is known to have the flag `no-writes`.
+pub(crate) fn only_reads(sources: Option<&Sources>, command: &str, words: &[Bytes]) -> bool {
+let of_text = |text: &Bytes| flags::split(text).ok().map(|(flags, _)| flags.no_writes);
+let declared = words.get(1).and_then(|code| match command {
+"eval" => of_text(code),
+"evalsha" => of_text(sources?.get(&unhex(code)?)?),
+_ => sources?.libraries.function(code).map(|(library, at)| functions::flags_in(&library.functions[*at][1]).any(|it| it == "no-writes")),
+});
+declared == Some(true)
 }
 
 pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
@@ -193,6 +205,7 @@ fn script(
             write::simple(out, "OK");
         }
         (b"flush", _) => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
+(b"show", [name]) => write::bulk(out, unhex(name).and_then(|sha| draft.sources().get(&sha)).ok_or("NOSCRIPT No matching script.")?),
         (b"kill", []) => return Err(NOT_BUSY.into()),
         (name, _) => {
             return Err(format!(

@@ -44,7 +44,7 @@ pub(super) fn call(
     interpreter.call(script, name, keys, arguments, calls, out).map_err(Failure::Aborted)
 }
 
-fn flags_in(facts: &[u8]) -> impl Iterator<Item = &'static str> {
+pub(super) fn flags_in(facts: &[u8]) -> impl Iterator<Item = &'static str> {
     let bits = facts.first().copied().unwrap_or_default();
     (0..).zip(Function::FLAGS).filter(move |(at, _)| bits >> at & 1 == 1).map(|(_, name)| name)
 }
@@ -94,7 +94,7 @@ pub(super) fn command(
             );
         }
         (b"list", _) => list(interpreter, &libraries, rest, out)?,
-        (b"stats", []) => stats(&libraries, out),
+        (b"stats", []) => stats(&libraries, None, out),
         (b"kill", []) => return Err(NOT_BUSY.into()),
         _ => {
             let name = shown(subcommand);
@@ -267,10 +267,17 @@ fn list(
     Ok(())
 }
 
-fn stats(all: &Libraries, out: &mut Vec<u8>) {
+/// `running` has the words of an FCALL, and its milliseconds so far.
+pub(crate) fn stats(all: &Libraries, running: Option<(&[Bytes], u64)>, out: &mut Vec<u8>) {
     write::map(out, 2);
     write::bulk(out, b"running_script");
-    write::null(out);
+if let Some((words @ [_, name, ..], millis)) = running {
+write::map(out, 3);
+strings(out, &[b"name", name, b"command"]);
+write::request(out, words);
+write::bulk(out, b"duration_ms");
+write::integer(out, millis.cast_signed());
+} else { write::null(out); }
     for (name, pairs) in [("engines", 1), ("LUA", 2)] {
         write::bulk(out, name.as_bytes());
         write::map(out, pairs);

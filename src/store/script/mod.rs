@@ -29,7 +29,9 @@ use crate::kv::{self, Draft, Effects, KvStore, scripted};
 use crate::pubsub::Audience;
 use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
 use calls::Calls;
+pub(crate) use eval::only_reads;
 pub use functions::library_name;
+pub(crate) use functions::stats;
 use place::{Apart, MOST_BYTES_IN_STEP, Place};
 
 /// The longest text of a script, in bytes.
@@ -41,6 +43,8 @@ pub const MAX_EFFECTS: usize = 15 << 20;
 
 /// What any script takes besides its interpreter, in nanoseconds.
 const LEAST_WORK: u64 = 1_000;
+
+pub(crate) const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 
 const KILLED: &[u8] = b"-ERR Script killed by user with SCRIPT KILL, and nothing of it was done\r\n";
 
@@ -231,6 +235,10 @@ impl<I: Interpreter> Engine<I> {
         Self { place: Place::Step, ..self }
     }
 
+    /// Lets INFO in a script name the `redis-mode` of these options.
+#[must_use]
+pub fn with_options(mut self, options: &crate::gateway::Options) -> Self { self.caller.is_standalone = options.is_standalone(); self }
+
     /// For [`LongScript::run`](crate::replica::LongScript::run). KEYS then reads any number of keys.
     ///
     /// A node that applies the writes of a script in one step has `most_work` nanoseconds for that. Each counts
@@ -256,7 +264,8 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         self.interpreter.begin();
         let draft = Draft::new(fork, context, &mut self.effects);
         let mut calls = Calls::new(draft, &self.caller, &self.place, audience, context);
-        if !scripted::is_read(&script) && !planted!("script-evicts-at-its-first-write") {
+        calls.is_logged = !scripted::is_read(&script);
+if calls.is_logged && !planted!("script-evicts-at-its-first-write") {
             calls.draft.make_room();
         }
         let is_long = matches!(self.place, Place::Step) && script.len() > MOST_BYTES_IN_STEP;
@@ -271,6 +280,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
         let (limit, most_bytes) = (calls.limit, calls.most_bytes);
+calls.report.insert(out, start);
         let abort =
             ended.err().or((self.effects.len() + out.len() - start > most_bytes).then_some(Abort::Size));
         self.needs_more_time =

@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use crate::codec::resp::write;
 use crate::gateway::reply::{fields, number};
-use crate::time::Micros;
+use crate::time::{Micros, Millis, Now};
 
-/// The most entries.
-const MAX: usize = 128;
+/// So many of the newest entries are searched for an equal refusal.
+const SEARCHED: usize = 128;
 
 /// The most bytes that are kept of a name or a key.
 const MAX_TEXT: usize = 256;
@@ -39,15 +39,16 @@ impl Reason {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     reason: Reason,
-    in_transaction: bool,
+    /// `toplevel`, `multi` or `lua`.
+ context: &'static str,
     object: Vec<u8>,
     user: Vec<u8>,
 }
 
 impl Refusal {
-    pub(crate) fn new(reason: Reason, in_transaction: bool, object: &[u8], user: &[u8]) -> Self {
+    pub(crate) fn new(reason: Reason, context: &'static str, object: &[u8], user: &[u8]) -> Self {
         let [object, user] = [object, user].map(|text| text.get(..MAX_TEXT).unwrap_or(text).to_vec());
-        Self { reason, in_transaction, object, user }
+        Self { reason, context, object, user }
     }
 }
 
@@ -55,7 +56,9 @@ impl Refusal {
 struct Entry {
     refusal: Refusal,
     count: u64,
-    at: Micros,
+    at: Now,
+ id: u64,
+ created: Millis,
     client: Vec<u8>,
 }
 
@@ -64,18 +67,21 @@ pub(crate) struct Refusals {
     /// The newest first.
     entries: VecDeque<Entry>,
     totals: [u64; 4],
+ next_id: u64,
 }
 
 impl Refusals {
-    pub(crate) fn add(&mut self, now: Micros, refusal: Refusal, client: Vec<u8>) {
+    pub(crate) fn add(&mut self, now: Now, refusal: Refusal, client: Vec<u8>, most: usize) {
         self.totals[refusal.reason as usize] += 1;
         let similar = self
             .entries
             .iter()
-            .position(|old| old.refusal == refusal && now.saturating_sub(old.at) < SIMILAR);
-        let count = similar.and_then(|at| self.entries.remove(at)).map_or(1, |old| old.count + 1);
-        self.entries.truncate(MAX - 1);
-        self.entries.push_front(Entry { refusal, count, at: now, client });
+            .take(SEARCHED).position(|old| old.refusal == refusal && now.mono.saturating_sub(old.at.mono) < SIMILAR);
+let old = similar.and_then(|at| self.entries.remove(at));
+let (count, id, created) = old.map_or((1, self.next_id, now.wall), |old| (old.count + 1, old.id, old.created));
+self.next_id += u64::from(count == 1);
+self.entries.push_front(Entry { refusal, count, at: now, id, created, client });
+self.entries.truncate(most);
     }
 
     pub(crate) fn totals(&self) -> [(&'static str, u64); 4] {
@@ -89,18 +95,19 @@ impl Refusals {
 
     pub(crate) fn describe(&self, now: Micros, most: usize, out: &mut Vec<u8>) {
         write::array(out, self.entries.len().min(most));
-        for Entry { refusal, count, at, client } in self.entries.iter().take(most) {
-            write::map(out, 7);
+        for Entry { refusal, count, at, client, id, created } in self.entries.iter().take(most) {
+            write::map(out, 10);
             write::bulk(out, b"count");
             number(out, *count);
-            let context = if refusal.in_transaction { "multi" } else { "toplevel" };
-            fields(out, [("reason", refusal.reason.name()), ("context", context)]);
+            
+            fields(out, [("reason", refusal.reason.name()), ("context", refusal.context)]);
             for text in [b"object", &refusal.object[..], b"username", &refusal.user, b"age-seconds"] {
                 write::bulk(out, text);
             }
-            write::double(out, (now.saturating_sub(*at) / 1000) as f64 / 1000.0);
+            write::double(out, (now.saturating_sub(at.mono) / 1000) as f64 / 1000.0);
             write::bulk(out, b"client-info");
             write::bulk(out, client.trim_ascii_end());
+for (name, value) in [("entry-id", *id), ("timestamp-created", *created), ("timestamp-last-updated", at.wall)] { write::bulk(out, name.as_bytes()); number(out, value); }
         }
     }
 }

@@ -16,6 +16,10 @@ pub(super) const BY_DATABASE: &str = "Rights cannot be limited to databases";
 /// Commands of Redis and Valkey that rules may name even if this server lacks them, as in `+@all -debug`.
 const OF_REDIS: &str = include_str!("redis_commands.txt");
 
+pub(crate) fn is_of_redis(name: &[u8]) -> bool {
+words(OF_REDIS.as_bytes()).any(|known| known == name)
+}
+
 /// The SHA-256 of a password.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hash([u8; 32]);
@@ -141,6 +145,18 @@ impl Rule {
         Ok(rules)
     }
 
+    /// The same rules, if a user that `is_new`, one that is reset, and each selector begin with all channels.
+pub(crate) fn with_open_channels(rules: &[Self], is_new: bool) -> Vec<Self> {
+let open = || Self { change: Change::Grant(Grant::AllChannels(true)), shown: Vec::new() };
+let mut all = Vec::from_iter(is_new.then(open));
+for mut rule in rules.iter().cloned() {
+let resets = matches!(rule.change, Change::Reset);
+if let Change::AddSelector(grants) = &mut rule.change { grants.insert(0, Grant::AllChannels(true)); }
+all.extend([rule].into_iter().chain(resets.then(open)));
+}
+all
+}
+
     /// What `CONFIG SET requirepass` does to the default user.
     pub(crate) fn require(password: &[u8]) -> Vec<Self> {
         let add = (!password.is_empty()).then(|| Change::AddPassword(Hash::of(password)));
@@ -219,7 +235,7 @@ impl Grant {
             (_, [b'&', pattern @ ..]) => Self::Channels(pattern.into()),
             (_, [b'~', pattern @ ..]) => Self::Keys(Rights::ALL, pattern.into()),
             (_, [b'%', rest @ ..]) => {
-                let (letters, pattern) = split(rest, b'~').ok_or(SYNTAX)?;
+                let (letters, pattern) = split(rest, b'~').unwrap_or((rest, b""));
                 let letters = letters.to_ascii_lowercase();
                 if letters.is_empty() || !letters.iter().all(|letter| b"rw".contains(letter)) {
                     return Err(SYNTAX);
@@ -247,8 +263,9 @@ impl Target {
             (Some(category), _) => Categories::find(category).map(Self::Category).ok_or(UNKNOWN),
             (None, None) => Ok(Self::Command(name.into())),
             (None, Some((_, []))) => Err(SYNTAX),
-            (None, Some((_, first))) if first.contains(&b'|') => {
-                Err("Allowing first-arg of a subcommand is not supported")
+            (None, Some((name, first))) if first.contains(&b'|') => {
+let is_container = Commands::KEY_VALUE.row_of(name).is_some_and(|row| row.is_container());
+Err(if is_container { "Allowing first-arg of a subcommand is not supported" } else { UNKNOWN })
             }
             (None, Some((name, first))) => Ok(Self::Subcommand(name.into(), first.into())),
         }
@@ -256,7 +273,6 @@ impl Target {
 
     /// A first argument can be allowed, but only a real subcommand can be taken away.
     fn exists(&self, allows: bool, commands: &Commands) -> bool {
-        let is_of_redis = |name: &[u8]| words(OF_REDIS.as_bytes()).any(|known| known == name);
         match self {
             Self::Category(_) => true,
             Self::Command(name) => commands.row_of(name).is_some() || is_of_redis(name),

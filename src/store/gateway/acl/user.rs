@@ -1,5 +1,6 @@
 //! A user: what rules make of it, what it may do, and the rules that describe it.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -49,6 +50,15 @@ pub(crate) struct Denial<'a> {
 }
 
 impl Denial<'_> {
+/// What the user is told. It names no key, which a script may have found.
+pub(crate) fn text(&self, user: &[u8]) -> String {
+match self.key {
+Some(_) if self.command.channels.is_some() => "No permissions to access a channel".into(),
+Some(_) => "No permissions to access a key".into(),
+None => alloc::format!("User {} has no permissions to run the '{}' command", String::from_utf8_lossy(user), self.command.name.to_ascii_lowercase()),
+}
+}
+
     /// The command's own error, if what was denied is a pattern among these `arguments`.
     pub(crate) fn error_of_pattern(&self, arguments: &[Bytes]) -> Option<&'static str> {
         let (pattern, error) = self.command.key_specs().find_map(|spec| spec.pattern_among(arguments))?;
@@ -58,6 +68,9 @@ impl Denial<'_> {
 }
 
 impl User {
+/// Redis shows this flag for every user. Payloads are always checked here.
+pub(crate) const SANITIZES: &[u8] = b"sanitize-payload";
+
     /// A user who may do nothing.
     pub(crate) fn new(name: &[u8]) -> Self {
         Self { name: name.into(), ..Self::default() }
@@ -211,8 +224,8 @@ impl User {
     pub(crate) fn describe(&self, out: &mut Vec<u8>) {
         write::map(out, 6);
         write::bulk(out, b"flags");
-        write::set(out, self.flags().count());
-        self.flags().for_each(|flag| write::bulk(out, flag));
+        write::set(out, self.flags().count() + 1);
+        self.flags().chain([Self::SANITIZES]).for_each(|flag| write::bulk(out, flag));
         write::bulk(out, b"passwords");
         write::array(out, self.passwords.len());
         self.passwords.iter().for_each(|hash| write::bulk(out, hash.hex().as_bytes()));
@@ -233,7 +246,7 @@ impl Selector {
             Grant::AllKeys(all) => (self.all_keys, self.keys) = (*all, Vec::new()),
             Grant::AllChannels(all) => (self.all_channels, self.channels) = (*all, Vec::new()),
             Grant::Commands(allows, target) => {
-                self.commands.retain(|(_, earlier)| earlier != target);
+                self.commands.retain(|(_, earlier)| match (earlier, target) { (Target::Subcommand(of, _), Target::Command(name)) => of != name, _ => earlier != target });
                 self.commands.push((*allows, target.clone()));
             }
             Grant::Keys(..) if self.all_keys => {

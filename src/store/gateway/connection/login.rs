@@ -89,6 +89,7 @@ impl Connection {
     /// Looks the user up again after users have changed. As in Redis, a login outlasts a new password and `off`.
     #[cold]
     pub(super) fn renew_login(&mut self, step: &Step<'_>) {
+self.follow_options(&step.context.process.options);
         let access = &step.context.process.access;
         let Some(old) = &self.login.user else { return self.log_out(step) };
         // One step may apply both the deletion of a user and the creation of a namesake.
@@ -119,7 +120,7 @@ impl Connection {
     pub(super) fn request_limits(&self) -> RequestLimits {
         let (usual, long) = (RequestLimits::default(), self.max_long_request);
         RequestLimits {
-            bytes: self.settings.max_command.max(long),
+            bytes: self.settings.max_command.max(long).min(self.limits.request),
             arguments: usual.arguments.max(long / size_of::<Bytes>()),
             ..usual
         }
@@ -145,7 +146,7 @@ impl Connection {
             if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };
         login.deadline =
             user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(timeout)));
-        login.has_all_data = user.as_ref().is_some_and(|user| user.has_all_data());
+        login.has_all_data = !self.modes.is_sentinel && user.as_ref().is_some_and(|user| user.has_all_data());
         login.is_unrestricted =
             login.has_all_data && user.as_ref().is_some_and(|user| user.has_all_channels());
         login.has_changed = true;
@@ -161,7 +162,7 @@ impl Connection {
     ) -> Result<(), Reply> {
         let (process, password) = (step.context.process, Hash::of(password));
         let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
-            self.record(Reason::Auth, b"AUTH", name, step);
+            self.record(Refusal::new(Reason::Auth, "toplevel", b"AUTH", name), step);
             self.audit(name, "AUTH", false, false, step);
             // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
             let may_be_right = process.may_miss_users() && !process.access.is_in_file(name);
@@ -256,23 +257,25 @@ impl Connection {
     /// Records a denial, and returns its error.
     #[cold]
     fn denied(&self, denial: &Denial<'_>, arguments: &[Bytes], step: &Step<'_>) -> String {
-        let name = denial.command.name.to_ascii_lowercase();
-        let (reason, object, what) = match denial.key {
-            Some(name) if denial.command.channels.is_some() => {
-                (Reason::Channel, &name[..], "access one of the channels used as arguments".into())
-            }
-            Some(key) => (Reason::Key, &key[..], "access one of the keys used as arguments".into()),
-            None => (Reason::Command, name.as_bytes(), format!("run the '{name}' command")),
-        };
-        self.record(reason, object, self.login.name(), step);
-        let own = denial.error_of_pattern(arguments);
-        own.map_or_else(|| format!("NOPERM this user has no permissions to {what}"), String::from)
-    }
+self.record_denial(denial, false, step);
+let own = denial.error_of_pattern(arguments);
+own.map_or_else(|| format!("NOPERM {}", denial.text(self.login.name())), String::from)
+}
 
-    fn record(&self, reason: Reason, object: &[u8], user: &[u8], step: &Step<'_>) {
-        let (refusal, mut client) =
-            (Refusal::new(reason, self.transaction.is_some(), object, user), Vec::new());
-        self.describe_line(step.now, &mut client);
-        step.context.process.access.refusals.borrow_mut().add(step.now.mono, refusal, client);
-    }
+pub(super) fn record_denial(&self, denial: &Denial<'_>, in_script: bool, step: &Step<'_>) {
+let name = denial.command.name.to_ascii_lowercase();
+let (reason, object) = match denial.key {
+Some(name) if denial.command.channels.is_some() => (Reason::Channel, &name[..]),
+Some(key) => (Reason::Key, &key[..]),
+None => (Reason::Command, name.as_bytes()),
+};
+let context = match self.transaction { _ if in_script => "lua", Some(_) => "multi", None => "toplevel" };
+self.record(Refusal::new(reason, context, object, self.login.name()), step);
+}
+
+fn record(&self, refusal: Refusal, step: &Step<'_>) {
+let (process, mut client) = (step.context.process, Vec::new());
+self.describe_line(step.now, &mut client);
+process.access.refusals.borrow_mut().add(step.now, refusal, client, process.options.acllog_max_len);
+}
 }

@@ -5,6 +5,7 @@
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  mixed         lets reads travel with the writes beside them
+//!  guards        what the options of the node refuse            filter         selects connections
 //!  memory        counts what it holds, within one budget for all
 //!  pieces        takes a long reply from the node as the client reads
 //!  tracking      invalidates what its client caches             notice         what other connections tell it
@@ -19,6 +20,8 @@ mod client_info;
 mod continuation;
 mod dispatch;
 mod drain;
+mod filter;
+mod guards;
 mod login;
 mod memory;
 mod mixed;
@@ -39,7 +42,7 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 pub use action::{Action, Actions, Order, Victims};
-pub(super) use client_info::{ClientType, Filter};
+pub(super) use filter::Filter;
 pub(super) use edit::{Edit, too_many_rules};
 pub use encoding::Encoding;
 pub(super) use login::Login;
@@ -261,6 +264,7 @@ pub struct Connection {
     pub(super) max_value: usize,
     /// The longest request by that, or 0 if only the settings count.
     pub(super) max_long_request: usize,
+    limits: guards::Limits,
     deadlines: Deadlines,
     pub(super) protocol: Protocol,
     pub(super) modes: Modes,
@@ -299,6 +303,8 @@ pub struct Connection {
     /// The watched keys of all databases, with their versions at the time of WATCH.
     watched: BTreeMap<(Prefix, Bytes), u64>,
     watched_bytes: usize,
+/// Counts it among the connections that watch.
+watching: Option<alloc::sync::Arc<()>>,
     subscriber: Option<Box<subscriber::Subscriber>>,
     pub(super) tracking: Option<Box<Tracking>>,
     reads: Option<Box<tracking::Reads>>,
@@ -356,6 +362,10 @@ pub(super) struct Modes {
     /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
     pub(super) is_exempt: bool,
     pub(super) is_monitor: bool,
+/// Set by the driver: it has come to the port of a Sentinel.
+pub(super) is_sentinel: bool,
+/// Set by CLIENT CAPA. No node redirects such a client, because each serves it.
+pub(super) takes_redirects: bool,
     replies: Replies,
     /// Set by REPLCONF: SYNC sends only a file.
     pub(super) rdb_only: bool,
@@ -416,6 +426,9 @@ impl Connection {
     pub fn reserve_for_admins(&mut self) {
         self.login.is_in_reserve = true;
     }
+
+    /// Makes a new connection one to a Sentinel, which has only the commands and the channels of that.
+pub fn serve_as_sentinel(&mut self) { self.modes.is_sentinel = true; }
 
     /// Whether it has a user. The default one counts from the first step on, if it needs no password.
     pub fn is_logged_in(&self) -> bool {
@@ -487,7 +500,8 @@ impl Connection {
     /// When to step `Event::Wake`, if at all. Ask again after each step and each call of
     /// [`written`](Self::written).
     pub fn wake_at(&self) -> Option<Micros> {
-        if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() }
+        let own = if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() };
+self.limits.due().filter(|_| self.phase != step::Phase::Closed).map_or(own, |due| Some(own.map_or(due, |at| at.min(due))))
     }
 
     /// Appends the line of this connection in CLIENT LIST.

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use super::output::Output;
 use super::queue::Stamp;
 use super::step::Phase;
-use super::subscriber::HARD_LIMIT;
 use super::{Action, Connection, Step};
 use crate::gateway::reply::{Protocol, Reply};
+
+/// The most bytes that wait for a monitor.
+const HARD_LIMIT: usize = 32 << 20;
 
 /// What one connection has for another: see [`Action::Tell`].
 #[derive(Debug)]

@@ -230,11 +230,12 @@ impl Connection {
     }
 
     /// Handles the outcome of a request, which may answer several commands.
-    pub(super) fn on_outcome(&mut self, number: u64, outcome: Outcome, step: &mut Step<'_>) {
+    pub(super) fn on_outcome(&mut self, number: u64, mut outcome: Outcome, step: &mut Step<'_>) {
         self.time_outcome(number, step);
         if self.is_about_pieces(number, &outcome) {
             return self.on_piece(number, outcome, step);
         }
+if let Outcome::Reply(reply) = &mut outcome && reply.first() == Some(&b'|') && self.commands.has_scripts() { self.take_report(reply, step); }
         match (self.pipelines.remove(number), outcome) {
             (None, outcome) if self.continuations.is_empty() => {
                 self.on_reply(number, outcome, step.context.node)

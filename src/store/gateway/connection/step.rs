@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use super::action::Action;
 use super::blocking::End;
-use super::client_info::{ClientInfo, Filter};
+use super::client_info::ClientInfo;
+use super::filter::Filter;
 use super::encoding::MAY_BE_LONG;
 use super::login::Login;
 use super::output::Output;
@@ -74,7 +75,7 @@ impl Connection {
             max_value: settings.max_value,
             max_long_request: 0,
             encoded: None,
-            watched_bytes: 0,
+            watched_bytes: 0, watching: None, limits: Default::default(),
             deadlines: Deadlines::default(),
             protocol: Protocol::Resp2,
             modes: Default::default(),
@@ -160,11 +161,8 @@ impl Connection {
         if self.phase == Phase::Closed {
             return;
         }
-        if self.output.len().saturating_add(self.queue.reply_bytes()) > self.settings.output_hard_limit {
-            // The client does not read, so the output would never be written.
-            self.output = Output::default();
-            self.close(step);
-        } else if self.phase == Phase::Closing && self.queue.is_empty() && self.held.is_none() {
+let waiting = self.output.len().saturating_add(self.queue.reply_bytes());
+if (waiting < self.limits.unchecked_output || self.check_output(waiting, step)) && self.phase == Phase::Closing && self.queue.is_empty() && self.held.is_none() {
             self.close(step);
         }
     }
@@ -245,7 +243,7 @@ impl Connection {
         let mut arguments = mem::take(&mut self.inbound.arguments);
         self.inbound.has_sent_command = true;
         let command = arguments.first().and_then(|name| self.client.note_command(name, self.commands));
-        self.current = Stamp { command, parsed: step.now.mono, rejected: false, marks: 0 };
+        self.current = Stamp { command, part: None, parsed: step.now.mono, rejected: false, marks: 0 };
         if self.modes.replies != Replies::On {
             self.current.marks = Stamp::SILENT;
             self.modes.replies = if self.modes.replies == Replies::Off { Replies::Off } else { Replies::On };
@@ -398,8 +396,8 @@ impl Connection {
             }
             self.continuations.insert(number, data.continuation);
         }
-        if !self.login.is_unrestricted {
-            self.restrict(&mut data.request);
+        if !self.login.is_unrestricted || step.context.process.is_watched(step.now.mono) {
+            self.restrict(&mut data.request, step);
         }
         self.send_request(number, data.request, step);
     }
@@ -475,6 +473,7 @@ impl Connection {
         let filter = mem::take(&mut self.filter);
         self.is_blocked = false;
         let reply = Reply::of(|out| write::verbatim(out, &filter.apply(lines)));
+let reply = self.queue_answer(reply);
         self.queue.answer(number, reply);
     }
 
@@ -508,11 +507,12 @@ impl Connection {
 
     /// Moves the replies that are next in order to the output.
     fn flush(&mut self, step: &mut Step<'_>) {
-        while let Some((protocol, stamp, reply)) = self.queue.pop() {
-            stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
+        while let Some((protocol, mut stamp, reply)) = self.queue.pop() {
             if reply.is_error() {
                 step.context.process.command_stats.count_error(reply.bytes());
+stamp.rejected |= reply.bytes().starts_with(b"-NOPERM ") || reply.bytes().trim_ascii_end().ends_with(crate::kv::OOM.as_bytes());
             }
+            stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
             if stamp.marks == 0 {
                 self.output.add(reply, protocol)
             } else {

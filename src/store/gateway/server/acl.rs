@@ -13,7 +13,7 @@ use super::{
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, Group, describe};
 use crate::gateway::acl::{
-    DEFAULT, Denial, MAX_WORD, REDACTED, Rule, before_password, escaped, is_password, is_word, words,
+    DEFAULT, Denial, MAX_WORD, REDACTED, Rule, User, before_password, escaped, is_password, is_word, words,
 };
 use crate::gateway::connection::{Connection, Edit, Order, Response, Step, too_many_rules};
 use crate::gateway::reply::Reply;
@@ -100,7 +100,7 @@ fn dryrun(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>)
             format!("run the '{}' command", command.name.to_ascii_lowercase()).into()
         }
     };
-    answer(Reply::bulk(&[b"This user has no permissions to ", &what[..]].concat()))
+    answer(Reply::bulk(&[b"User ", name, b" has no permissions to ", &what[..]].concat()))
 }
 
 fn genpass(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
@@ -127,7 +127,10 @@ fn getuser(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answ
 
 fn list(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     let users = step.context.process.access.all();
-    answer(Reply::list(users.iter().map(|(name, rules)| [b"user", &name[..], rules].join(&b' '))))
+    answer(Reply::list(users.iter().map(|(name, rules)| {
+let mut line: Vec<_> = [b"user", &name[..]].into_iter().chain(words(rules)).collect();
+line.insert(if line.get(3).is_some_and(|it| it == b"nopass") { 4 } else { line.len().min(3) }, User::SANITIZES);
+line.join(&b' ') })))
 }
 
 fn log(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {

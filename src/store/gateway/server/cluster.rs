@@ -40,6 +40,8 @@ pub(super) const CLUSTER: ServerCommand = container("cluster", Group::Cluster, "
         .runs(|_, _, _| answer(Reply::of(|out| write::array(out, 0)))),
     describe("cluster|myid", 2, STALE, "", "Return the node id.")
         .runs(|_, _, step| answer(Reply::bulk(name(step.context.node.id).as_bytes()))),
+    describe("cluster|myshardid", 2, STALE, "", "Return the id of the cluster, which is one shard.")
+        .runs(|_, _, step| answer(Reply::bulk(format!("{:040x}", step.context.node.cluster.unwrap_or(0)).as_bytes()))),
     describe("cluster|nodes", 2, STALE, "", "Return the members: the leader is the master of all slots.")
         .runs(|_, _, step| text(&nodes(step.context.node))),
     describe("cluster|replicas", 3, ADMIN, "node-id", "Return the replicas of a node.").runs(replicas).routine(),
@@ -69,20 +71,22 @@ pub(super) const READWRITE: ServerCommand =
         .also_in(Categories::CONNECTION)
         .runs(|connection, _, _| read_locally(connection, false));
 
-pub(super) const WAIT: ServerCommand = describe("wait", 3, &["noscript"], "numreplicas:int timeout:int", "")
+pub(super) const WAIT: ServerCommand = describe("wait", 3, &["blocking"], "numreplicas:int timeout:int", "")
     .docs(
         Group::Generic,
         "3.0.0",
         "Returns how many replicas surely have the earlier writes of this connection.",
     )
     .also_in(Categories::CONNECTION)
-    .runs(wait);
+    .also_in(Categories::of("blocking")).runs(wait)
+// No replica has the writes of a script while it runs.
+.in_script(|_, _, _| Reply::number(0));
 
 pub(super) const WAITAOF: ServerCommand =
-    describe("waitaof", 4, &["noscript"], "numlocal:int numreplicas:int timeout:int", "")
+    describe("waitaof", 4, &["blocking"], "numlocal:int numreplicas:int timeout:int", "")
         .docs(Group::Generic, "7.2.0", "As WAIT: every acknowledged write is synced.")
         .also_in(Categories::CONNECTION)
-        .runs(wait_for_disks)
+        .also_in(Categories::of("blocking")).runs(wait_for_disks).in_script(|_, _, _| Reply::Own(b"*2\r\n:0\r\n:0\r\n".into()))
         .unreserved();
 
 fn text(text: &str) -> Answer {

@@ -23,14 +23,13 @@ pub(super) const AUTH: ServerCommand =
     describe("auth", -2, NO_AUTH, "[username] password", "Authenticates the connection.")
         .paused(Pause::Never)
         .of_connection("1.0.0")
-        .runs(auth)
-        .not_in_multi();
+        .runs(auth);
 
 pub(super) const ECHO: ServerCommand =
     describe("echo", 2, ANY_TIME_FAST, "message", "Returns the given string.")
         .of_connection("1.0.0")
         .runs(|_, arguments, _| answer(pong(arguments)))
-        .in_script(|arguments, _| pong(arguments));
+        .in_script(|arguments, _, _| pong(arguments));
 
 pub(super) const HELLO: ServerCommand = describe("hello", -1, NO_AUTH, "", "Handshakes with the server.")
     .paused(Pause::Never)
@@ -43,7 +42,7 @@ pub(super) const PING: ServerCommand =
     describe("ping", -1, &["fast"], "[message]", "Returns PONG, or the given string.")
         .of_connection("1.0.0")
         .runs(ping)
-        .in_script(|arguments, _| pong(arguments))
+        .in_script(|arguments, _, _| pong(arguments))
         .for_subscribers();
 
 pub(super) const QUIT: ServerCommand = describe("quit", -1, NO_AUTH, "", "Closes the connection.")
@@ -67,7 +66,7 @@ pub(super) const SELECT: ServerCommand =
 pub(super) const TIME: ServerCommand = describe("time", 1, ANY_TIME_FAST, "", "Returns the server time.")
     .since(Group::Server, "2.6.0")
     .runs(|_, _, step| answer(time(step.now.wall)))
-    .in_script(|_, unix_ms| time(unix_ms));
+    .in_script(|_, _, draft| time(draft.unix_ms()));
 
 const HELLO_WITHOUT_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
     HELLO AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
@@ -89,7 +88,7 @@ fn auth(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
     ok()
 }
 
-/// If one option is wrong, only a login before it takes effect.
+/// If one option is wrong, none takes effect. Of several logins the last counts.
 fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let protocol = match arguments.get(1).map(|version| parse_integer(version)) {
         None => connection.protocol,
@@ -98,12 +97,12 @@ fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
         Some(Some(_)) => return Err(Reply::error("NOPROTO unsupported protocol version")),
         Some(None) => return Err(Reply::error("ERR Protocol version is not an integer or out of range")),
     };
-    let (mut name, mut options) = (None, rest(arguments, 2));
+    let (mut name, mut login, mut options) = (None, None, rest(arguments, 2));
     loop {
         options = match options {
             [] => break,
             [option, user, password, later @ ..] if option.eq_ignore_ascii_case(b"auth") => {
-                connection.log_in(user, password, step)?;
+                login = Some((user, password));
                 later
             }
             [option, given, later @ ..] if option.eq_ignore_ascii_case(b"setname") => {
@@ -115,6 +114,7 @@ fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
             }
         };
     }
+login.map_or(Ok(()), |(user, password)| connection.log_in(user, password, step))?;
     if connection.login.user().is_none() {
         let is_in_reserve = connection.login.is_in_reserve;
         return Err(Reply::error(if is_in_reserve {
@@ -131,14 +131,15 @@ fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
 }
 
 fn greet(connection: &Connection, context: &Context<'_>, out: &mut Vec<u8>) {
-    write::map(out, 7);
+    write::map(out, 7 - usize::from(connection.modes.is_sentinel));
     fields(out, [("server", "redis"), ("version", REDIS_VERSION)]);
     write::bulk(out, b"proto");
     write::integer(out, i64::from(connection.protocol.number()));
     write::bulk(out, b"id");
     number(out, connection.id);
-    let role = if topology::leads(context.node) { "master" } else { "replica" };
-    fields(out, [("mode", "cluster"), ("role", role)]);
+    let options = &context.process.options;
+let role = if options.is_standalone || topology::leads(context.node) { "master" } else { "replica" };
+match connection.modes.is_sentinel { true => fields(out, [("mode", "sentinel")]), false => fields(out, [("mode", options.mode()), ("role", role)]) }
     write::bulk(out, b"modules");
     write::array(out, 0);
 }

@@ -79,7 +79,7 @@ answer(compose(arguments, all, |to, section| section(to, step.now, step.context)
 /// A script runs beside its process, and sees only what the store knows.
 fn for_script(arguments: &[Bytes], caller: &Caller, draft: &Draft<'_>) -> Reply {
 let (usage, size, limit) = draft.statistics();
-let (is_cluster, mut keys) = (!caller.terms.is_standalone, String::new());
+let (is_cluster, mut keys) = (!caller.is_standalone, String::new());
 let mode = if is_cluster { "cluster" } else { "standalone" };
 let _ = databases(&mut keys, size, &usage);
 let (used, most, policy) = (usage.bytes.unwrap_or(0), limit.bytes, limit.policy());

@@ -27,6 +27,8 @@ use bytes::Bytes;
 
 pub(super) use command::help;
 pub(super) use memory::OF_MEMORY;
+pub(super) use scripts::running_function;
+pub(super) use sentinel::is_of_sentinel;
 
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;

@@ -4,9 +4,11 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pause, describe,
+    Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Needs, Pause, describe,
     help,
 };
+use crate::gateway::connection::Step;
+use crate::gateway::reply::Reply;
 use crate::kv::scripted;
 
 const COUNTED: KeyPositions = KeyPositions { first: 3, are_counted: true, ..KeyPositions::ALL };
@@ -15,7 +17,7 @@ const BY_SHA: &str = "sha1 numkeys:int [key...] [arg...]";
 
 pub(super) const EVAL: CommandInfo = eval("eval", BY_TEXT, "Runs a Lua script as one atomic command.");
 pub(super) const EVALSHA: CommandInfo = eval("evalsha", BY_SHA, "Runs the script with this SHA-1.");
-pub(super) const EVAL_RO: CommandInfo = eval_ro("eval_ro", BY_TEXT, "Runs a Lua script that only reads.");
+pub(super) const EVAL_RO: CommandInfo = eval_ro("eval_ro", BY_TEXT, "Runs a Lua script that only reads.").needing(Needs::KeptText);
 pub(super) const EVALSHA_RO: CommandInfo =
     eval_ro("evalsha_ro", BY_SHA, "Runs the script with this SHA-1, which only reads.");
 
@@ -30,6 +32,8 @@ pub(super) const SCRIPT: CommandInfo = describe("script", -2, &[], "", "The text
             .packed_by(reads),
         row("script|load", 3, &["noscript", "stale"], "script", "Keep a script, and return its SHA-1.")
             .packed_by(writes),
+        row("script|show", 3, &["noscript", "stale"], "sha1", "Return the text of a script.")
+            .packed_by(reads).from_level(2),
         help("script|help").also_in(Categories::SCRIPTING),
     ]);
 
@@ -99,4 +103,12 @@ pub(super) fn writes(words: &[Bytes], space: &mut BytesMut) -> Result<Call, Comm
 /// Encodes a command for the runner that changes nothing.
 pub(super) fn reads(words: &[Bytes], space: &mut BytesMut) -> Result<Call, CommandError> {
     Ok(scripted::pack(words, false, space))
+}
+
+/// FUNCTION STATS while this node runs a long function, of which the runner within steps knows nothing.
+pub(in crate::gateway) fn running_function(step: &Step<'_>) -> Option<Reply> {
+let scripts = &step.context.process.scripts;
+let (running, libraries) = (scripts.running()?, &scripts.sources.as_ref()?.libraries);
+let running = (running.function.as_deref()?, step.now.mono.saturating_sub(running.since) / 1000);
+Some(Reply::of(|out| crate::script::stats(libraries, Some(running), out)))
 }

@@ -28,11 +28,6 @@ use crate::raft::LogIndex;
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 
-/// A subscriber is closed if so many bytes wait for it, or the lower number for so long. As in Redis.
-pub(in crate::gateway) const HARD_LIMIT: usize = 32 << 20;
-const SOFT_LIMIT: usize = 8 << 20;
-const SOFT_TIME: Micros = 60_000_000;
-
 /// About what a subscription takes besides its name, here and in the node.
 const PER_SUBSCRIPTION: usize = 384;
 
@@ -187,7 +182,8 @@ impl Connection {
         };
         let (Delivery { topic, index, message, .. }, bytes) = (&push.delivery, push.encoded(self.protocol));
         let is_hidden = || self.login.user().is_none_or(|user| !user.may_overhear(&message.channel.name));
-        if topic.scope == Scope::Pattern && topic.name == "*" && is_hidden() {
+        let is_foreign = self.modes.is_sentinel && !crate::gateway::is_sentinel_channel(&message.channel.name);
+if is_foreign || (topic.scope == Scope::Pattern && topic.name == "*" && is_hidden()) {
             return true;
         }
         if let Some(held) = &mut subscriber.held {
@@ -200,11 +196,7 @@ impl Connection {
             }
         }
         let waiting = self.output.len() + self.queue.reply_bytes() + subscriber.held_bytes;
-        // What this message adds says nothing about the client's speed.
-        let was_slow = waiting.saturating_sub(bytes.len()) > SOFT_LIMIT;
-        subscriber.slow_since = was_slow.then(|| subscriber.slow_since.unwrap_or(now.mono));
-        waiting <= HARD_LIMIT
-            && subscriber.slow_since.is_none_or(|since| now.mono.saturating_sub(since) < SOFT_TIME)
+self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.mono)
     }
 
     /// The numbers of its channels, patterns and shard channels.
@@ -257,8 +249,10 @@ impl Connection {
     fn notify_node(&self, change: &mut Change, step: &mut Step<'_>) {
         change.is_node_notified = true;
         for name in change.names.iter().cloned() {
-            step.out
-                .push(Action::Listen { topic: Topic { scope: change.scope, name }, listens: change.listens });
+            let topic = Topic { scope: change.scope, name };
+step.out.push(Action::Listen { topic: topic.clone(), listens: change.listens });
+// PUBLISH does not count the client of a Sentinel.
+if self.modes.is_sentinel && change.listens && step.context.process.relays { step.out.push(Action::Observe(Interest::Leaving(topic))); }
         }
     }
 

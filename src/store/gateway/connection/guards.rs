@@ -1,0 +1,89 @@
+//! What the options of a node refuse: commands beside a busy script or without replicas, and too much output.
+
+use alloc::format;
+use alloc::string::String;
+
+use bytes::Bytes;
+
+use super::output::Output;
+use super::{Connection, Step};
+use crate::command::{Flag, Group, Pause};
+use crate::gateway::process::{Options, OutputLimit};
+use crate::gateway::table::Row;
+use crate::script;
+use crate::time::Micros;
+
+/// A connection's copy of the options that limit it.
+#[derive(Debug)]
+pub(super) struct Limits {
+    pub(super) request: usize,
+    /// With more waiting output than this, the limits have to be checked.
+    pub(super) unchecked_output: usize,
+    normal: OutputLimit,
+    pub(super) pubsub: OutputLimit,
+    /// Since when more than the soft limit waits.
+    slow_since: Option<Micros>,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        let none = OutputLimit::default();
+        Self { request: usize::MAX, unchecked_output: 0, normal: none, pubsub: none, slow_since: None }
+    }
+}
+
+impl Limits {
+    /// When the soft limit ends the connection.
+    pub(super) fn due(&self) -> Option<Micros> {
+        self.slow_since.map(|since| self.normal.due(since))
+    }
+}
+
+impl Connection {
+    pub(super) fn follow_options(&mut self, options: &Options) {
+        let [normal, _, pubsub] = options.output_limits;
+        self.limits = Limits { request: options.max_request, unchecked_output: 0, normal, pubsub, ..self.limits };
+    }
+
+    /// Closes the connection if its client does not read. Returns whether it stays.
+    #[cold]
+    pub(super) fn check_output(&mut self, waiting: usize, step: &mut Step<'_>) -> bool {
+        let (it, most) = (&mut self.limits, self.settings.output_hard_limit);
+        let counted = if self.subscriber.is_some() { 0 } else { waiting };
+        let stays = waiting <= most && it.normal.allows(counted, 0, &mut it.slow_since, step.now.mono);
+        it.unchecked_output = if it.slow_since.is_some() { 0 } else { it.normal.least().min(most) };
+        if !stays {
+            step.context.process.slow_readers.update(|count| count + 1);
+            self.output = Output::default();
+            self.close(step);
+        }
+        stays
+    }
+
+    /// Whether a command may change data or publish, for CLIENT PAUSE.
+    pub(super) fn may_write(&self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> bool {
+        let sources = step.context.process.scripts.sources.as_ref();
+        match row.pause {
+            Pause::AsTransaction => self.transaction.as_ref().is_some_and(|it| it.is_paused),
+            Pause::AsWrite => row.group != Group::Scripting || !script::only_reads(sources, row.name, arguments),
+            Pause::ByFlags | Pause::Never => row.has(Flag::Write),
+        }
+    }
+
+    /// Applies `busy-reply-threshold` and `min-replicas-to-write`. A script learns the latter with its terms.
+    pub(super) fn check_guards(&self, row: Row, step: &Step<'_>) -> Result<(), String> {
+        let (process, now) = (step.context.process, step.now.mono);
+        // The client of the script itself has a pending request, and its later commands just wait.
+        if let Some(running) = process.scripts.running().filter(|_| self.queue.pending().is_empty() && !self.modes.is_sentinel)
+            && (1..=now.saturating_sub(running.since) / 1000).contains(&process.options.busy_after)
+        {
+            let (kind, other) = if running.function.is_some() { ("FUNCTION", "script|kill") } else { ("SCRIPT", "function|kill") };
+            // Our commands for operators need INFO.
+            if row.name == other || !(row.flags.contains(&"allow_busy") || row.name == "info") {
+                return Err(format!("BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."));
+            }
+        }
+        let writes = row.has(Flag::Write) || (row.pause == Pause::AsTransaction && self.transaction.as_ref().is_some_and(|it| it.is_paused));
+        if writes && process.lacks_replicas(step.context.node, now) { Err(script::NO_REPLICAS.into()) } else { Ok(()) }
+    }
+}
