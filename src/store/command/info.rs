@@ -76,7 +76,7 @@ pub(crate) enum Needs {
     /// It is SELECT, which changes the database of its connection, transaction or script.
     Selection,
     /// It is EVAL_RO, whose text may have to be kept.
- KeptText,
+    KeptText,
     /// It may block.
     Waiting(TimeoutAt),
 }

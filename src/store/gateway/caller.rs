@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::acl::{User, is_of_redis};
-use super::trace::{Report, Terms};
 use super::reply::{Protocol, Reply};
 use super::settings::Settings;
 use super::table::{Commands, Row};
+use super::trace::{Report, Terms};
 use crate::command::{CommandError, CommandInfo, Flag, Needs};
 use crate::kv::Draft;
 
@@ -23,8 +23,8 @@ pub(crate) struct Caller {
     settings: Settings,
     /// `None` for a user who may do everything.
     user: Option<(Vec<u8>, User)>,
- pub(crate) terms: Terms,
- pub(crate) is_standalone: bool,
+    pub(crate) terms: Terms,
+    pub(crate) is_standalone: bool,
 }
 
 impl Caller {
@@ -36,8 +36,8 @@ impl Caller {
     pub(crate) fn assume(&mut self, rules: Option<&[u8]>) {
         if self.user.as_ref().map(|(known, _)| &known[..]) != rules {
             let (terms, name, grants) = Terms::decode(rules.unwrap_or_default());
-self.user = rules.map(|rules| (rules.into(), User::stored(name, grants).unwrap_or_default()));
-self.terms = terms;
+            self.user = rules.map(|rules| (rules.into(), User::stored(name, grants).unwrap_or_default()));
+            self.terms = terms;
         }
     }
 
@@ -52,12 +52,15 @@ self.terms = terms;
     pub(crate) fn admit(
         &self,
         words: &[Bytes],
-        (draft, database): (&Draft<'_>, u8), report: &mut Report,
+        (draft, database): (&Draft<'_>, u8),
+        report: &mut Report,
         out: &mut Vec<u8>,
     ) -> Option<&'static CommandInfo> {
         let row = self.check(words, report);
-if self.terms.reports_calls && row.is_ok() { report.add(Some(database), words); }
-let reply = match row {
+        if self.terms.reports_calls && row.is_ok() {
+            report.add(Some(database), words);
+        }
+        let reply = match row {
             Ok(Row::Data(info)) => return Some(info),
             Ok(row) if row.needs == Needs::Selection => return Some(row.info()),
             Ok(Row::Server(command)) => command.in_script?(words, self, draft),
@@ -71,8 +74,10 @@ let reply = match row {
     fn check(&self, words: &[Bytes], report: &mut Report) -> Result<Row, Reply> {
         let row = self.commands.resolve(words).filter(|row| !row.is_container() || words.len() == 1);
         let row = row.ok_or_else(|| {
-let is_known = (1..=words.len().min(2)).any(|len| is_of_redis(&words[..len].join(&b'|').to_ascii_lowercase()));
-Reply::error(if is_known { NOT_ALLOWED } else { "ERR Unknown Redis command called from script" }) })?;
+            let is_known = (1..=words.len().min(2))
+                .any(|len| is_of_redis(&words[..len].join(&b'|').to_ascii_lowercase()));
+            Reply::error(if is_known { NOT_ALLOWED } else { "ERR Unknown Redis command called from script" })
+        })?;
         if !row.takes(words.len()) {
             return Err(Reply::error("ERR Wrong number of args calling Redis command from script"));
         }
@@ -89,8 +94,13 @@ Reply::error(if is_known { NOT_ALLOWED } else { "ERR Unknown Redis command calle
             if let Some(error) = denial.error_of_pattern(words) {
                 return Err(Reply::error(error));
             }
-if self.terms.reports_denials { report.add(None, words); }
-return Err(Reply::error(&alloc::format!("ERR ACL failure in script: {}", denial.text(&user.name))));
+            if self.terms.reports_denials {
+                report.add(None, words);
+            }
+            return Err(Reply::error(&alloc::format!(
+                "ERR ACL failure in script: {}",
+                denial.text(&user.name)
+            )));
         }
         Ok(row)
     }

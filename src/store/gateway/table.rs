@@ -333,10 +333,10 @@ impl Row {
 
     pub(super) fn subcommands(self) -> impl Iterator<Item = Self> {
         let of_server = match self {
-Self::Server(command) => command.subcommands,
-Self::Data(info) if self.is_container() && info.name == "memory" => OF_MEMORY,
-Self::Data(_) => &[],
-};
+            Self::Server(command) => command.subcommands,
+            Self::Data(info) if self.is_container() && info.name == "memory" => OF_MEMORY,
+            Self::Data(_) => &[],
+        };
         self.info().subcommands.iter().map(Self::Data).chain(of_server.iter().map(Self::Server))
     }
 

@@ -27,7 +27,9 @@ pub(crate) struct Terms {
 
 impl Terms {
     pub(super) fn encode(self, user: &[u8], rules: &[u8]) -> Vec<u8> {
-        let flags = u8::from(self.reports_denials) | u8::from(self.reports_calls) << 1 | u8::from(self.lacks_replicas) << 2;
+        let flags = u8::from(self.reports_denials)
+            | u8::from(self.reports_calls) << 1
+            | u8::from(self.lacks_replicas) << 2;
         [&[0, flags], user, b" ", rules].concat()
     }
 
@@ -35,7 +37,15 @@ impl Terms {
     pub(super) fn decode(bytes: &[u8]) -> (Self, &[u8], &[u8]) {
         let [0, flags, rest @ ..] = bytes else { return (Self::default(), b"", bytes) };
         let (user, rules) = rest.split_at(rest.iter().position(|byte| *byte == b' ').unwrap_or(0));
-        (Self { reports_denials: flags & 1 != 0, reports_calls: flags & 2 != 0, lacks_replicas: flags & 4 != 0 }, user, rules)
+        (
+            Self {
+                reports_denials: flags & 1 != 0,
+                reports_calls: flags & 2 != 0,
+                lacks_replicas: flags & 4 != 0,
+            },
+            user,
+            rules,
+        )
     }
 }
 
@@ -70,6 +80,11 @@ impl Report {
         let len = reply_length(reply.strip_prefix(b"|")?).ok()??;
         let items = |value| if let Value::Array(items) = value { items } else { Vec::new() };
         let calls = items(Value::parse(&reply.split_to(1 + len).slice(1..)).ok()?);
-        Some(calls.into_iter().map(|call| items(call).iter().filter_map(Value::text).cloned().collect()).collect())
+        Some(
+            calls
+                .into_iter()
+                .map(|call| items(call).iter().filter_map(Value::text).cloned().collect())
+                .collect(),
+        )
     }
 }

@@ -268,7 +268,9 @@ impl<'a> Draft<'a> {
     }
 
     /// For INFO.
-pub(crate) fn statistics(&self) -> (Usage, StateSize, MemoryLimit) { (self.store.usage(), self.store.size(), self.store.limit) }
+    pub(crate) fn statistics(&self) -> (Usage, StateSize, MemoryLimit) {
+        (self.store.usage(), self.store.size(), self.store.limit)
+    }
 
     pub(crate) fn sources(&self) -> &Sources {
         &self.store.sources

@@ -109,7 +109,7 @@ pub(crate) use prefix::Prefix;
 #[doc(hidden)]
 pub use reply::OOM;
 pub use selection::parse_in;
-pub(crate) use store::{Sources, Classes, Libraries, Library, Sha, Shelf, sha_of};
+pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, Sources, sha_of};
 pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,
     StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId,

@@ -20,9 +20,9 @@ pub(super) struct Calls<'a> {
     pub(super) draft: Draft<'a>,
     pub(super) audience: &'a Audience,
     pub(super) caller: &'a Caller,
- pub(super) report: Report,
-/// Whether the request gets an entry of the log.
-pub(super) is_logged: bool,
+    pub(super) report: Report,
+    /// Whether the request gets an entry of the log.
+    pub(super) is_logged: bool,
     place: &'a Place,
     /// The work of the writes of a long script.
     work: u64,
@@ -62,7 +62,9 @@ impl<'a> Calls<'a> {
             audience,
             caller,
             place,
-            work: 0, report: Report::default(), is_logged: false,
+            work: 0,
+            report: Report::default(),
+            is_logged: false,
             rng: Rng::stream(at.unix_ms, at.index),
             database: Prefix::NONE,
             may_write: false,
@@ -111,7 +113,10 @@ impl<'a> Calls<'a> {
                 write::error(out, READ_ONLY);
                 return Ok(());
             }
-if self.caller.terms.lacks_replicas { write::error(out, super::NO_REPLICAS); return Ok(()); }
+            if self.caller.terms.lacks_replicas {
+                write::error(out, super::NO_REPLICAS);
+                return Ok(());
+            }
             if !self.may_grow && info.has(Flag::DenyOom) && !self.draft.has_room() {
                 write::error(out, OOM);
                 return Ok(());

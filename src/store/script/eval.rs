@@ -122,7 +122,9 @@ pub(super) fn permit(calls: &mut Calls<'_>, flags: flags::Flags, only_reads: boo
         if only_reads {
             return Err("ERR Can not execute a script with write flag using *_ro command.".into());
         }
-if calls.caller.terms.lacks_replicas { return Err(super::NO_REPLICAS.into()); }
+        if calls.caller.terms.lacks_replicas {
+            return Err(super::NO_REPLICAS.into());
+        }
         if !flags.allow_oom && !calls.draft.has_room() {
             return Err(OOM.into());
         }
@@ -133,13 +135,16 @@ if calls.caller.terms.lacks_replicas { return Err(super::NO_REPLICAS.into()); }
 
 /// Whether the code of an EVAL, EVALSHA or FCALL is known to have the flag `no-writes`.
 pub(crate) fn only_reads(sources: Option<&Sources>, command: &str, words: &[Bytes]) -> bool {
-let of_text = |text: &Bytes| flags::split(text).ok().map(|(flags, _)| flags.no_writes);
-let declared = words.get(1).and_then(|code| match command {
-"eval" => of_text(code),
-"evalsha" => of_text(sources?.get(&unhex(code)?)?),
-_ => sources?.libraries.function(code).map(|(library, at)| functions::flags_in(&library.functions[*at][1]).any(|it| it == "no-writes")),
-});
-declared == Some(true)
+    let of_text = |text: &Bytes| flags::split(text).ok().map(|(flags, _)| flags.no_writes);
+    let declared = words.get(1).and_then(|code| match command {
+        "eval" => of_text(code),
+        "evalsha" => of_text(sources?.get(&unhex(code)?)?),
+        _ => sources?
+            .libraries
+            .function(code)
+            .map(|(library, at)| functions::flags_in(&library.functions[*at][1]).any(|it| it == "no-writes")),
+    });
+    declared == Some(true)
 }
 
 pub(super) fn is_flush_mode(mode: &Bytes) -> bool {
@@ -205,7 +210,10 @@ fn script(
             write::simple(out, "OK");
         }
         (b"flush", _) => return Err("ERR SCRIPT FLUSH only support SYNC|ASYNC option".into()),
-(b"show", [name]) => write::bulk(out, unhex(name).and_then(|sha| draft.sources().get(&sha)).ok_or("NOSCRIPT No matching script.")?),
+        (b"show", [name]) => write::bulk(
+            out,
+            unhex(name).and_then(|sha| draft.sources().get(&sha)).ok_or("NOSCRIPT No matching script.")?,
+        ),
         (b"kill", []) => return Err(NOT_BUSY.into()),
         (name, _) => {
             return Err(format!(

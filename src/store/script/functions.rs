@@ -271,13 +271,15 @@ fn list(
 pub(crate) fn stats(all: &Libraries, running: Option<(&[Bytes], u64)>, out: &mut Vec<u8>) {
     write::map(out, 2);
     write::bulk(out, b"running_script");
-if let Some((words @ [_, name, ..], millis)) = running {
-write::map(out, 3);
-strings(out, &[b"name", name, b"command"]);
-write::request(out, words);
-write::bulk(out, b"duration_ms");
-write::integer(out, millis.cast_signed());
-} else { write::null(out); }
+    if let Some((words @ [_, name, ..], millis)) = running {
+        write::map(out, 3);
+        strings(out, &[b"name", name, b"command"]);
+        write::request(out, words);
+        write::bulk(out, b"duration_ms");
+        write::integer(out, millis.cast_signed());
+    } else {
+        write::null(out);
+    }
     for (name, pairs) in [("engines", 1), ("LUA", 2)] {
         write::bulk(out, name.as_bytes());
         write::map(out, pairs);

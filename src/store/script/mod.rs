@@ -236,8 +236,11 @@ impl<I: Interpreter> Engine<I> {
     }
 
     /// Lets INFO in a script name the `redis-mode` of these options.
-#[must_use]
-pub fn with_options(mut self, options: &crate::gateway::Options) -> Self { self.caller.is_standalone = options.is_standalone(); self }
+    #[must_use]
+    pub fn with_options(mut self, options: &crate::gateway::Options) -> Self {
+        self.caller.is_standalone = options.is_standalone();
+        self
+    }
 
     /// For [`LongScript::run`](crate::replica::LongScript::run). KEYS then reads any number of keys.
     ///
@@ -265,7 +268,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
         let draft = Draft::new(fork, context, &mut self.effects);
         let mut calls = Calls::new(draft, &self.caller, &self.place, audience, context);
         calls.is_logged = !scripted::is_read(&script);
-if calls.is_logged && !planted!("script-evicts-at-its-first-write") {
+        if calls.is_logged && !planted!("script-evicts-at-its-first-write") {
             calls.draft.make_room();
         }
         let is_long = matches!(self.place, Place::Step) && script.len() > MOST_BYTES_IN_STEP;
@@ -280,7 +283,7 @@ if calls.is_logged && !planted!("script-evicts-at-its-first-write") {
             None => transaction(&mut self.interpreter, &mut calls, &script, out),
         };
         let (limit, most_bytes) = (calls.limit, calls.most_bytes);
-calls.report.insert(out, start);
+        calls.report.insert(out, start);
         let abort =
             ended.err().or((self.effects.len() + out.len() - start > most_bytes).then_some(Abort::Size));
         self.needs_more_time =

@@ -40,7 +40,7 @@ impl Reason {
 pub(crate) struct Refusal {
     reason: Reason,
     /// `toplevel`, `multi` or `lua`.
- context: &'static str,
+    context: &'static str,
     object: Vec<u8>,
     user: Vec<u8>,
 }
@@ -57,8 +57,8 @@ struct Entry {
     refusal: Refusal,
     count: u64,
     at: Now,
- id: u64,
- created: Millis,
+    id: u64,
+    created: Millis,
     client: Vec<u8>,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Refusals {
     /// The newest first.
     entries: VecDeque<Entry>,
     totals: [u64; 4],
- next_id: u64,
+    next_id: u64,
 }
 
 impl Refusals {
@@ -76,12 +76,14 @@ impl Refusals {
         let similar = self
             .entries
             .iter()
-            .take(SEARCHED).position(|old| old.refusal == refusal && now.mono.saturating_sub(old.at.mono) < SIMILAR);
-let old = similar.and_then(|at| self.entries.remove(at));
-let (count, id, created) = old.map_or((1, self.next_id, now.wall), |old| (old.count + 1, old.id, old.created));
-self.next_id += u64::from(count == 1);
-self.entries.push_front(Entry { refusal, count, at: now, id, created, client });
-self.entries.truncate(most);
+            .take(SEARCHED)
+            .position(|old| old.refusal == refusal && now.mono.saturating_sub(old.at.mono) < SIMILAR);
+        let old = similar.and_then(|at| self.entries.remove(at));
+        let (count, id, created) =
+            old.map_or((1, self.next_id, now.wall), |old| (old.count + 1, old.id, old.created));
+        self.next_id += u64::from(count == 1);
+        self.entries.push_front(Entry { refusal, count, at: now, id, created, client });
+        self.entries.truncate(most);
     }
 
     pub(crate) fn totals(&self) -> [(&'static str, u64); 4] {
@@ -99,7 +101,7 @@ self.entries.truncate(most);
             write::map(out, 10);
             write::bulk(out, b"count");
             number(out, *count);
-            
+
             fields(out, [("reason", refusal.reason.name()), ("context", refusal.context)]);
             for text in [b"object", &refusal.object[..], b"username", &refusal.user, b"age-seconds"] {
                 write::bulk(out, text);
@@ -107,7 +109,12 @@ self.entries.truncate(most);
             write::double(out, (now.saturating_sub(at.mono) / 1000) as f64 / 1000.0);
             write::bulk(out, b"client-info");
             write::bulk(out, client.trim_ascii_end());
-for (name, value) in [("entry-id", *id), ("timestamp-created", *created), ("timestamp-last-updated", at.wall)] { write::bulk(out, name.as_bytes()); number(out, value); }
+            for (name, value) in
+                [("entry-id", *id), ("timestamp-created", *created), ("timestamp-last-updated", at.wall)]
+            {
+                write::bulk(out, name.as_bytes());
+                number(out, value);
+            }
         }
     }
 }

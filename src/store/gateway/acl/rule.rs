@@ -17,7 +17,7 @@ pub(super) const BY_DATABASE: &str = "Rights cannot be limited to databases";
 const OF_REDIS: &str = include_str!("redis_commands.txt");
 
 pub(crate) fn is_of_redis(name: &[u8]) -> bool {
-words(OF_REDIS.as_bytes()).any(|known| known == name)
+    words(OF_REDIS.as_bytes()).any(|known| known == name)
 }
 
 /// The SHA-256 of a password.
@@ -146,16 +146,18 @@ impl Rule {
     }
 
     /// The same rules, if a user that `is_new`, one that is reset, and each selector begin with all channels.
-pub(crate) fn with_open_channels(rules: &[Self], is_new: bool) -> Vec<Self> {
-let open = || Self { change: Change::Grant(Grant::AllChannels(true)), shown: Vec::new() };
-let mut all = Vec::from_iter(is_new.then(open));
-for mut rule in rules.iter().cloned() {
-let resets = matches!(rule.change, Change::Reset);
-if let Change::AddSelector(grants) = &mut rule.change { grants.insert(0, Grant::AllChannels(true)); }
-all.extend([rule].into_iter().chain(resets.then(open)));
-}
-all
-}
+    pub(crate) fn with_open_channels(rules: &[Self], is_new: bool) -> Vec<Self> {
+        let open = || Self { change: Change::Grant(Grant::AllChannels(true)), shown: Vec::new() };
+        let mut all = Vec::from_iter(is_new.then(open));
+        for mut rule in rules.iter().cloned() {
+            let resets = matches!(rule.change, Change::Reset);
+            if let Change::AddSelector(grants) = &mut rule.change {
+                grants.insert(0, Grant::AllChannels(true));
+            }
+            all.extend([rule].into_iter().chain(resets.then(open)));
+        }
+        all
+    }
 
     /// What `CONFIG SET requirepass` does to the default user.
     pub(crate) fn require(password: &[u8]) -> Vec<Self> {
@@ -264,8 +266,12 @@ impl Target {
             (None, None) => Ok(Self::Command(name.into())),
             (None, Some((_, []))) => Err(SYNTAX),
             (None, Some((name, first))) if first.contains(&b'|') => {
-let is_container = Commands::KEY_VALUE.row_of(name).is_some_and(|row| row.is_container());
-Err(if is_container { "Allowing first-arg of a subcommand is not supported" } else { UNKNOWN })
+                let is_container = Commands::KEY_VALUE.row_of(name).is_some_and(|row| row.is_container());
+                Err(if is_container {
+                    "Allowing first-arg of a subcommand is not supported"
+                } else {
+                    UNKNOWN
+                })
             }
             (None, Some((name, first))) => Ok(Self::Subcommand(name.into(), first.into())),
         }

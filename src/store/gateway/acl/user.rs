@@ -50,14 +50,18 @@ pub(crate) struct Denial<'a> {
 }
 
 impl Denial<'_> {
-/// What the user is told. It names no key, which a script may have found.
-pub(crate) fn text(&self, user: &[u8]) -> String {
-match self.key {
-Some(_) if self.command.channels.is_some() => "No permissions to access a channel".into(),
-Some(_) => "No permissions to access a key".into(),
-None => alloc::format!("User {} has no permissions to run the '{}' command", String::from_utf8_lossy(user), self.command.name.to_ascii_lowercase()),
-}
-}
+    /// What the user is told. It names no key, which a script may have found.
+    pub(crate) fn text(&self, user: &[u8]) -> String {
+        match self.key {
+            Some(_) if self.command.channels.is_some() => "No permissions to access a channel".into(),
+            Some(_) => "No permissions to access a key".into(),
+            None => alloc::format!(
+                "User {} has no permissions to run the '{}' command",
+                String::from_utf8_lossy(user),
+                self.command.name.to_ascii_lowercase()
+            ),
+        }
+    }
 
     /// The command's own error, if what was denied is a pattern among these `arguments`.
     pub(crate) fn error_of_pattern(&self, arguments: &[Bytes]) -> Option<&'static str> {
@@ -68,8 +72,8 @@ None => alloc::format!("User {} has no permissions to run the '{}' command", Str
 }
 
 impl User {
-/// Redis shows this flag for every user. Payloads are always checked here.
-pub(crate) const SANITIZES: &[u8] = b"sanitize-payload";
+    /// Redis shows this flag for every user. Payloads are always checked here.
+    pub(crate) const SANITIZES: &[u8] = b"sanitize-payload";
 
     /// A user who may do nothing.
     pub(crate) fn new(name: &[u8]) -> Self {
@@ -246,7 +250,10 @@ impl Selector {
             Grant::AllKeys(all) => (self.all_keys, self.keys) = (*all, Vec::new()),
             Grant::AllChannels(all) => (self.all_channels, self.channels) = (*all, Vec::new()),
             Grant::Commands(allows, target) => {
-                self.commands.retain(|(_, earlier)| match (earlier, target) { (Target::Subcommand(of, _), Target::Command(name)) => of != name, _ => earlier != target });
+                self.commands.retain(|(_, earlier)| match (earlier, target) {
+                    (Target::Subcommand(of, _), Target::Command(name)) => of != name,
+                    _ => earlier != target,
+                });
                 self.commands.push((*allows, target.clone()));
             }
             Grant::Keys(..) if self.all_keys => {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
-use super::client_info::ClientType;
+use super::filter::Filter;
 use super::pipeline::Batch;
 use super::{Connection, Continuation, Kind, Step};
 use crate::codec::resp::write;
@@ -125,12 +125,8 @@ pub enum Order {
 /// The connections that CLIENT KILL names: those that match all of its filters.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Victims {
-    pub(in crate::gateway) id: Option<u64>,
-    pub(in crate::gateway) address: Option<Bytes>,
-    pub(in crate::gateway) local_address: Option<Bytes>,
-    pub(in crate::gateway) user: Option<Bytes>,
-    pub(in crate::gateway) kind: Option<ClientType>,
-    pub(in crate::gateway) spared: Option<u64>,
+    pub(in crate::gateway) filter: Filter,
+    pub(in crate::gateway) now: crate::time::Micros,
     /// `CLIENT KILL address`, which has other replies.
     pub(in crate::gateway) is_old_form: bool,
 }
@@ -138,12 +134,14 @@ pub struct Victims {
 impl Victims {
     /// Whether `connection` is one. `local_address` returns the server's end of its socket, as `host:port`.
     pub fn include(&self, connection: &Connection, local_address: impl FnOnce() -> String) -> bool {
-        self.kind.is_none_or(|kind| kind == ClientType::of(connection.subscriber.is_some()))
-            && self.spared != Some(connection.id)
-            && self.id.is_none_or(|id| id == connection.id)
-            && self.address.as_ref().is_none_or(|address| *address == connection.client.peer)
-            && self.user.as_ref().is_none_or(|user| user == connection.login.name())
-            && self.local_address.as_ref().is_none_or(|address| *address == local_address())
+        // The first field of a name counts.
+        let mut line = if connection.client.local.is_empty() {
+            alloc::format!("laddr={} ", local_address()).into()
+        } else {
+            Vec::new()
+        };
+        connection.describe(crate::time::Now { mono: self.now, wall: 0 }, &mut line);
+        self.filter.selects(&line)
     }
 
     /// The reply after so many connections were killed.

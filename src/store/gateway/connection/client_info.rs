@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use super::Connection;
-use crate::codec::resp::{parse_integer, write};
+use crate::codec::resp::write;
 use crate::gateway::table::{CommandId, Commands};
 use crate::kv::Prefix;
 use crate::time::{Micros, Now};
@@ -74,50 +74,6 @@ impl ClientInfo {
     }
 }
 
-/// Selects the lines of CLIENT LIST.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) enum Filter {
-    #[default]
-    All,
-    /// Selects the clients of one type.
-    Type(ClientType),
-    /// Selects these ids, in ascending order. There may be many ids and many lines.
-    Ids(Vec<u64>),
-}
-
-impl Filter {
-    /// The selected lines.
-    pub(super) fn apply(&self, lines: &[u8]) -> Vec<u8> {
-        let wanted = |line: &&[u8]| match self {
-            Self::All => true,
-            Self::Type(wanted) => {
-                *wanted == ClientType::of(line.windows(8).any(|field| field == b" flags=P"))
-            }
-            Self::Ids(ids) => line_id(line).is_some_and(|id| ids.binary_search(&id).is_ok()),
-        };
-        lines.split_inclusive(|&b| b == b'\n').filter(wanted).collect::<Vec<_>>().concat()
-    }
-}
-
-fn line_id(line: &[u8]) -> Option<u64> {
-    let digits = line.strip_prefix(b"id=")?.split(|&b| b == b' ').next()?;
-    u64::try_from(parse_integer(digits)?).ok()
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ClientType {
-    Normal,
-    Subscriber,
-    /// One of Redis's replication, which no client has here.
-    Other,
-}
-
-impl ClientType {
-    pub(super) fn of(is_subscriber: bool) -> Self {
-        if is_subscriber { Self::Subscriber } else { Self::Normal }
-    }
-}
-
 impl Connection {
     /// The reply to CLIENT GETREDIR.
     pub(in crate::gateway) fn redirect(&self) -> i64 {
@@ -153,18 +109,22 @@ impl Connection {
         write::text(
             out,
             format_args!(
-                " age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={} qbuf={} \
-                 qbuf-free={} obl={} oll={} omem={} tot-mem={} events=rw cmd=",
+                " age={} idle={} flags={flags} db={} sub={sub} psub={psub} ssub={ssub} multi={} watch={} \
+                 qbuf={} qbuf-free={} argv-mem=0 multi-mem={} rbs=0 rbp=0 obl={} oll={} omem={} tot-mem={} \
+                 events={} cmd=",
                 seconds(client.created),
                 seconds(client.last_activity),
                 client.database.number(),
                 self.transaction.as_ref().map_or(-1, |transaction| transaction.len() as i64),
+                self.watched.len(),
                 self.inbound.input.filled().len(),
                 self.inbound.input.capacity().saturating_sub(self.inbound.input.filled().len()),
+                self.transaction.as_ref().map_or(0, |it| it.memory()),
                 self.output.len(),
                 self.queue.len(),
                 self.queue.reply_bytes(),
                 self.memory(),
+                if self.output.len() == 0 { "r" } else { "rw" },
             ),
         );
         let shown = |b: &u8| if b.is_ascii_graphic() { b.to_ascii_lowercase() } else { b'?' };
@@ -181,6 +141,6 @@ impl Connection {
         out.extend_from_slice(&client.library);
         out.extend_from_slice(b" lib-ver=");
         out.extend_from_slice(&client.library_version);
-        out.push(b'\n');
+        out.extend_from_slice(if self.modes.takes_redirects { b" capa=r\n" } else { b"\n" });
     }
 }

@@ -39,7 +39,9 @@ impl Connection {
                     Err(error) => self.reject(error.into()),
                 }
             }
-Some(row) if !self.modes.is_sentinel || is_of_sentinel(row.name) => self.admit_and_run(row, arguments, is_caught_up, step),
+            Some(row) if !self.modes.is_sentinel || is_of_sentinel(row.name) => {
+                self.admit_and_run(row, arguments, is_caught_up, step)
+            }
             None if is_http(arguments) => self.phase = Phase::Closing,
             _ => self.reject(CommandError::unknown(arguments).into()),
         }
@@ -64,10 +66,13 @@ Some(row) if !self.modes.is_sentinel || is_of_sentinel(row.name) => self.admit_a
         if row.is_container() {
             self.client.subcommand = None;
             if let Some(name) = arguments.get(1) {
-                let Some(subcommand) = row.subcommand(name).filter(|it| !self.modes.is_sentinel || is_of_sentinel(it.name)) else {
+                let Some(subcommand) =
+                    row.subcommand(name).filter(|it| !self.modes.is_sentinel || is_of_sentinel(it.name))
+                else {
                     return self.reject(unknown_subcommand(&row, name));
                 };
-self.current.part = row.subcommands().position(|it| it.name == subcommand.name).map(|at| at as u8);
+                self.current.part =
+                    row.subcommands().position(|it| it.name == subcommand.name).map(|at| at as u8);
                 (row, self.client.subcommand) = (subcommand, Some(subcommand.name));
             }
         }
@@ -96,11 +101,11 @@ self.current.part = row.subcommands().position(|it| it.name == subcommand.name).
             return self.catch_up(arguments, step);
         }
         let is_queued = self.transaction.is_some() && in_multi(row) != InMulti::Runs && !executes;
-if is_queued && step.context.process.usage.is_full && row.has(Flag::DenyOom) {
-// This node may not have applied the removals that its client has seen.
-let is_sure = is_caught_up || self.transaction.as_ref().is_some_and(|it| it.failed);
-return if is_sure { self.reject(Reply::error(kv::OOM)) } else { self.catch_up(arguments, step) };
-}
+        if is_queued && step.context.process.usage.is_full && row.has(Flag::DenyOom) {
+            // This node may not have applied the removals that its client has seen.
+            let is_sure = is_caught_up || self.transaction.as_ref().is_some_and(|it| it.failed);
+            return if is_sure { self.reject(Reply::error(kv::OOM)) } else { self.catch_up(arguments, step) };
+        }
         if is_watched {
             self.show_command(row, arguments, step);
         }
@@ -173,11 +178,16 @@ return if is_sure { self.reject(Reply::error(kv::OOM)) } else { self.catch_up(ar
                 row.name
             ));
         }
-if step.context.process.options.is_standalone && row.server().is_some() && matches!(row.names().0, "cluster" | "asking") {
-return Err("ERR This instance has cluster support disabled".into());
-}
-if !step.context.process.is_watched(step.now.mono) { return Ok(()); }
-self.check_guards(self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner), step)
+        if step.context.process.options.is_standalone
+            && row.server().is_some()
+            && matches!(row.names().0, "cluster" | "asking")
+        {
+            return Err("ERR This instance has cluster support disabled".into());
+        }
+        if !step.context.process.is_watched(step.now.mono) {
+            return Ok(());
+        }
+        self.check_guards(self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner), step)
     }
 
     /// Checks that the cluster has the level for a command, as far as this node knows it.
@@ -232,7 +242,10 @@ self.check_guards(self.commands.carried(row, arguments).map_or(row, |(inner, _)|
         match row {
             Row::Server(command) => (command.handler)(self, arguments, step),
             Row::Data(info) if info.needs == Needs::Help => help(self, arguments, step),
-Row::Data(info) if info.name == "function|stats" => running_function(step).map_or_else(|| Ok(Response::Request(self.request_of(info, arguments, step)?)), |reply| Ok(Response::Reply(reply))),
+            Row::Data(info) if info.name == "function|stats" => running_function(step).map_or_else(
+                || Ok(Response::Request(self.request_of(info, arguments, step)?)),
+                |reply| Ok(Response::Reply(reply)),
+            ),
             Row::Data(info) => Ok(Response::Request(self.request_of(info, arguments, step)?)),
         }
     }
@@ -258,7 +271,7 @@ Row::Data(info) if info.name == "function|stats" => running_function(step).map_o
                 }
                 _ => NodeRequest::of(call, slot, is_local),
             },
-Needs::KeptText => NodeRequest::of(self.keeping_text(call, arguments, step), slot, is_local),
+            Needs::KeptText => NodeRequest::of(self.keeping_text(call, arguments, step), slot, is_local),
             Needs::Pieces => {
                 let listing = Box::new(Listing::of(arguments, self.database(), is_local));
                 NodeRequest::of(call, slot, is_local).then(Continuation::List(listing))
@@ -307,20 +320,27 @@ Needs::KeptText => NodeRequest::of(self.keeping_text(call, arguments, step), slo
     }
 
     /// EVAL_RO passes the log if its text is new, so that EVALSHA finds that on every node.
-#[inline(never)]
-fn keeping_text(&self, call: Call, arguments: &[Bytes], step: &Step<'_>) -> Call {
-let process = step.context.process;
-let is_new = |known: &kv::Sources| arguments.get(1).is_some_and(|text| text.len() <= crate::script::MAX_TEXT && known.get(&kv::sha_of(text)).is_none());
-let may_log = process.version.machine >= kv::level::REDIS_7_4 && !(process.disk_full || self.modes.reads_local || self.encoded.is_some());
-if !may_log || !process.scripts.sources.as_ref().is_some_and(is_new) { return call; }
-self.database().wrap(scripted::pack(arguments, true, &mut BytesMut::new()), &mut BytesMut::new())
-}
+    #[inline(never)]
+    fn keeping_text(&self, call: Call, arguments: &[Bytes], step: &Step<'_>) -> Call {
+        let process = step.context.process;
+        let is_new = |known: &kv::Sources| {
+            arguments.get(1).is_some_and(|text| {
+                text.len() <= crate::script::MAX_TEXT && known.get(&kv::sha_of(text)).is_none()
+            })
+        };
+        let may_log = process.version.machine >= kv::level::REDIS_7_4
+            && !(process.disk_full || self.modes.reads_local || self.encoded.is_some());
+        if !may_log || !process.scripts.sources.as_ref().is_some_and(is_new) {
+            return call;
+        }
+        self.database().wrap(scripted::pack(arguments, true, &mut BytesMut::new()), &mut BytesMut::new())
+    }
 
     /// Adds the rules of this connection's user to a script.
     #[cold]
     pub(super) fn restrict(&self, request: &mut Request, step: &Step<'_>) {
-// A session would keep the report as a part of the reply.
-let (process, reports) = (step.context.process, !matches!(request.bare(), Request::Once { .. }));
+        // A session would keep the report as a part of the reply.
+        let (process, reports) = (step.context.process, !matches!(request.bare(), Request::Once { .. }));
         if let Request::Write(command)
         | Request::Once { command, .. }
         | Request::Read(command)
@@ -329,11 +349,15 @@ let (process, reports) = (step.context.process, !matches!(request.bare(), Reques
             && scripted::is_script(command)
         {
             let mut rules = self.login.user().map(|user| user.grants()).unwrap_or_default();
-if process.version.machine >= kv::level::REDIS_7_4 {
-let terms = Terms { reports_denials: reports, reports_calls: reports && !process.watchers.monitors().is_empty(), lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono) };
-rules = terms.encode(self.login.name(), &rules);
-}
-*command = scripted::restrict(command, &rules);
+            if process.version.machine >= kv::level::REDIS_7_4 {
+                let terms = Terms {
+                    reports_denials: reports,
+                    reports_calls: reports && !process.watchers.monitors().is_empty(),
+                    lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono),
+                };
+                rules = terms.encode(self.login.name(), &rules);
+            }
+            *command = scripted::restrict(command, &rules);
         }
     }
 }

@@ -42,7 +42,8 @@ impl Limits {
 impl Connection {
     pub(super) fn follow_options(&mut self, options: &Options) {
         let [normal, _, pubsub] = options.output_limits;
-        self.limits = Limits { request: options.max_request, unchecked_output: 0, normal, pubsub, ..self.limits };
+        self.limits =
+            Limits { request: options.max_request, unchecked_output: 0, normal, pubsub, ..self.limits };
     }
 
     /// Closes the connection if its client does not read. Returns whether it stays.
@@ -65,7 +66,9 @@ impl Connection {
         let sources = step.context.process.scripts.sources.as_ref();
         match row.pause {
             Pause::AsTransaction => self.transaction.as_ref().is_some_and(|it| it.is_paused),
-            Pause::AsWrite => row.group != Group::Scripting || !script::only_reads(sources, row.name, arguments),
+            Pause::AsWrite => {
+                row.group != Group::Scripting || !script::only_reads(sources, row.name, arguments)
+            }
             Pause::ByFlags | Pause::Never => row.has(Flag::Write),
         }
     }
@@ -74,16 +77,29 @@ impl Connection {
     pub(super) fn check_guards(&self, row: Row, step: &Step<'_>) -> Result<(), String> {
         let (process, now) = (step.context.process, step.now.mono);
         // The client of the script itself has a pending request, and its later commands just wait.
-        if let Some(running) = process.scripts.running().filter(|_| self.queue.pending().is_empty() && !self.modes.is_sentinel)
+        if let Some(running) =
+            process.scripts.running().filter(|_| self.queue.pending().is_empty() && !self.modes.is_sentinel)
             && (1..=now.saturating_sub(running.since) / 1000).contains(&process.options.busy_after)
         {
-            let (kind, other) = if running.function.is_some() { ("FUNCTION", "script|kill") } else { ("SCRIPT", "function|kill") };
+            let (kind, other) = if running.function.is_some() {
+                ("FUNCTION", "script|kill")
+            } else {
+                ("SCRIPT", "function|kill")
+            };
             // Our commands for operators need INFO.
             if row.name == other || !(row.flags.contains(&"allow_busy") || row.name == "info") {
-                return Err(format!("BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."));
+                return Err(format!(
+                    "BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."
+                ));
             }
         }
-        let writes = row.has(Flag::Write) || (row.pause == Pause::AsTransaction && self.transaction.as_ref().is_some_and(|it| it.is_paused));
-        if writes && process.lacks_replicas(step.context.node, now) { Err(script::NO_REPLICAS.into()) } else { Ok(()) }
+        let writes = row.has(Flag::Write)
+            || (row.pause == Pause::AsTransaction
+                && self.transaction.as_ref().is_some_and(|it| it.is_paused));
+        if writes && process.lacks_replicas(step.context.node, now) {
+            Err(script::NO_REPLICAS.into())
+        } else {
+            Ok(())
+        }
     }
 }

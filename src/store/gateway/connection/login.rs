@@ -89,7 +89,7 @@ impl Connection {
     /// Looks the user up again after users have changed. As in Redis, a login outlasts a new password and `off`.
     #[cold]
     pub(super) fn renew_login(&mut self, step: &Step<'_>) {
-self.follow_options(&step.context.process.options);
+        self.follow_options(&step.context.process.options);
         let access = &step.context.process.access;
         let Some(old) = &self.login.user else { return self.log_out(step) };
         // One step may apply both the deletion of a user and the creation of a namesake.
@@ -257,25 +257,29 @@ self.follow_options(&step.context.process.options);
     /// Records a denial, and returns its error.
     #[cold]
     fn denied(&self, denial: &Denial<'_>, arguments: &[Bytes], step: &Step<'_>) -> String {
-self.record_denial(denial, false, step);
-let own = denial.error_of_pattern(arguments);
-own.map_or_else(|| format!("NOPERM {}", denial.text(self.login.name())), String::from)
-}
+        self.record_denial(denial, false, step);
+        let own = denial.error_of_pattern(arguments);
+        own.map_or_else(|| format!("NOPERM {}", denial.text(self.login.name())), String::from)
+    }
 
-pub(super) fn record_denial(&self, denial: &Denial<'_>, in_script: bool, step: &Step<'_>) {
-let name = denial.command.name.to_ascii_lowercase();
-let (reason, object) = match denial.key {
-Some(name) if denial.command.channels.is_some() => (Reason::Channel, &name[..]),
-Some(key) => (Reason::Key, &key[..]),
-None => (Reason::Command, name.as_bytes()),
-};
-let context = match self.transaction { _ if in_script => "lua", Some(_) => "multi", None => "toplevel" };
-self.record(Refusal::new(reason, context, object, self.login.name()), step);
-}
+    pub(super) fn record_denial(&self, denial: &Denial<'_>, in_script: bool, step: &Step<'_>) {
+        let name = denial.command.name.to_ascii_lowercase();
+        let (reason, object) = match denial.key {
+            Some(name) if denial.command.channels.is_some() => (Reason::Channel, &name[..]),
+            Some(key) => (Reason::Key, &key[..]),
+            None => (Reason::Command, name.as_bytes()),
+        };
+        let context = match self.transaction {
+            _ if in_script => "lua",
+            Some(_) => "multi",
+            None => "toplevel",
+        };
+        self.record(Refusal::new(reason, context, object, self.login.name()), step);
+    }
 
-fn record(&self, refusal: Refusal, step: &Step<'_>) {
-let (process, mut client) = (step.context.process, Vec::new());
-self.describe_line(step.now, &mut client);
-process.access.refusals.borrow_mut().add(step.now, refusal, client, process.options.acllog_max_len);
-}
+    fn record(&self, refusal: Refusal, step: &Step<'_>) {
+        let (process, mut client) = (step.context.process, Vec::new());
+        self.describe_line(step.now, &mut client);
+        process.access.refusals.borrow_mut().add(step.now, refusal, client, process.options.acllog_max_len);
+    }
 }

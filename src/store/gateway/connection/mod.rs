@@ -42,9 +42,9 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 pub use action::{Action, Actions, Order, Victims};
-pub(super) use filter::Filter;
 pub(super) use edit::{Edit, too_many_rules};
 pub use encoding::Encoding;
+pub(super) use filter::Filter;
 pub(super) use login::Login;
 pub use memory::ClientMemory;
 pub(super) use notice::Content;
@@ -303,8 +303,8 @@ pub struct Connection {
     /// The watched keys of all databases, with their versions at the time of WATCH.
     watched: BTreeMap<(Prefix, Bytes), u64>,
     watched_bytes: usize,
-/// Counts it among the connections that watch.
-watching: Option<alloc::sync::Arc<()>>,
+    /// Counts it among the connections that watch.
+    watching: Option<alloc::sync::Arc<()>>,
     subscriber: Option<Box<subscriber::Subscriber>>,
     pub(super) tracking: Option<Box<Tracking>>,
     reads: Option<Box<tracking::Reads>>,
@@ -362,10 +362,10 @@ pub(super) struct Modes {
     /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
     pub(super) is_exempt: bool,
     pub(super) is_monitor: bool,
-/// Set by the driver: it has come to the port of a Sentinel.
-pub(super) is_sentinel: bool,
-/// Set by CLIENT CAPA. No node redirects such a client, because each serves it.
-pub(super) takes_redirects: bool,
+    /// Set by the driver: it has come to the port of a Sentinel.
+    pub(super) is_sentinel: bool,
+    /// Set by CLIENT CAPA. No node redirects such a client, because each serves it.
+    pub(super) takes_redirects: bool,
     replies: Replies,
     /// Set by REPLCONF: SYNC sends only a file.
     pub(super) rdb_only: bool,
@@ -428,7 +428,9 @@ impl Connection {
     }
 
     /// Makes a new connection one to a Sentinel, which has only the commands and the channels of that.
-pub fn serve_as_sentinel(&mut self) { self.modes.is_sentinel = true; }
+    pub fn serve_as_sentinel(&mut self) {
+        self.modes.is_sentinel = true;
+    }
 
     /// Whether it has a user. The default one counts from the first step on, if it needs no password.
     pub fn is_logged_in(&self) -> bool {
@@ -501,7 +503,10 @@ pub fn serve_as_sentinel(&mut self) { self.modes.is_sentinel = true; }
     /// [`written`](Self::written).
     pub fn wake_at(&self) -> Option<Micros> {
         let own = if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() };
-self.limits.due().filter(|_| self.phase != step::Phase::Closed).map_or(own, |due| Some(own.map_or(due, |at| at.min(due))))
+        self.limits
+            .due()
+            .filter(|_| self.phase != step::Phase::Closed)
+            .map_or(own, |due| Some(own.map_or(due, |at| at.min(due))))
     }
 
     /// Appends the line of this connection in CLIENT LIST.

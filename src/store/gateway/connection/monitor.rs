@@ -39,20 +39,24 @@ impl Connection {
             self.timing.said.push_back(SlowCommand::of(&words, 0));
             self.current.marks |= Stamp::SAID;
         }
-if !row.has(Flag::Admin) { tell_monitors(format_args!("{} {}", self.database().number(), self.client.peer), &words, step); }
-}
+        if !row.has(Flag::Admin) {
+            tell_monitors(format_args!("{} {}", self.database().number(), self.client.peer), &words, step);
+        }
+    }
 
-/// Takes the report off the reply to a script. Monitors get its commands, and ACL LOG the denied ones.
-#[cold]
-pub(super) fn take_report(&self, reply: &mut Bytes, step: &mut Step<'_>) {
-for (database, words) in Report::take(reply).iter().flatten().filter_map(|call| call.split_first()) {
-if !database.is_empty() {
-tell_monitors(format_args!("{} lua", database.escape_ascii()), words, step);
-} else if let Some((user, row)) = self.login.user().zip(self.commands.resolve(words)) && let Err(denial) = self.check_rights(user, row, words) {
-self.record_denial(&denial, true, step);
-}
-}
-}
+    /// Takes the report off the reply to a script. Monitors get its commands, and ACL LOG the denied ones.
+    #[cold]
+    pub(super) fn take_report(&self, reply: &mut Bytes, step: &mut Step<'_>) {
+        for (database, words) in Report::take(reply).iter().flatten().filter_map(|call| call.split_first()) {
+            if !database.is_empty() {
+                tell_monitors(format_args!("{} lua", database.escape_ascii()), words, step);
+            } else if let Some((user, row)) = self.login.user().zip(self.commands.resolve(words))
+                && let Err(denial) = self.check_rights(user, row, words)
+            {
+                self.record_denial(&denial, true, step);
+            }
+        }
+    }
 
     fn without_passwords(&self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> Vec<Bytes> {
         let (row, own) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
@@ -140,9 +144,11 @@ self.record_denial(&denial, true, step);
 
     /// Holds the current command back if clients are paused. Returns whether it does.
     pub(super) fn pause(&mut self, row: Row, arguments: &[Bytes], step: &Step<'_>) -> bool {
-let (row, own) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
-if row.pause == Pause::Never || self.modes.is_sentinel { return false; }
-let writes = self.may_write(row, own, step);
+        let (row, own) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
+        if row.pause == Pause::Never || self.modes.is_sentinel {
+            return false;
+        }
+        let writes = self.may_write(row, own, step);
         let until = step.context.process.watchers.hold(self.id, writes, step.now.mono);
         self.held = until.map(|until| Held::Paused(until, self.current, arguments.into()));
         self.held.is_some()
@@ -150,13 +156,13 @@ let writes = self.may_write(row, own, step);
 }
 
 fn tell_monitors(origin: core::fmt::Arguments<'_>, words: &[Bytes], step: &mut Step<'_>) {
-let (monitors, wall) = (step.context.process.watchers.monitors(), step.now.wall);
-if !monitors.is_empty() {
-let mut line = format!("+{}.{:03}000 [{origin}]", wall / 1000, wall % 1000).into();
-quote(words, &mut line);
-let line = Bytes::from(line);
-monitors.into_iter().for_each(|to| Content::Command(line.clone()).tell(to, step));
-}
+    let (monitors, wall) = (step.context.process.watchers.monitors(), step.now.wall);
+    if !monitors.is_empty() {
+        let mut line = format!("+{}.{:03}000 [{origin}]", wall / 1000, wall % 1000).into();
+        quote(words, &mut line);
+        let line = Bytes::from(line);
+        monitors.into_iter().for_each(|to| Content::Command(line.clone()).tell(to, step));
+    }
 }
 
 /// Appends the words as redis-cli reads them, and ends the line.

@@ -235,7 +235,12 @@ impl Connection {
         if self.is_about_pieces(number, &outcome) {
             return self.on_piece(number, outcome, step);
         }
-if let Outcome::Reply(reply) = &mut outcome && reply.first() == Some(&b'|') && self.commands.has_scripts() { self.take_report(reply, step); }
+        if let Outcome::Reply(reply) = &mut outcome
+            && reply.first() == Some(&b'|')
+            && self.commands.has_scripts()
+        {
+            self.take_report(reply, step);
+        }
         match (self.pipelines.remove(number), outcome) {
             (None, outcome) if self.continuations.is_empty() => {
                 self.on_reply(number, outcome, step.context.node)

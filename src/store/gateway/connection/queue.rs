@@ -26,7 +26,7 @@ pub(in crate::gateway) struct Stamp {
     /// `None` for an unknown command or malformed bytes.
     pub(super) command: Option<CommandId>,
     /// The position of its subcommand.
- pub(super) part: Option<u8>,
+    pub(super) part: Option<u8>,
     /// When it was parsed.
     pub(super) parsed: Micros,
     /// Whether it was refused before it reached the node.
@@ -45,9 +45,14 @@ impl Stamp {
 
     /// Counts the command when its reply can be written.
     pub(super) fn count(&self, now: Micros, failed: bool, stats: &CommandStats) {
-if let (Some(part), Some(command)) = (self.part, self.command) {
-stats.count_part(command, part, (!self.rejected).then(|| now.saturating_sub(self.parsed)), failed);
-}
+        if let (Some(part), Some(command)) = (self.part, self.command) {
+            stats.count_part(
+                command,
+                part,
+                (!self.rejected).then(|| now.saturating_sub(self.parsed)),
+                failed,
+            );
+        }
         match self.command {
             Some(command) if self.rejected => stats.rejected(command),
             Some(command) => stats.answered(command, now.saturating_sub(self.parsed), failed),

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use super::action::Action;
 use super::blocking::End;
 use super::client_info::ClientInfo;
-use super::filter::Filter;
 use super::encoding::MAY_BE_LONG;
+use super::filter::Filter;
 use super::login::Login;
 use super::output::Output;
 use super::pipeline::{self, Pipelines};
@@ -75,7 +75,9 @@ impl Connection {
             max_value: settings.max_value,
             max_long_request: 0,
             encoded: None,
-            watched_bytes: 0, watching: None, limits: Default::default(),
+            watched_bytes: 0,
+            watching: None,
+            limits: Default::default(),
             deadlines: Deadlines::default(),
             protocol: Protocol::Resp2,
             modes: Default::default(),
@@ -161,8 +163,12 @@ impl Connection {
         if self.phase == Phase::Closed {
             return;
         }
-let waiting = self.output.len().saturating_add(self.queue.reply_bytes());
-if (waiting < self.limits.unchecked_output || self.check_output(waiting, step)) && self.phase == Phase::Closing && self.queue.is_empty() && self.held.is_none() {
+        let waiting = self.output.len().saturating_add(self.queue.reply_bytes());
+        if (waiting < self.limits.unchecked_output || self.check_output(waiting, step))
+            && self.phase == Phase::Closing
+            && self.queue.is_empty()
+            && self.held.is_none()
+        {
             self.close(step);
         }
     }
@@ -473,7 +479,7 @@ if (waiting < self.limits.unchecked_output || self.check_output(waiting, step)) 
         let filter = mem::take(&mut self.filter);
         self.is_blocked = false;
         let reply = Reply::of(|out| write::verbatim(out, &filter.apply(lines)));
-let reply = self.queue_answer(reply);
+        let reply = self.queue_answer(reply);
         self.queue.answer(number, reply);
     }
 
@@ -510,7 +516,8 @@ let reply = self.queue_answer(reply);
         while let Some((protocol, mut stamp, reply)) = self.queue.pop() {
             if reply.is_error() {
                 step.context.process.command_stats.count_error(reply.bytes());
-stamp.rejected |= reply.bytes().starts_with(b"-NOPERM ") || reply.bytes().trim_ascii_end().ends_with(crate::kv::OOM.as_bytes());
+                stamp.rejected |= reply.bytes().starts_with(b"-NOPERM ")
+                    || reply.bytes().trim_ascii_end().ends_with(crate::kv::OOM.as_bytes());
             }
             stamp.count(step.now.mono, reply.is_error(), &step.context.process.command_stats);
             if stamp.marks == 0 {

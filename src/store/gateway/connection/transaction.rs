@@ -62,8 +62,8 @@ pub(super) struct Transaction {
     bytes: usize,
     /// Whether a command could not be queued. EXEC then fails.
     pub(super) failed: bool,
-/// Whether CLIENT PAUSE WRITE holds its EXEC.
-pub(super) is_paused: bool,
+    /// Whether CLIENT PAUSE WRITE holds its EXEC.
+    pub(super) is_paused: bool,
     /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
     user: Option<Arc<User>>,
     words: Vec<Vec<u8>>,
@@ -136,7 +136,6 @@ impl Transaction {
         self.len() >= MANY
     }
 
-
     pub(super) fn subscribes(&self) -> bool {
         self.others
             .iter()
@@ -193,7 +192,7 @@ impl Assembly {
                 Reply::of(|out| out.extend_from_slice(b"*-1\r\n"))
             }
             Some(b'*') if !self.parts.is_empty() => self.interleave(node),
-Some(b'-') if node.starts_with(b"-OOM ") => Reply::error(&kv::discarded(kv::OOM)),
+            Some(b'-') if node.starts_with(b"-OOM ") => Reply::error(&kv::discarded(kv::OOM)),
             _ => Reply::Canonical(node.clone()),
         }
     }
@@ -299,7 +298,7 @@ impl Connection {
         };
         let query = query.inspect_err(|_| self.begin_refusal())?;
         let query = self.database().wrap(query, &mut BytesMut::new());
-self.watching = Some(step.context.process.watching.clone());
+        self.watching = Some(step.context.process.watching.clone());
         let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
         let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()) });
@@ -313,15 +312,18 @@ self.watching = Some(step.context.process.watching.clone());
 
     /// Queues an admitted command, and answers it.
     pub(super) fn enqueue(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
-if row.name == "client|list" && let Ok(Response::ListClients(filter)) = self.respond(row, arguments, step) {
-return self.list_clients(filter, step);
-}
-let is_paused = self.transaction.as_ref().is_some_and(|it| it.is_paused) || self.may_write(row, arguments, step);
+        if row.name == "client|list"
+            && let Ok(Response::ListClients(filter)) = self.respond(row, arguments, step)
+        {
+            return self.list_clients(filter, step);
+        }
+        let is_paused =
+            self.transaction.as_ref().is_some_and(|it| it.is_paused) || self.may_write(row, arguments, step);
         self.swap_space(step);
         let (queued, most) = (self.queued(row, arguments, step), self.request_limits());
         self.swap_space(step);
         let Some(transaction) = &mut self.transaction else { return };
-transaction.is_paused = is_paused;
+        transaction.is_paused = is_paused;
         transaction.has_old_form |= takes_old_form(&row, arguments, step);
         let bytes = arguments.iter().map(|argument| argument.len().max(1)).sum();
         match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
@@ -334,13 +336,13 @@ transaction.is_paused = is_paused;
     }
 
     /// Keeps a reply of the driver for EXEC, which cannot wait for one. Returns the reply for now.
-pub(super) fn queue_answer(&mut self, reply: Reply) -> Reply {
-let (bytes, most) = (reply.len(), self.request_limits());
-let Some(transaction) = &mut self.transaction else { return reply };
-let pushed = transaction.push(Queued::Answer(reply), bytes, most);
-transaction.failed |= pushed.is_err();
-pushed.err().unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
-}
+    pub(super) fn queue_answer(&mut self, reply: Reply) -> Reply {
+        let (bytes, most) = (reply.len(), self.request_limits());
+        let Some(transaction) = &mut self.transaction else { return reply };
+        let pushed = transaction.push(Queued::Answer(reply), bytes, most);
+        transaction.failed |= pushed.is_err();
+        pushed.err().unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
+    }
 
     fn swap_space(&mut self, step: &mut Step<'_>) {
         if let Some(it) = self.transaction.as_mut().filter(|it| it.has_own_space()) {
@@ -428,12 +430,15 @@ pushed.err().unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
                 ),
                 Queued::Server(command, arguments) => {
                     let reply = self.run_in_exec(command, &arguments, step);
-if reply.is_error() {
-step.context.process.command_stats.failed_in_exec(command.info.name, reply.bytes());
-} else if command.info.name == "auth" && let Some(error) = transaction.words.iter().find_map(|block| self.check_rights_again(block, step)) {
-self.client.database = database_before;
-return Err(self.abort_transaction(&error));
-}
+                    if reply.is_error() {
+                        step.context.process.command_stats.failed_in_exec(command.info.name, reply.bytes());
+                    } else if command.info.name == "auth"
+                        && let Some(error) =
+                            transaction.words.iter().find_map(|block| self.check_rights_again(block, step))
+                    {
+                        self.client.database = database_before;
+                        return Err(self.abort_transaction(&error));
+                    }
                     reply_bytes += reply.len();
                     reply
                 }

@@ -67,19 +67,19 @@ struct Stats {
     latencies: OnceCell<Histogram>,
     /// The totals at the last reset.
     before: Cell<Totals>,
-/// Those of its subcommands, whose calls it counts too.
-parts: Vec<Stats>,
+    /// Those of its subcommands, whose calls it counts too.
+    parts: Vec<Stats>,
 }
 
 impl Stats {
-#[inline]
-fn count(&self, micros: Option<Micros>, failed: bool) {
-let Some(micros) = micros else { return add(&self.rejected, 1) };
-add(&self.calls, 1);
-add(&self.micros, micros);
-add(&self.failed, u64::from(failed));
-self.latencies.get_or_init(Histogram::default).add(micros);
-}
+    #[inline]
+    fn count(&self, micros: Option<Micros>, failed: bool) {
+        let Some(micros) = micros else { return add(&self.rejected, 1) };
+        add(&self.calls, 1);
+        add(&self.micros, micros);
+        add(&self.failed, u64::from(failed));
+        self.latencies.get_or_init(Histogram::default).add(micros);
+    }
 
     fn totals(&self) -> Totals {
         let Totals { calls, micros, failed, rejected, mut within } = self.before.get();
@@ -112,7 +112,13 @@ fn add(to: &Cell<u64>, n: u64) {
 impl CommandStats {
     /// For these commands, and those of the gateway.
     pub fn new(commands: &'static Commands) -> Self {
-        let all = commands.rows().map(|row| Stats { parts: row.subcommands().map(|_| Stats::default()).collect(), ..Stats::default() }).collect();
+        let all = commands
+            .rows()
+            .map(|row| Stats {
+                parts: row.subcommands().map(|_| Stats::default()).collect(),
+                ..Stats::default()
+            })
+            .collect();
         Self { commands, all, errors: RefCell::default(), sample: (0, 0), per_second: 0 }
     }
 
@@ -165,20 +171,30 @@ impl CommandStats {
 
     /// Counts a call that was answered `micros` after it was parsed.
     pub(in crate::gateway) fn answered(&self, command: CommandId, micros: Micros, failed: bool) {
-if let Some(stats) = self.all.get(command.index()) { stats.count(Some(micros), failed); }
+        if let Some(stats) = self.all.get(command.index()) {
+            stats.count(Some(micros), failed);
+        }
     }
 
     /// Counts a call for a subcommand too. A refused one has no time.
-#[cold]
-pub(in crate::gateway) fn count_part(&self, command: CommandId, part: u8, micros: Option<Micros>, failed: bool) {
-if let Some(stats) = self.all.get(command.index()).and_then(|it| it.parts.get(usize::from(part))) { stats.count(micros, failed); }
-}
+    #[cold]
+    pub(in crate::gateway) fn count_part(
+        &self,
+        command: CommandId,
+        part: u8,
+        micros: Option<Micros>,
+        failed: bool,
+    ) {
+        if let Some(stats) = self.all.get(command.index()).and_then(|it| it.parts.get(usize::from(part))) {
+            stats.count(micros, failed);
+        }
+    }
 
-/// Turns a call that was counted when it was queued into a failed one.
-pub(in crate::gateway) fn failed_in_exec(&self, name: &str, reply: &[u8]) {
-self.leaves().filter(|(it, _)| *it == name).for_each(|(_, stats)| add(&stats.failed, 1));
-self.count_error(reply);
-}
+    /// Turns a call that was counted when it was queued into a failed one.
+    pub(in crate::gateway) fn failed_in_exec(&self, name: &str, reply: &[u8]) {
+        self.leaves().filter(|(it, _)| *it == name).for_each(|(_, stats)| add(&stats.failed, 1));
+        self.count_error(reply);
+    }
 
     /// Counts a call that was refused.
     pub(in crate::gateway) fn rejected(&self, command: CommandId) {
@@ -228,13 +244,13 @@ self.count_error(reply);
         self.commands.rows().map(|row| row.info().name).zip(&self.all)
     }
 
-/// The same with subcommands in place of their containers.
-fn leaves(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
-self.commands.rows().zip(&self.all).flat_map(|(row, stats)| {
-let own = (!row.is_container() || row.takes(1)).then_some((row.info().name, stats));
-own.into_iter().chain(row.subcommands().map(|it| it.info().name).zip(&stats.parts))
-})
-}
+    /// The same with subcommands in place of their containers.
+    fn leaves(&self) -> impl Iterator<Item = (&'static str, &Stats)> {
+        self.commands.rows().zip(&self.all).flat_map(|(row, stats)| {
+            let own = (!row.is_container() || row.takes(1)).then_some((row.info().name, stats));
+            own.into_iter().chain(row.subcommands().map(|it| it.info().name).zip(&stats.parts))
+        })
+    }
 
     /// Writes the lines of the section `commandstats`.
     pub(in crate::gateway) fn describe_counts(&self, to: &mut impl Write) -> fmt::Result {
@@ -254,10 +270,16 @@ own.into_iter().chain(row.subcommands().map(|it| it.info().name).zip(&stats.part
     }
 
     /// Writes the lines of the section `latencystats`.
-    pub(in crate::gateway) fn describe_latencies(&self, percentiles: &[f64], to: &mut impl Write) -> fmt::Result {
+    pub(in crate::gateway) fn describe_latencies(
+        &self,
+        percentiles: &[f64],
+        to: &mut impl Write,
+    ) -> fmt::Result {
         for (name, stats) in self.leaves() {
             let Some(latencies) = stats.latencies.get().filter(|_| stats.calls.get() > 0) else { continue };
-            let each = percentiles.iter().map(|it| alloc::format!("p{it}={}.000", latencies.quantile((it * 1e4 + 0.5) as u64)));
+            let each = percentiles
+                .iter()
+                .map(|it| alloc::format!("p{it}={}.000", latencies.quantile((it * 1e4 + 0.5) as u64)));
             let name = name.to_ascii_lowercase();
             write!(to, "latency_percentiles_usec_{name}:{}\r\n", each.collect::<Vec<_>>().join(","))?;
         }

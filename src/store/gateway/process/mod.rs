@@ -157,7 +157,7 @@ impl Process {
     pub fn follow<S: StateMachine>(&mut self, node: &Node<S>) {
         (self.version, self.can_do, self.disk_full) = (node.version(), node.can_do(), node.looks_full());
         (self.topic_bytes, self.tracked) = (node.topic_bytes(), node.tracked());
-self.listeners = node.listeners();
+        self.listeners = node.listeners();
         self.topics = crate::pubsub::Scope::ALL.map(|scope| node.audience().topics(scope));
         if let Some(replica) = node.replica() {
             (self.usage, self.session_bytes) = (replica.usage(), replica.session_bytes());
@@ -196,7 +196,11 @@ self.listeners = node.listeners();
     pub(super) fn lacks_replicas(&self, node: &super::Look<'_>, now: Micros) -> bool {
         let Options { min_replicas, max_lag_seconds, .. } = self.options;
         let is_recent = |at: &Micros| now.saturating_sub(*at) / 1_000_000 <= max_lag_seconds;
-        let good = || node.connected.iter().filter(|id| **id != node.id && self.reports.heard_at.get(id).is_none_or(is_recent));
+        let good = || {
+            node.connected
+                .iter()
+                .filter(|id| **id != node.id && self.reports.heard_at.get(id).is_none_or(is_recent))
+        };
         min_replicas > 0 && max_lag_seconds > 0 && good().count() < min_replicas
     }
 

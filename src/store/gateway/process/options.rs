@@ -47,8 +47,15 @@ impl OutputLimit {
 
     /// Whether a client may stay. The `added` ones among the `waiting` bytes say nothing about its speed.
     #[inline]
-    pub(in crate::gateway) fn allows(self, waiting: usize, added: usize, slow_since: &mut Option<Micros>, now: Micros) -> bool {
-        *slow_since = (1..waiting.saturating_sub(added)).contains(&self.soft).then(|| slow_since.unwrap_or(now));
+    pub(in crate::gateway) fn allows(
+        self,
+        waiting: usize,
+        added: usize,
+        slow_since: &mut Option<Micros>,
+        now: Micros,
+    ) -> bool {
+        *slow_since =
+            (1..waiting.saturating_sub(added)).contains(&self.soft).then(|| slow_since.unwrap_or(now));
         !(1..waiting).contains(&self.hard) && slow_since.is_none_or(|since| now < self.due(since))
     }
 
@@ -61,8 +68,15 @@ impl Default for Options {
     fn default() -> Self {
         let limit = |hard: usize| OutputLimit { hard, soft: hard / 4, seconds: 60 };
         Self {
-            is_standalone: false, opens_channels: false, acllog_max_len: 128, busy_after: 0, tracks_latency: true,
-            percentiles: vec![50.0, 99.0, 99.9], min_replicas: 0, max_lag_seconds: 10, max_request: 1 << 30,
+            is_standalone: false,
+            opens_channels: false,
+            acllog_max_len: 128,
+            busy_after: 0,
+            tracks_latency: true,
+            percentiles: vec![50.0, 99.0, 99.9],
+            min_replicas: 0,
+            max_lag_seconds: 10,
+            max_request: 1 << 30,
             output_limits: [OutputLimit::default(), limit(256 << 20), limit(32 << 20)],
         }
     }
@@ -75,24 +89,33 @@ const SWITCH: [&str; 2] = ["no", "yes"];
 
 impl Options {
     /// Whether `redis-mode` is `standalone`.
-    pub fn is_standalone(&self) -> bool { self.is_standalone }
+    pub fn is_standalone(&self) -> bool {
+        self.is_standalone
+    }
 
-    pub(in crate::gateway) fn mode(&self) -> &'static str { MODES[usize::from(self.is_standalone)] }
+    pub(in crate::gateway) fn mode(&self) -> &'static str {
+        MODES[usize::from(self.is_standalone)]
+    }
 
     /// The value of a setting, as CONFIG GET shows it.
     pub fn get(&self, name: &str) -> Option<String> {
-        let limit = |(class, it): (&str, OutputLimit)| format!("{class} {} {} {}", it.hard, it.soft, it.seconds);
+        let limit =
+            |(class, it): (&str, OutputLimit)| format!("{class} {} {} {}", it.hard, it.soft, it.seconds);
         Some(match name {
             "redis-mode" => self.mode().into(),
             "acl-pubsub-default" => CHANNELS[usize::from(self.opens_channels)].into(),
             "acllog-max-len" => self.acllog_max_len.to_string(),
             "busy-reply-threshold" => self.busy_after.to_string(),
             "latency-tracking" => SWITCH[usize::from(self.tracks_latency)].into(),
-            "latency-tracking-info-percentiles" => self.percentiles.iter().map(f64::to_string).collect::<Vec<_>>().join(" "),
+            "latency-tracking-info-percentiles" => {
+                self.percentiles.iter().map(f64::to_string).collect::<Vec<_>>().join(" ")
+            }
             "min-replicas-to-write" => self.min_replicas.to_string(),
             "min-replicas-max-lag" => self.max_lag_seconds.to_string(),
             "client-query-buffer-limit" => self.max_request.to_string(),
-            "client-output-buffer-limit" => CLASSES.into_iter().zip(self.output_limits).map(limit).collect::<Vec<_>>().join(" "),
+            "client-output-buffer-limit" => {
+                CLASSES.into_iter().zip(self.output_limits).map(limit).collect::<Vec<_>>().join(" ")
+            }
             _ => return None,
         })
     }
@@ -104,8 +127,18 @@ impl Options {
     /// The text says what is wrong with the name or the value. Nothing has changed then.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let value = value.trim().to_ascii_lowercase();
-        let choice = |[no, yes]: [&str; 2]| (value == no || value == yes).then_some(value == yes).ok_or_else(|| format!("argument must be {yes} or {no}"));
-        let number = |most: u64| value.parse().ok().filter(|it| *it <= most).ok_or_else(|| format!("argument must be between 0 and {most} inclusive"));
+        let choice = |[no, yes]: [&str; 2]| {
+            (value == no || value == yes)
+                .then_some(value == yes)
+                .ok_or_else(|| format!("argument must be {yes} or {no}"))
+        };
+        let number = |most: u64| {
+            value
+                .parse()
+                .ok()
+                .filter(|it| *it <= most)
+                .ok_or_else(|| format!("argument must be between 0 and {most} inclusive"))
+        };
         match name {
             "redis-mode" => self.is_standalone = choice(MODES)?,
             "acl-pubsub-default" => self.opens_channels = choice(CHANNELS)?,
@@ -113,12 +146,21 @@ impl Options {
             "busy-reply-threshold" => self.busy_after = number(i64::MAX as u64)?,
             "latency-tracking" => self.tracks_latency = choice(SWITCH)?,
             "latency-tracking-info-percentiles" => {
-                let each = value.split_whitespace().map(|it| it.parse().ok().filter(|it| (0.0..=100.0).contains(it)));
-                self.percentiles = each.collect::<Option<Vec<_>>>().filter(|all| all.len() <= 32).ok_or("arguments must be at most 32 numbers from 0 to 100")?;
+                let each = value
+                    .split_whitespace()
+                    .map(|it| it.parse().ok().filter(|it| (0.0..=100.0).contains(it)));
+                self.percentiles = each
+                    .collect::<Option<Vec<_>>>()
+                    .filter(|all| all.len() <= 32)
+                    .ok_or("arguments must be at most 32 numbers from 0 to 100")?;
             }
             "min-replicas-to-write" => self.min_replicas = number(i32::MAX as u64)? as usize,
             "min-replicas-max-lag" => self.max_lag_seconds = number(i32::MAX as u64)?,
-            "client-query-buffer-limit" => self.max_request = size(&value).filter(|it| *it >= 1 << 20).ok_or("argument must be a memory value of at least 1mb")?,
+            "client-query-buffer-limit" => {
+                self.max_request = size(&value)
+                    .filter(|it| *it >= 1 << 20)
+                    .ok_or("argument must be a memory value of at least 1mb")?
+            }
             "client-output-buffer-limit" => self.output_limits = with_limits(self.output_limits, &value)?,
             _ => return Err(format!("there is no setting '{name}'")),
         }
@@ -133,11 +175,18 @@ fn size(text: &str) -> Option<usize> {
 /// Applies `class hard soft seconds …`.
 fn with_limits(mut all: [OutputLimit; 3], text: &str) -> Result<[OutputLimit; 3], &'static str> {
     let words: Vec<_> = text.split_whitespace().collect();
-    let (groups, []) = words.as_chunks() else { return Err("Wrong number of arguments in buffer limit configuration.") };
+    let (groups, []) = words.as_chunks() else {
+        return Err("Wrong number of arguments in buffer limit configuration.");
+    };
     for &[class, hard, soft, seconds] in groups {
-        let at = CLASSES.iter().position(|it| *it == if class == "replica" { "slave" } else { class }).ok_or("Invalid client class specified in buffer limit configuration.")?;
-        let limit = || Some(OutputLimit { hard: size(hard)?, soft: size(soft)?, seconds: seconds.parse().ok()? });
-        all[at] = limit().ok_or("Error in hard, soft or soft_seconds setting in buffer limit configuration.")?;
+        let at = CLASSES
+            .iter()
+            .position(|it| *it == if class == "replica" { "slave" } else { class })
+            .ok_or("Invalid client class specified in buffer limit configuration.")?;
+        let limit =
+            || Some(OutputLimit { hard: size(hard)?, soft: size(soft)?, seconds: seconds.parse().ok()? });
+        all[at] =
+            limit().ok_or("Error in hard, soft or soft_seconds setting in buffer limit configuration.")?;
     }
     Ok(all)
 }

@@ -43,7 +43,9 @@ impl Process {
 
     /// Notes the start of a long script, for `busy-reply-threshold` and FUNCTION STATS.
     pub fn note_long_script<S>(&mut self, script: &LongScript<S>, now: Micros) {
-        let is_function = |words: &Vec<Bytes>| words.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"fcall"));
+        let is_function = |words: &Vec<Bytes>| {
+            words.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"fcall"))
+        };
         let function = Some(scripted::first_words(script.command())).filter(is_function);
         self.scripts.running.retain(|it| !it.stop.is_set());
         self.scripts.running.push(Running { since: now, function, stop: script.stop_flag() });

@@ -128,9 +128,13 @@ fn getuser(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answ
 fn list(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     let users = step.context.process.access.all();
     answer(Reply::list(users.iter().map(|(name, rules)| {
-let mut line: Vec<_> = [b"user", &name[..]].into_iter().chain(words(rules)).collect();
-line.insert(if line.get(3).is_some_and(|it| it == b"nopass") { 4 } else { line.len().min(3) }, User::SANITIZES);
-line.join(&b' ') })))
+        let mut line: Vec<_> = [b"user", &name[..]].into_iter().chain(words(rules)).collect();
+        line.insert(
+            if line.get(3).is_some_and(|it| it == b"nopass") { 4 } else { line.len().min(3) },
+            User::SANITIZES,
+        );
+        line.join(&b' ')
+    })))
 }
 
 fn log(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {

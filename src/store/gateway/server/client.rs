@@ -10,24 +10,23 @@ use super::{
 };
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, CommandInfo, Group, Pause, describe};
-use crate::gateway::connection::{
-    ClientType, Connection, Content, Filter, Order, Replies, Response, Step, Victims,
-};
+use crate::gateway::connection::{Connection, Content, Filter, Order, Replies, Response, Step, Victims};
 use crate::gateway::reply::{NO_DRIVER, Reply};
 
 #[rustfmt::skip]
 pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, "2.4.0", "Connections.", &[
     row("client|caching", 3, NO_SCRIPT, "(YES|NO)", "Track the keys of the next command, or do not.")
         .runs(tracking::caching),
+    row("client|capa", -3, NO_SCRIPT, "capability...", "Name what the client can do.").runs(capa),
     row("client|getname", 2, NO_SCRIPT, "", "Return the name of the current connection.").runs(getname),
     row("client|getredir", 2, NO_SCRIPT, "", "Return the ID of the connection that gets the invalidations.")
         .runs(|connection, _, _| answer(Reply::of(|out| write::integer(out, connection.redirect())))),
     row("client|id", 2, NO_SCRIPT, "", "Return the ID of the current connection.")
         .runs(|connection, _, _| answer(Reply::number(connection.id))),
     row("client|info", 2, NO_SCRIPT, "", "Return information about the current client connection.").runs(info),
-    row("client|kill", -3, ADMIN, KILL_FILTERS, "Close the connections that match.").runs(kill).not_in_multi(),
-    row("client|list", -2, ADMIN, LIST_FILTERS, "Return information about client connections.")
-        .runs(list).not_in_multi().routine(),
+    row("client|kill", -3, ADMIN, FILTERS, "Close the connections that match.").runs(kill).not_in_multi(),
+    row("client|list", -2, ADMIN, FILTERS, "Return information about client connections.")
+        .runs(list).routine(),
     row("client|no-evict", 3, ADMIN, "(ON|OFF)", "Exempt this connection from maxmemory-clients.")
         .runs(no_evict).routine(),
     row("client|no-touch", 3, NO_SCRIPT, "(ON|OFF)", "Accepted: all reads count for evictions.").runs(switch),
@@ -55,9 +54,9 @@ pub(super) const MONITOR: ServerCommand =
 
 const TRACKING: &str =
     "(ON|OFF) [REDIRECT client-id:int] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]";
-const KILL_FILTERS: &str = "(ip:port|(ID id:int|TYPE (NORMAL|MASTER|SLAVE|REPLICA|PUBSUB)|USER user|\
-    ADDR ip:port|LADDR ip:port|SKIPME yes/no)...)";
-const LIST_FILTERS: &str = "[TYPE (NORMAL|MASTER|REPLICA|PUBSUB)|ID id:int...]";
+const FILTERS: &str = "[ID id:int...|TYPE (NORMAL|MASTER|SLAVE|REPLICA|PUBSUB)|USER user|ADDR ip:port|\
+    LADDR ip:port|SKIPME (YES|NO)|MAXAGE seconds:int|IDLE seconds:int|NAME name|FLAGS flags|DB db:int|\
+    LIB-NAME name|LIB-VER version|CAPA capa|IP ip]...";
 
 const fn row(
     name: &'static str,
@@ -161,47 +160,27 @@ fn monitor(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Ans
     }
 }
 
-fn list(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
-    Ok(Response::ListClients(match rest(arguments, 2) {
-        [] => Filter::All,
-        [option, kind] if option.eq_ignore_ascii_case(b"type") => Filter::Type(client_type(kind)?),
-        [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
-            // Redis takes any number; no connection has one below 1.
-            let id = |value: &Bytes| Some(u64::try_from(parse_integer(value)?).unwrap_or_default());
-            let ids = ids.iter().map(id).collect::<Option<Vec<u64>>>();
-            let mut ids = ids.ok_or_else(|| Reply::error("ERR Invalid client ID"))?;
-            ids.sort_unstable();
-            Filter::Ids(ids)
-        }
-        _ => return Err(CommandError::Syntax.into()),
-    }))
+fn list(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    Filter::parse(rest(arguments, 2), connection.id, false, &step.context.process.access)
+        .map(Response::ListClients)
 }
 
 fn kill(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let (filters, caller, access) = (rest(arguments, 2), connection.id, &step.context.process.access);
-    if let [address] = filters {
-        let victims = Victims { address: Some(address.clone()), is_old_form: true, ..Victims::default() };
-        return Ok(Response::Order(Order::Kill(victims)));
-    }
-    let mut victims = Victims { spared: Some(caller), ..Victims::default() };
-    for filter in filters.chunks(2) {
-        let [name, value] = filter else { return Err(CommandError::Syntax.into()) };
-        match &name.to_ascii_lowercase()[..] {
-            b"id" => match parse_integer(value) {
-                Some(id @ 1..) => victims.id = Some(id.unsigned_abs()),
-                _ => return Err(Reply::error("ERR client-id should be greater than 0")),
-            },
-            b"type" => victims.kind = Some(client_type(value)?),
-            b"addr" => victims.address = Some(value.clone()),
-            b"laddr" => victims.local_address = Some(value.clone()),
-            b"user" if access.user(value).is_some() => victims.user = Some(value.clone()),
-            b"user" => return Err(Reply::quoting("ERR No such user '", value, "'")),
-            b"skipme" if value.eq_ignore_ascii_case(b"yes") => victims.spared = Some(caller),
-            b"skipme" if value.eq_ignore_ascii_case(b"no") => victims.spared = None,
-            _ => return Err(CommandError::Syntax.into()),
-        }
-    }
-    Ok(Response::Order(Order::Kill(victims)))
+    let filter = match rest(arguments, 2) {
+        [address] => Filter::of_address(address),
+        words => Filter::parse(words, connection.id, true, &step.context.process.access)?,
+    };
+    Ok(Response::Order(Order::Kill(Victims {
+        filter,
+        now: step.now.mono,
+        is_old_form: arguments.len() == 3,
+    })))
+}
+
+fn capa(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    connection.modes.takes_redirects |=
+        rest(arguments, 2).iter().any(|it| it.eq_ignore_ascii_case(b"redirect"));
+    ok()
 }
 
 fn unblock(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
@@ -214,15 +193,6 @@ fn unblock(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer 
     };
     let connection = parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)?.cast_unsigned();
     Ok(Response::Order(Order::Unblock { connection, is_error }))
-}
-
-fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {
-    match &kind.to_ascii_lowercase()[..] {
-        b"normal" => Ok(ClientType::Normal),
-        b"pubsub" => Ok(ClientType::Subscriber),
-        b"master" | b"replica" | b"slave" => Ok(ClientType::Other),
-        _ => Err(Reply::quoting_all("ERR Unknown client type '", kind, "'")),
-    }
 }
 
 fn no_evict(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {

@@ -78,15 +78,18 @@ pub(super) const WAIT: ServerCommand = describe("wait", 3, &["blocking"], "numre
         "Returns how many replicas surely have the earlier writes of this connection.",
     )
     .also_in(Categories::CONNECTION)
-    .also_in(Categories::of("blocking")).runs(wait)
-// No replica has the writes of a script while it runs.
-.in_script(|_, _, _| Reply::number(0));
+    .also_in(Categories::of("blocking"))
+    .runs(wait)
+    // No replica has the writes of a script while it runs.
+    .in_script(|_, _, _| Reply::number(0));
 
 pub(super) const WAITAOF: ServerCommand =
     describe("waitaof", 4, &["blocking"], "numlocal:int numreplicas:int timeout:int", "")
         .docs(Group::Generic, "7.2.0", "As WAIT: every acknowledged write is synced.")
         .also_in(Categories::CONNECTION)
-        .also_in(Categories::of("blocking")).runs(wait_for_disks).in_script(|_, _, _| Reply::Own(b"*2\r\n:0\r\n:0\r\n".into()))
+        .also_in(Categories::of("blocking"))
+        .runs(wait_for_disks)
+        .in_script(|_, _, _| Reply::Own(b"*2\r\n:0\r\n:0\r\n".into()))
         .unreserved();
 
 fn text(text: &str) -> Answer {

@@ -45,8 +45,21 @@ const TUNING: &[(&str, &str)] = &[
     ("maxmemory-samples", "5"), ("rdbcompression", "no"), ("sanitize-dump-payload", "yes"),
     ("set-max-intset-entries", "512"), ("stop-writes-on-bgsave-error", "no"),
     ("stream-node-max-bytes", "4096"), ("stream-node-max-entries", "100"),
+    ("set-max-listpack-entries", "128"), ("set-max-listpack-value", "64"),
+    ("active-expire-effort", "1"), ("lfu-decay-time", "0"), ("lfu-log-factor", "10"), ("maxmemory-eviction-tenacity", "10"),
+    ("aof-use-rdb-preamble", "yes"), ("auto-aof-rewrite-min-size", "67108864"), ("auto-aof-rewrite-percentage", "50"),
+    ("repl-backlog-ttl", "0"), ("repl-diskless-sync", "no"), ("repl-diskless-sync-delay", "0"),
+    ("repl-backlog-size", "67108864"), ("replica-lazy-flush", "yes"),
     ("zset-max-listpack-entries", "128"), ("zset-max-listpack-value", "64"),
     ("zset-max-ziplist-entries", "128"), ("zset-max-ziplist-value", "64"),
+];
+
+/// Other names of Redis for settings, each with the name that the driver knows.
+const ALIASES: [(&str, &str); 4] = [
+    ("maxclients", "max-clients"),
+    ("lua-time-limit", "busy-reply-threshold"),
+    ("min-slaves-to-write", "min-replicas-to-write"),
+    ("min-slaves-max-lag", "min-replicas-max-lag"),
 ];
 
 /// A name and its value.
@@ -83,7 +96,7 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
             )
         };
         let (name, current) = find(&table, given).ok_or_else(unknown)?;
-        let name = if *name == "maxclients" { "max-clients" } else { name };
+        let name = ALIASES.iter().find(|(alias, _)| alias == name).map_or(*name, |(_, own)| own);
         if seen.contains(&name) {
             return Err(failed("duplicate parameter"));
         }
@@ -108,12 +121,13 @@ fn set(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
             }
             _ => return Err(failed("can't set immutable config")),
         }
-        if !edits.is_empty() && !own.is_empty() {
-            return Err(failed("settings of the cluster and of one node need separate commands"));
-        }
     }
     match (edits.is_empty(), own.is_empty()) {
-        (false, _) => Edit::request("CONFIG SET", edits, process).map(Response::Request),
+        (false, false) => {
+            let old = own.iter().filter_map(|(name, _)| find(&table, name.as_bytes()).cloned()).collect();
+            Edit::request_with(edits, own, old, process).map(Response::Request)
+        }
+        (false, true) => Edit::request("CONFIG SET", edits, process).map(Response::Request),
         (true, false) => Ok(Response::Order(Order::Configure(own))),
         (true, true) => ok(),
     }
@@ -193,6 +207,12 @@ fn cluster_edit(
                 .filter(|it| !(1..10).contains(it))
                 .ok_or("argument must be 0 for the default, or at least 10")?,
         ),
+        ("stream-node-max-entries", _) if has_ceilings => ceiling(
+            3,
+            text.parse()
+                .map(|it| if it == 0 { u64::MAX } else { it })
+                .or(Err("argument couldn't be parsed into an integer"))?,
+        ),
         _ => return Ok(None),
     }))
 }
@@ -210,8 +230,11 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         Ceilings::of(&limit),
         context.process.version.machine >= level::CEILINGS || connection.max_long_request == 0,
     );
-    let of_store =
-        [("command-max-growth", ceilings.growth), ("command-max-work-ms", ceilings.work / 1_000_000)];
+    let of_store = [
+        ("command-max-growth", ceilings.growth),
+        ("command-max-work-ms", ceilings.work / 1_000_000),
+        ("stream-node-max-entries", ceilings.stream_node.into()),
+    ];
     let of_store = of_store
         .into_iter()
         .filter(|_| connection.commands.has_scripts())
@@ -222,7 +245,10 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         ("appendfsync", text("always")),
         ("appendonly", text("yes")),
         ("bind", text("")),
-        ("cluster-enabled", text("yes")),
+        ("cluster-enabled", text(if context.process.options.is_standalone { "no" } else { "yes" })),
+        ("daemonize", text("no")),
+        ("replicaof", text("")),
+        ("slaveof", text("")),
         ("databases", connection.commands.databases.to_string()),
         ("maxmemory", limit.bytes.to_string()),
         ("maxmemory-policy", text(limit.policy())),
@@ -244,9 +270,9 @@ fn table(connection: &Connection, context: &Context<'_>) -> Vec<Setting> {
         .chain(of_store)
         .chain(TUNING.iter().map(|&(name, value)| (name, text(value))))
         .collect();
-    // Redis's name for one of them.
-    let max_clients = all.iter().find(|(name, _)| *name == "max-clients").map(|(_, value)| value.clone());
-    all.extend(max_clients.map(|value| ("maxclients", value)));
+    for (alias, name) in ALIASES {
+        all.extend(find(&all, name.as_bytes()).map(|(_, value)| (alias, value.clone())));
+    }
     // The driver's value comes first, and counts.
     all.sort_by_key(|(name, _)| *name);
     all.dedup_by_key(|(name, _)| *name);

@@ -114,7 +114,7 @@ fn hello(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
             }
         };
     }
-login.map_or(Ok(()), |(user, password)| connection.log_in(user, password, step))?;
+    login.map_or(Ok(()), |(user, password)| connection.log_in(user, password, step))?;
     if connection.login.user().is_none() {
         let is_in_reserve = connection.login.is_in_reserve;
         return Err(Reply::error(if is_in_reserve {
@@ -138,8 +138,11 @@ fn greet(connection: &Connection, context: &Context<'_>, out: &mut Vec<u8>) {
     write::bulk(out, b"id");
     number(out, connection.id);
     let options = &context.process.options;
-let role = if options.is_standalone || topology::leads(context.node) { "master" } else { "replica" };
-match connection.modes.is_sentinel { true => fields(out, [("mode", "sentinel")]), false => fields(out, [("mode", options.mode()), ("role", role)]) }
+    let role = if options.is_standalone || topology::leads(context.node) { "master" } else { "replica" };
+    match connection.modes.is_sentinel {
+        true => fields(out, [("mode", "sentinel")]),
+        false => fields(out, [("mode", options.mode()), ("role", role)]),
+    }
     write::bulk(out, b"modules");
     write::array(out, 0);
 }

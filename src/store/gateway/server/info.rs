@@ -23,14 +23,14 @@ pub(super) const INFO: ServerCommand =
     describe("info", -1, ANY_TIME, "[section...]", "Returns information and statistics about the server.")
         .since(Group::Server, "1.0.0")
         .also_in(Categories::DANGEROUS)
-        .runs(info).in_script(for_script);
+        .runs(info)
+        .in_script(for_script);
 
 pub(super) const LOLWUT: ServerCommand =
     describe("lolwut", -1, &["readonly", "fast"], "[VERSION version:int]", "Returns the version.")
         .since(Group::Connection, "5.0.0")
         .runs(|_, _, _| {
-            let text =
-                format!("Quorate {}, for Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
+            let text = format!("Quorate {}, for Redis ver. {REDIS_VERSION}\n", env!("CARGO_PKG_VERSION"));
             answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
         })
         .unreserved();
@@ -55,46 +55,56 @@ const SECTIONS: [(&str, &str, Section); 14] = [
     ("commandstats", "Commandstats", |to, _, context| context.process.command_stats.describe_counts(to)),
     ("errorstats", "Errorstats", |to, _, context| context.process.command_stats.describe_errors(to)),
     ("latencystats", "Latencystats", |to, _, context| match &context.process.options {
-it if it.tracks_latency && !it.percentiles.is_empty() => context.process.command_stats.describe_latencies(&it.percentiles, to),
-_ => Ok(()),
-}),
+        it if it.tracks_latency && !it.percentiles.is_empty() => {
+            context.process.command_stats.describe_latencies(&it.percentiles, to)
+        }
+        _ => Ok(()),
+    }),
     ("cluster", "Cluster", cluster_section),
     ("keyspace", "Keyspace", keyspace),
     ("quorate", "Quorate", quorate),
 ];
 
 const OF_SENTINEL: [(&str, &str, Section); 4] = [
-("server", "Server", |to, now, context| server(to, now, context, "sentinel")),
-("clients", "Clients", clients),
-("cpu", "CPU", cpu),
-("sentinel", "Sentinel", |to, _, context| super::sentinel::summarize(to, context)),
+    ("server", "Server", |to, now, context| server(to, now, context, "sentinel")),
+    ("clients", "Clients", clients),
+    ("cpu", "CPU", cpu),
+    ("sentinel", "Sentinel", |to, _, context| super::sentinel::summarize(to, context)),
 ];
 
 /// The reply to INFO: the requested sections, or the default ones.
 fn info(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-let all = if connection.modes.is_sentinel { &OF_SENTINEL[..] } else { &SECTIONS };
-answer(compose(arguments, all, |to, section| section(to, step.now, step.context)))
+    let all = if connection.modes.is_sentinel { &OF_SENTINEL[..] } else { &SECTIONS };
+    answer(compose(arguments, all, |to, section| section(to, step.now, step.context)))
 }
 
 /// A script runs beside its process, and sees only what the store knows.
 fn for_script(arguments: &[Bytes], caller: &Caller, draft: &Draft<'_>) -> Reply {
-let (usage, size, limit) = draft.statistics();
-let (is_cluster, mut keys) = (!caller.is_standalone, String::new());
-let mode = if is_cluster { "cluster" } else { "standalone" };
-let _ = databases(&mut keys, size, &usage);
-let (used, most, policy) = (usage.bytes.unwrap_or(0), limit.bytes, limit.policy());
-let all = [
-("server", "Server", format!("redis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\n")),
-("memory", "Memory", format!("used_memory:{used}\r\nmaxmemory:{most}\r\nmaxmemory_policy:{policy}\r\n")),
-("persistence", "Persistence", "loading:0\r\naof_enabled:1\r\n".into()),
-("replication", "Replication", "role:master\r\n".into()),
-("cluster", "Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
-("keyspace", "Keyspace", keys),
-];
-compose(arguments, &all, |to, text| to.write_str(text))
+    let (usage, size, limit) = draft.statistics();
+    let (is_cluster, mut keys) = (!caller.is_standalone, String::new());
+    let mode = if is_cluster { "cluster" } else { "standalone" };
+    let _ = databases(&mut keys, size, &usage);
+    let (used, most, policy) = (usage.bytes.unwrap_or(0), limit.bytes, limit.policy());
+    let all = [
+        ("server", "Server", format!("redis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\n")),
+        (
+            "memory",
+            "Memory",
+            format!("used_memory:{used}\r\nmaxmemory:{most}\r\nmaxmemory_policy:{policy}\r\n"),
+        ),
+        ("persistence", "Persistence", "loading:0\r\naof_enabled:1\r\n".into()),
+        ("replication", "Replication", "role:master\r\n".into()),
+        ("cluster", "Cluster", format!("cluster_enabled:{}\r\n", u8::from(is_cluster))),
+        ("keyspace", "Keyspace", keys),
+    ];
+    compose(arguments, &all, |to, text| to.write_str(text))
 }
 
-fn compose<T>(arguments: &[Bytes], sections: &[(&str, &str, T)], fill: impl Fn(&mut String, &T) -> core::fmt::Result) -> Reply {
+fn compose<T>(
+    arguments: &[Bytes],
+    sections: &[(&str, &str, T)],
+    fill: impl Fn(&mut String, &T) -> core::fmt::Result,
+) -> Reply {
     let wanted = rest(arguments, 1);
     let names = |section: &str| wanted.iter().any(|name| name.eq_ignore_ascii_case(section.as_bytes()));
     let everything = names("all") || names("everything");
@@ -142,9 +152,10 @@ fn clients(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Resul
     if let Some((_, most)) = super::config::find(&process.settings, b"max-clients") {
         write!(to, "maxclients:{most}\r\n")?;
     }
-let ([subscribers, awaited], watching) = (process.listeners, alloc::sync::Arc::strong_count(&process.watching) - 1);
-write!(to, "pubsub_clients:{subscribers}\r\nwatching_clients:{watching}\r\n")?;
-write!(to, "total_blocking_keys:{awaited}\r\n")?;
+    let ([subscribers, awaited], watching) =
+        (process.listeners, alloc::sync::Arc::strong_count(&process.watching) - 1);
+    write!(to, "pubsub_clients:{subscribers}\r\nwatching_clients:{watching}\r\n")?;
+    write!(to, "total_blocking_keys:{awaited}\r\n")?;
     let blocked = process.blocked_clients + process.watchers.waiting(now.mono);
     write!(to, "blocked_clients:{blocked}\r\ntracking_clients:{}\r\n", process.tracked.clients)
 }
@@ -158,7 +169,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("used_memory", used),
         ("used_memory_rss", process.memory),
         ("used_memory_peak", process.memory_peak),
-("total_system_memory", process.system_memory),
+        ("total_system_memory", process.system_memory),
         ("maxmemory", limit.bytes),
     ] {
         write!(to, "{name}:{bytes}\r\n{name}_human:")?;
@@ -175,7 +186,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
     write!(to, "number_of_cached_scripts:{scripts}\r\nnumber_of_libraries:{libraries}\r\n")?;
     write!(to, "number_of_functions:{functions}\r\n")?;
     write!(to, "mem_clients_normal:{}\r\n", process.client_bytes)?;
-write!(to, "mem_not_counted_for_evict:0\r\nlazyfree_pending_objects:{}\r\n", process.discards[0])?;
+    write!(to, "mem_not_counted_for_evict:0\r\nlazyfree_pending_objects:{}\r\n", process.discards[0])?;
     write!(to, "mem_sessions:{}\r\n", process.session_bytes)?;
     write!(to, "log_memory:{}\r\n", context.node.raft.as_ref().map_or(0, log_memory))
 }
@@ -201,8 +212,14 @@ fn persistence(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::R
 
 /// The counters that CONFIG RESETSTAT sets back, since the start.
 pub(super) fn counters(process: &crate::gateway::Process) -> [(&'static str, u64); 16] {
-let [logins, commands, keys, channels] = process.access.refused().map(|(_, count)| count);
-[("acl_access_denied_auth", logins), ("acl_access_denied_cmd", commands), ("acl_access_denied_key", keys), ("acl_access_denied_channel", channels), ("expired_subkeys", process.expired_fields), ("lazyfreed_objects", process.discards[1]),
+    let [logins, commands, keys, channels] = process.access.refused().map(|(_, count)| count);
+    [
+        ("acl_access_denied_auth", logins),
+        ("acl_access_denied_cmd", commands),
+        ("acl_access_denied_key", keys),
+        ("acl_access_denied_channel", channels),
+        ("expired_subkeys", process.expired_fields),
+        ("lazyfreed_objects", process.discards[1]),
         ("total_connections_received", process.connections_received),
         ("total_net_input_bytes", process.bytes_in),
         ("total_net_output_bytes", process.bytes_out),
@@ -228,7 +245,7 @@ fn stats(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("pubsub_channels", process.topics[0] as u64),
         ("pubsub_patterns", process.topics[1] as u64),
         ("pubsubshard_channels", process.topics[2] as u64),
-("tracking_total_keys", process.tracked.keys as u64),
+        ("tracking_total_keys", process.tracked.keys as u64),
         ("tracking_total_items", process.tracked.items as u64),
         ("tracking_total_prefixes", process.tracked.prefixes as u64),
     ] {
@@ -248,7 +265,9 @@ fn replication(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Res
     let node = context.node;
     let last = node.raft.as_ref().map_or(0, |raft| raft.last.index);
     let replid = node.cluster.unwrap_or_default();
-if context.process.options.is_standalone { write!(to, "role:master\r\nconnected_slaves:0\r\n")?; } else if topology::leads(node) {
+    if context.process.options.is_standalone {
+        write!(to, "role:master\r\nconnected_slaves:0\r\n")?;
+    } else if topology::leads(node) {
         let replicas =
             || node.members.iter().filter(|&(&id, _)| id != node.id && node.connected.contains(&id));
         write!(to, "role:master\r\nconnected_slaves:{}\r\n", replicas().count())?;
@@ -282,7 +301,7 @@ fn keyspace(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result
 }
 
 fn databases(to: &mut String, all: StateSize, usage: &Usage) -> core::fmt::Result {
-let others = usage.other_databases;
+    let others = usage.other_databases;
     let first = others.iter().fold(all, |rest, other| StateSize {
         keys: rest.keys.saturating_sub(other.keys),
         mortal: rest.mortal.saturating_sub(other.mortal),
@@ -322,9 +341,13 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         write!(to, "log_held_bytes:{}\r\n", raft.log_bytes)?;
     }
     write!(to, "digest:{:032x}\r\nmembers:{}\r\n", node.digest, node.members.len())?;
-write!(to, "mode:{}\r\n", process.options.mode())?;
-let addresses: Vec<_> = node.members.iter().map(|(id, it)| format!("{id}={}", it.client.replace(topology::is_separator, ""))).collect();
-write!(to, "member_addresses:{}\r\n", addresses.join(","))?;
+    write!(to, "mode:{}\r\n", process.options.mode())?;
+    let addresses: Vec<_> = node
+        .members
+        .iter()
+        .map(|(id, it)| format!("{id}={}", it.client.replace(topology::is_separator, "")))
+        .collect();
+    write!(to, "member_addresses:{}\r\n", addresses.join(","))?;
     write!(to, "connected_members:{}\r\n", node.connected.len())?;
     let absent: Vec<_> =
         node.members.keys().filter(|id| !node.connected.contains(id)).map(ToString::to_string).collect();

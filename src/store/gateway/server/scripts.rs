@@ -4,8 +4,8 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::command::{
-    Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Needs, Pause, describe,
-    help,
+    Call, Categories, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Needs, Pause,
+    describe, help,
 };
 use crate::gateway::connection::Step;
 use crate::gateway::reply::Reply;
@@ -17,7 +17,8 @@ const BY_SHA: &str = "sha1 numkeys:int [key...] [arg...]";
 
 pub(super) const EVAL: CommandInfo = eval("eval", BY_TEXT, "Runs a Lua script as one atomic command.");
 pub(super) const EVALSHA: CommandInfo = eval("evalsha", BY_SHA, "Runs the script with this SHA-1.");
-pub(super) const EVAL_RO: CommandInfo = eval_ro("eval_ro", BY_TEXT, "Runs a Lua script that only reads.").needing(Needs::KeptText);
+pub(super) const EVAL_RO: CommandInfo =
+    eval_ro("eval_ro", BY_TEXT, "Runs a Lua script that only reads.").needing(Needs::KeptText);
 pub(super) const EVALSHA_RO: CommandInfo =
     eval_ro("evalsha_ro", BY_SHA, "Runs the script with this SHA-1, which only reads.");
 
@@ -107,8 +108,8 @@ pub(super) fn reads(words: &[Bytes], space: &mut BytesMut) -> Result<Call, Comma
 
 /// FUNCTION STATS while this node runs a long function, of which the runner within steps knows nothing.
 pub(in crate::gateway) fn running_function(step: &Step<'_>) -> Option<Reply> {
-let scripts = &step.context.process.scripts;
-let (running, libraries) = (scripts.running()?, &scripts.sources.as_ref()?.libraries);
-let running = (running.function.as_deref()?, step.now.mono.saturating_sub(running.since) / 1000);
-Some(Reply::of(|out| crate::script::stats(libraries, Some(running), out)))
+    let scripts = &step.context.process.scripts;
+    let (running, libraries) = (scripts.running()?, &scripts.sources.as_ref()?.libraries);
+    let running = (running.function.as_deref()?, step.now.mono.saturating_sub(running.since) / 1000);
+    Some(Reply::of(|out| crate::script::stats(libraries, Some(running), out)))
 }

@@ -66,9 +66,11 @@ fn histogram(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> An
         .process
         .command_stats
         .histograms()
-        .filter(|(name, _)| asks_for(arguments, name) || name.split_once('|').is_some_and(|(it, _)| asks_for(arguments, it)))
-.filter(|_| step.context.process.options.tracks_latency)
-.collect();
+        .filter(|(name, _)| {
+            asks_for(arguments, name) || name.split_once('|').is_some_and(|(it, _)| asks_for(arguments, it))
+        })
+        .filter(|_| step.context.process.options.tracks_latency)
+        .collect();
     answer(Reply::of(|out| {
         write::map(out, all.len());
         for (name, sums) in all {

@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::gateway::acl::{Rule, User, record_of};
-use crate::gateway::connection::{Continuation, Kind, NodeRequest};
+use crate::gateway::connection::{Continuation, Kind, NodeRequest, Order};
 use crate::gateway::process::Process;
 use crate::gateway::reply::Reply;
 use crate::raft::{DEFAULT_PRIORITY, NodeId, Priority, Version};
@@ -38,6 +38,12 @@ pub(crate) struct Editing {
     /// The reply if the amendment is made. `None` while this node catches up.
     reply: Option<Reply>,
     tries: u32,
+    /// `acl-pubsub-default`.
+    opens_channels: bool,
+    /// The settings of this node in the same CONFIG SET. The driver checks and takes them first.
+    pub(super) own: Option<Order>,
+    /// Their old values, for the case that the cluster refuses its part.
+    pub(super) undo: Option<Order>,
 }
 
 pub(crate) fn too_many_rules() -> Reply {
@@ -64,7 +70,13 @@ impl Editing {
             match edit {
                 Edit::User(name, rules) => {
                     let record = record_of(name);
-                    let user = User::stored(name, catalog.get(&record)).unwrap_or_else(|| User::new(name));
+                    let user = User::stored(name, catalog.get(&record));
+                    let rules = if self.opens_channels {
+                        &Rule::with_open_channels(rules, user.is_none())
+                    } else {
+                        rules
+                    };
+                    let user = user.unwrap_or_else(|| User::new(name));
                     let rules = user.with(rules).map_err(|error| Reply::error(&error.text()))?.rules();
                     if rules.split(|byte| *byte == b' ').count() > Rule::MAX {
                         return Err(too_many_rules());
@@ -98,6 +110,9 @@ impl Editing {
     ) -> Result<Request, Outcome> {
         let missing = self.missing(process.version);
         let (verdict, catalog) = match outcome {
+            // These two are the driver's.
+            Outcome::Reply(reply) if reply == "+OK\r\n" => return Ok(Request::Barrier),
+            Outcome::Reply(reply) if reply.starts_with(b"-ERR ") => return Err(Outcome::Reply(reply)),
             Outcome::Reply(reply) => Amended::decode(&reply).ok_or(Outcome::Undetermined)?,
             Outcome::Applied(_) if missing.is_none() => (Amended::Done, process.access.catalog()),
             // A new cluster raises itself after its first commit. A write without effect waits behind that.
@@ -131,6 +146,21 @@ impl Editing {
 }
 
 impl Edit {
+    /// The first request of a CONFIG SET that also changes settings of this node from `old` to `own`.
+    pub(crate) fn request_with(
+        edits: Vec<Self>,
+        own: Vec<(&'static str, String)>,
+        old: Vec<(&'static str, String)>,
+        process: &Process,
+    ) -> Result<NodeRequest, Reply> {
+        let mut first =
+            NodeRequest { request: Request::Barrier, ..Self::request("CONFIG SET", edits, process)? };
+        if let Continuation::Edit(it) = &mut first.continuation {
+            (it.reply, it.own, it.undo) = (None, Some(Order::Configure(own)), Some(Order::Configure(old)));
+        }
+        Ok(first)
+    }
+
     /// The first request for the changes of `command`.
     pub(crate) fn request(
         command: &'static str,
@@ -145,7 +175,15 @@ impl Edit {
                 return Err(Reply::quoting("ERR user '", name, why));
             }
         }
-        let mut editing = Box::new(Editing { command, edits, reply: None, tries: 0 });
+        let mut editing = Box::new(Editing {
+            command,
+            edits,
+            reply: None,
+            tries: 0,
+            opens_channels: process.options.opens_channels,
+            own: None,
+            undo: None,
+        });
         // Before it refuses, this node makes sure that what it knows is not outdated.
         let request = match editing.missing(process.version).is_none() {
             true => editing.plan(&process.access.catalog()).unwrap_or(Request::Barrier),

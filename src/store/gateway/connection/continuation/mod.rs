@@ -55,7 +55,23 @@ impl Connection {
             (Some(Continuation::Watch(watch)), outcome @ Outcome::Reply(_)) => {
                 watch.new_query(step).map(|query| NodeRequest::of(query, 0, false).request).ok_or(outcome)
             }
-            (Some(Continuation::Edit(editing)), outcome) => editing.next(outcome, step.context.process),
+            (Some(Continuation::Edit(editing)), outcome) => {
+                if let Some(order) = editing.own.take_if(|_| matches!(outcome, Outcome::Applied(_))) {
+                    self.send_order(number, order, step);
+                    return None;
+                }
+                let next = editing.next(outcome, step.context.process);
+                let has_failed = next
+                    .as_ref()
+                    .is_err_and(|end| *end != Outcome::Undetermined && *end != Reply::ok().into_outcome());
+                // The request has ended by the time of that order's reply, which is ignored.
+                editing
+                    .undo
+                    .take_if(|_| has_failed)
+                    .into_iter()
+                    .for_each(|order| self.send_order(number, order, step));
+                next
+            }
             (Some(Continuation::Redirect(tracking)), Outcome::Reply(found)) if found == ":1\r\n" => {
                 let tracking = mem::take(tracking);
                 self.track(Some(tracking), step);

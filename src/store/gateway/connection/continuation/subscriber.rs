@@ -182,8 +182,9 @@ impl Connection {
         };
         let (Delivery { topic, index, message, .. }, bytes) = (&push.delivery, push.encoded(self.protocol));
         let is_hidden = || self.login.user().is_none_or(|user| !user.may_overhear(&message.channel.name));
-        let is_foreign = self.modes.is_sentinel && !crate::gateway::is_sentinel_channel(&message.channel.name);
-if is_foreign || (topic.scope == Scope::Pattern && topic.name == "*" && is_hidden()) {
+        let is_foreign =
+            self.modes.is_sentinel && !crate::gateway::is_sentinel_channel(&message.channel.name);
+        if is_foreign || (topic.scope == Scope::Pattern && topic.name == "*" && is_hidden()) {
             return true;
         }
         if let Some(held) = &mut subscriber.held {
@@ -196,7 +197,7 @@ if is_foreign || (topic.scope == Scope::Pattern && topic.name == "*" && is_hidde
             }
         }
         let waiting = self.output.len() + self.queue.reply_bytes() + subscriber.held_bytes;
-self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.mono)
+        self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.mono)
     }
 
     /// The numbers of its channels, patterns and shard channels.
@@ -250,9 +251,11 @@ self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.
         change.is_node_notified = true;
         for name in change.names.iter().cloned() {
             let topic = Topic { scope: change.scope, name };
-step.out.push(Action::Listen { topic: topic.clone(), listens: change.listens });
-// PUBLISH does not count the client of a Sentinel.
-if self.modes.is_sentinel && change.listens && step.context.process.relays { step.out.push(Action::Observe(Interest::Leaving(topic))); }
+            step.out.push(Action::Listen { topic: topic.clone(), listens: change.listens });
+            // PUBLISH does not count the client of a Sentinel.
+            if self.modes.is_sentinel && change.listens && step.context.process.relays {
+                step.out.push(Action::Observe(Interest::Leaving(topic)));
+            }
         }
     }
 
