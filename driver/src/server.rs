@@ -246,6 +246,7 @@ pub(crate) struct Prepared {
     client_listener: TcpListener,
     peer_listener: TcpListener,
     http_listener: Option<TcpListener>,
+    sentinel_listener: Option<TcpListener>,
     unix_socket: Option<UnixSocket>,
     checked: Checked,
 }
@@ -255,14 +256,27 @@ pub(crate) struct Checked {
     tls: Loaded,
     users: Message,
     http: Option<SocketAddr>,
+    sentinel: Option<SocketAddr>,
 }
 
 impl Checked {
     /// Reads files and resolves names. Changes nothing.
     pub(crate) fn new(site: &Site, settings: &Settings, commands: &Commands) -> Result<Self, Usage> {
         settings.check()?;
+        let sentinel = settings
+            .listen_sentinel
+            .as_ref()
+            .map(|text| address::listen("listen-sentinel", text))
+            .transpose()?;
+        let mut exposed = site.clone();
+        // Both ports share one policy, which has to suit the one that other machines reach.
+        if let Some(address) = sentinel.filter(|at| !at.ip().is_loopback()) {
+            settings.tls.check_exposure(settings.insecure, "listen-sentinel", address, Side::Clients)?;
+            exposed.listen_client = address;
+        }
         Ok(Self {
-            tls: Loaded::new(site.clone(), settings.tls.clone(), settings.insecure)?,
+            sentinel,
+            tls: Loaded::new(exposed, settings.tls.clone(), settings.insecure)?,
             users: Message::users(settings.aclfile.as_deref(), commands)?,
             http: settings
                 .listen_http
@@ -280,6 +294,8 @@ impl Prepared {
         let client_listener = bind("listen-client", site.listen_client)?;
         let peer_listener = bind("listen-peer", site.listen_peer)?;
         let http_listener = checked.http.map(|address| bind("listen-http", address)).transpose()?;
+        let sentinel_listener =
+            checked.sentinel.map(|address| bind("listen-sentinel", address)).transpose()?;
         let unix_socket = settings.unixsocket.as_ref().map(|path| {
             let failed =
                 |error| Usage::flag("unixsocket", format!("cannot listen on {}: {error}", path.display()));
@@ -287,7 +303,16 @@ impl Prepared {
         });
         let unix_socket = unix_socket.transpose()?;
         let disk = Disk::open(&site.directory).map_err(|error| Usage::flag("data-dir", error))?;
-        Ok(Self { site, disk, client_listener, peer_listener, http_listener, unix_socket, checked })
+        Ok(Self {
+            site,
+            disk,
+            client_listener,
+            peer_listener,
+            http_listener,
+            sentinel_listener,
+            unix_socket,
+            checked,
+        })
     }
 
     /// Makes the node, which begins to read its disk.
@@ -313,6 +338,9 @@ impl Prepared {
         };
         let mut server = EventLoop::serving(setup, S::commands(), settings)?;
         self.unix_socket.map_or(Ok(()), |socket| server.listen_also(socket)).map_err(ServerError::System)?;
+        self.sentinel_listener
+            .map_or(Ok(()), |it| server.listen_as_sentinel(it))
+            .map_err(ServerError::System)?;
         server.equip(settings.clone(), self.checked.tls, self.checked.users).map_err(ServerError::System)?;
         server.report(self.site.directory, self.http_listener, notifier).map_err(ServerError::System)?;
         Ok(server)

@@ -19,7 +19,7 @@ use crate::tools::node_info::NodeInfo;
 const COMMAND: &str = "dev";
 
 const HELP: &str = "\
-usage: quorate dev [--nodes N] [--data-dir DIR] [--base-port PORT]
+usage: quorate dev [--nodes N] [--data-dir DIR] [--base-port PORT] [--redis-mode MODE]
 
 Runs a local cluster of N nodes, each in its own process, until Ctrl-C.
 
@@ -27,8 +27,9 @@ Runs a local cluster of N nodes, each in its own process, until Ctrl-C.
   --data-dir DIR    directory for their data, which the next start uses again. Without it, the data is
                     in a temporary directory and is removed at the end
   --base-port PORT  clients connect to PORT, PORT+1, …, browsers to PORT+200, …,
-                    nodes to PORT+100, … (7101, or the next free
-                    ones)
+                    clients of Sentinels to PORT+300, …, nodes to PORT+100, … (7101, or the next free ones)
+  --redis-mode MODE standalone: every node looks like one plain master; cluster: like a node of a
+                    Redis Cluster (cluster)
 
 Exit codes: 0 stopped; 2 a flag is invalid; 3 a node did not start, no leader was elected, or all nodes
 have ended.
@@ -53,6 +54,8 @@ struct Options {
     nodes: u64,
     data_dir: Option<PathBuf>,
     base_port: Option<u16>,
+    /// For all nodes.
+    flags: Vec<String>,
 }
 
 pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
@@ -67,7 +70,8 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
 
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
-    let mut options = Options { nodes: 3, data_dir: None, base_port: None };
+    let mut options =
+        Options { nodes: 3, data_dir: None, base_port: None, flags: vec!["--segment-bytes=16MiB".into()] };
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
@@ -84,6 +88,13 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             Arg::Long("base-port") => {
                 let port = flags::number("base-port", &parser.value().map_err(refused)?, 1..=65_400)?;
                 options.base_port = u16::try_from(port).ok();
+            }
+            Arg::Long("redis-mode") => {
+                let mode = flags::text("redis-mode", parser.value().map_err(refused)?)?;
+                quorate::gateway::Options::default()
+                    .set("redis-mode", &mode)
+                    .map_err(|why| Usage::flag("redis-mode", why))?;
+                options.flags.push(format!("--redis-mode={mode}"));
             }
             other => return Err(refused(other.unexpected())),
         }
@@ -103,12 +114,12 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     };
     let root = options.data_dir.as_deref().or(temporary.as_ref().map(TemporaryDirectory::path));
     let places = local_places(root.unwrap_or(Path::new(".")), options.nodes, base);
-    let mut fleet = Fleet::new(&executable, places, vec!["--segment-bytes=16MiB".into()], Logs::Inherit);
-    let pages = offer_pages(&mut fleet, base);
+    let mut fleet = Fleet::new(&executable, places, options.flags.clone(), Logs::Inherit);
+    let ports = offer_ports(&mut fleet, base);
     let until = Instant::now() + START;
     fleet.start_all(until).map_err(|e| failed(e.to_string()))?;
     match wait_for_leader(&mut fleet, &connector, &interrupt, until).map_err(|e| failed(e.to_string()))? {
-        Some(leader) => explain::<S>(&fleet, leader, &pages, temporary.is_some()),
+        Some(leader) => explain::<S>(&fleet, leader, &ports, temporary.is_some()),
         None if interrupt.wait(Duration::ZERO) => {}
         None => return Err(failed(no_leader(options))),
     }
@@ -131,15 +142,21 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Gives each node a port for its page, if that is free. Returns their addresses.
-fn offer_pages(fleet: &mut Fleet, base: u16) -> Vec<String> {
-    let all =
-        (1..=fleet.places().len() as u64).map(|id| (id, format!("127.0.0.1:{}", u64::from(base) + 199 + id)));
-    let offer = |(id, at)| {
-        fleet.set_flags(id, vec![format!("--listen-http={at}")]);
-        format!("http://{at}/")
-    };
-    all.filter(|(_, at)| std::net::TcpListener::bind(at).is_ok()).map(offer).collect()
+/// Gives each node a port for its page and one as a Sentinel, if they are free. Returns the addresses of each kind.
+fn offer_ports(fleet: &mut Fleet, base: u16) -> [Vec<String>; 2] {
+    let mut all = [Vec::new(), Vec::new()];
+    for id in 1..=fleet.places().len() as u64 {
+        let flags = [("http", 199), ("sentinel", 299)].into_iter().zip(&mut all).filter_map(
+            |((kind, offset), offered)| {
+                let at = format!("127.0.0.1:{}", u64::from(base) + offset + id);
+                std::net::TcpListener::bind(&at).ok()?;
+                offered.push(at.clone());
+                Some(format!("--listen-{kind}={at}"))
+            },
+        );
+        fleet.set_flags(id, flags.collect());
+    }
+    all
 }
 
 /// The port asked for, if it and its neighbours are free, or the first that is.
@@ -202,7 +219,7 @@ fn no_leader(options: &Options) -> String {
     format!("the {nodes} nodes do not all follow one leader after {seconds} s; {cure}")
 }
 
-fn explain<S: Service>(fleet: &Fleet, leader: u64, pages: &[String], temporary: bool) {
+fn explain<S: Service>(fleet: &Fleet, leader: u64, [pages, sentinels]: &[Vec<String>; 2], temporary: bool) {
     say(format_args!("{} nodes are up, and node {leader} leads:", fleet.places().len()));
     for place in fleet.places() {
         let pid = fleet.pid(place.id).unwrap_or(0);
@@ -228,8 +245,11 @@ fn explain<S: Service>(fleet: &Fleet, leader: u64, pages: &[String], temporary: 
         ));
     }
     say(format_args!("  {quorate} status --connect {clients}"));
+    if !sentinels.is_empty() {
+        say(format_args!("\nSentinels for the master 'mymaster': {}", sentinels.join(",")));
+    }
     if !pages.is_empty() {
-        say(format_args!("\nWatch them in a browser, at any of:\n  {}", pages.join("  ")));
+        say(format_args!("\nWatch them in a browser, at any of:\n  http://{}/", pages.join("/  http://")));
     }
     say(format_args!("\nKill a node to see that nothing is lost. It is not restarted automatically."));
     let end = if temporary {

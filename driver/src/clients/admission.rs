@@ -133,7 +133,13 @@ impl Clients {
             let mut connection = Connection::serving(key, &from.to_string(), now, settings, commands);
             connection.set_idle_timeout(self.timeout);
             connection.write_in_pieces();
-            connection.set_local_address(&stream.socket.local_addr().unwrap_or(LOCAL).to_string());
+            let local = stream.socket.local_addr().unwrap_or(LOCAL);
+            connection.set_local_address(&local.to_string());
+            if self.sentinel.is_some_and(|at| {
+                at.port() == local.port() && (at.ip().is_unspecified() || at.ip() == local.ip())
+            }) {
+                connection.serve_as_sentinel();
+            }
             if is_full {
                 connection.reserve_for_admins();
                 self.reserve.insert(key);

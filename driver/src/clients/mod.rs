@@ -57,6 +57,8 @@ pub(crate) struct Clients {
     first_token: usize,
     /// The port, and perhaps a Unix socket. They share one token.
     listeners: Vec<Listener>,
+    /// The address of the one among them that is a Sentinel.
+    pub(crate) sentinel: Option<std::net::SocketAddr>,
     /// What connections have for each other: sender, receiver and notice.
     notices: Vec<(u64, u64, gateway::Notice)>,
     handshakes: Handshakes,
@@ -121,6 +123,7 @@ impl Clients {
             max_clients,
             first_token,
             listeners: Vec::new(),
+            sentinel: None,
             notices: Vec::new(),
             handshakes,
             is_protected: false,

@@ -418,7 +418,7 @@ where
             }
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
-            self.log_flushes();
+            self.follow_store();
             if let Some(new) = self.node.leader()
                 && let Some(old) = self.seen.leader.replace(new).filter(|old| *old != new)
             {
@@ -461,6 +461,7 @@ where
                 }
                 Action::Job(job) => self.jobs.submit(job),
                 Action::RunScript(script) => {
+                    self.process.note_long_script(&script, self.now.mono);
                     self.scripts.start(*script, self.settings.script_timeout, &self.process, &self.mailbox)
                 }
                 Action::RunTask(task) => tasks::start("task", &self.mailbox, || Message::Task(task.run())),

@@ -201,6 +201,12 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
         self.clients.configure(max_clients, settings.timeout, settings.tcp_keepalive);
         self.clients.limit_memory(settings.maxmemory_clients);
+        self.process.set_options(settings.options.clone());
+        self.node.limit_tracked_keys(if settings.max_tracked_keys == 0 {
+            usize::MAX
+        } else {
+            settings.max_tracked_keys
+        });
         self.node.set_thrifty(settings.thrifty);
         self.process
             .slow_log

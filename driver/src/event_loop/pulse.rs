@@ -82,6 +82,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         own.sync_us = pulse.sync.map_or(0, |(it, _)| it).max(syncs.pending().map_or(0, micros));
         (own.memory_bytes, own.free_disk_bytes) = (self.process.memory, self.history.free_bytes());
         own.master_names = self.process.asked_master_names();
+        own.second_port =
+            self.clients.sentinel.map(|at| self.settings.sentinel_announce_port.unwrap_or(at.port()));
         self.events.push(Event::Vitals(own));
         pulse.past.push_back(Arc::clone(self.node.reports()));
         pulse.past.drain(..pulse.past.len().saturating_sub(KEPT));
@@ -119,10 +121,13 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
     }
 
-    /// Names the entry of each flush, which is what `recover --until` needs.
-    pub(super) fn log_flushes(&mut self) {
+    /// Shows the store to the connections. Also names the entry of each flush, which is what `recover --until` needs.
+    pub(super) fn follow_store(&mut self) {
         let Some(replica) = self.node.replica() else { return };
         let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else { return };
+        if !replica.is_state_lent() {
+            self.process.follow_store(store);
+        }
         let logged = *self.pulse.flushed.get_or_insert_with(|| replica.status().commit);
         for (index, command) in
             &store.flushes()[store.flushes().partition_point(|(index, _)| *index <= logged)..]

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use quorate::gateway::{Process, Settings};
+use quorate::gateway::{Options, Process, Settings};
 use quorate::kv::KvStore;
 use quorate::node;
 use quorate::pubsub::Audience;
@@ -29,6 +29,7 @@ const OLD_MEMORY: usize = 128 << 20;
 #[derive(Debug)]
 pub(super) struct Scripts {
     gateway: Settings,
+    options: Options,
     /// The time within a step, during which the leader sends no heartbeat.
     in_step: Duration,
     /// Before cluster version 7: the most time of a long script. It ends before its request times out.
@@ -38,10 +39,11 @@ pub(super) struct Scripts {
 }
 
 impl Scripts {
-    pub(super) fn new(node: &node::Config, gateway: &Settings) -> Self {
+    pub(super) fn new(node: &node::Config, gateway: &Settings, options: &Options) -> Self {
         let raft = &node.raft;
         Self {
             gateway: gateway.clone(),
+            options: options.clone(),
             in_step: Duration::from_micros(raft.election_timeout / 3).min(MOST_IN_STEP),
             longest: Duration::from_micros(node.request_timeout / 5 * 4),
             most_work: raft.election_timeout.saturating_sub(raft.heartbeat_interval).saturating_mul(1_000),
@@ -50,7 +52,11 @@ impl Scripts {
 
     /// The runner within steps, if `S` is the store.
     pub(super) fn runner<S: StateMachine>(&self) -> Option<Box<dyn Runner<Timed<S>>>> {
-        runner_of(Engine::new(Lua::new(self.in_step, None), self.gateway.clone()).deferring())
+        runner_of(
+            Engine::new(Lua::new(self.in_step, None), self.gateway.clone())
+                .with_options(&self.options)
+                .deferring(),
+        )
     }
 
     /// Runs a long script on a new thread, which posts the result.
@@ -67,8 +73,11 @@ impl Scripts {
             None => (timeout.min(self.longest), self.most_work, OLD_MEMORY),
         };
         let lua = Lua::new(timeout, Some((script.stop_flag(), memory)));
-        let engine =
-            Engine::new(lua, self.gateway.clone()).for_long_script(script.stop_flag(), most_work, nanos);
+        let engine = Engine::new(lua, self.gateway.clone()).with_options(&self.options).for_long_script(
+            script.stop_flag(),
+            most_work,
+            nanos,
+        );
         if let Some(mut runner) = runner_of(engine) {
             super::tasks::start("script", mailbox, move || Message::Script(script.run(&mut *runner)));
         }

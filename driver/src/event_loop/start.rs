@@ -122,7 +122,7 @@ where
         let mut actions = Actions::with_warnings();
         let (id, request_timeout) = (setup.node.raft.id, setup.node.request_timeout);
         let log_bytes = setup.node.snapshot_log_bytes;
-        let scripts = Scripts::new(&setup.node, &setup.gateway);
+        let scripts = Scripts::new(&setup.node, &setup.gateway, &settings.options);
         let heavy = setup.node.step_work.saturating_mul(super::tasks::HEAVY_STEPS);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
         node.reply_in_pieces();
@@ -171,6 +171,7 @@ where
         process.started = now.mono;
         process.starting_until = now.mono.saturating_add(request_timeout);
         process.port = port;
+        process.system_memory = crate::os::process::system_memory();
         process.commit = env!("QUORATE_COMMIT");
         let mut this = Self {
             sleep_timer: SleepTimer::new(&poll, TIMER)?,
@@ -226,6 +227,12 @@ where
 
     pub(crate) fn listen_also(&mut self, socket: UnixSocket) -> io::Result<()> {
         self.clients.listen(Socket::Unix(socket), CLIENT_LISTENER)
+    }
+
+    pub(crate) fn listen_as_sentinel(&mut self, listener: std::net::TcpListener) -> io::Result<()> {
+        listener.set_nonblocking(true)?;
+        self.clients.sentinel = Some(listener.local_addr()?);
+        self.clients.listen(Socket::Tcp(TcpListener::from_std(listener)), CLIENT_LISTENER)
     }
 
     /// Applies the settings, TLS and the users. Call it before [`run`](Self::run).

@@ -24,6 +24,12 @@ pub(crate) fn measure(process: &mut Process) {
     process.cpu_system_us = micros(12).unwrap_or(process.cpu_system_us);
 }
 
+/// The bytes of the machine's memory, or 0.
+pub(crate) fn system_memory() -> u64 {
+    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    text.split_whitespace().nth(1).and_then(|kib| kib.parse::<u64>().ok()).map_or(0, |kib| kib << 10)
+}
+
 /// The operating system, its release and the processor.
 pub(crate) fn system() -> String {
     let names = rustix::system::uname();

@@ -73,6 +73,14 @@ pub struct Settings {
     pub aclfile: Option<PathBuf>,
     /// Where to show the status page, and answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
     pub listen_http: Option<String>,
+    /// Where to be a Sentinel and nothing else, as `host:port`.
+    pub listen_sentinel: Option<String>,
+    /// The port at which clients reach that, if it is mapped to another one.
+    pub sentinel_announce_port: Option<u16>,
+    /// `redis-mode`, and the settings of Redis that concern connections.
+    pub options: gateway::Options,
+    /// How many different keys the clients of this node may cache, or 0 for any number.
+    pub max_tracked_keys: usize,
     /// A Unix socket on which clients connect too, without TLS.
     pub unixsocket: Option<PathBuf>,
     /// The permission bits of that socket.
@@ -127,6 +135,10 @@ impl Default for Settings {
             tls: TlsSettings::default(),
             aclfile: None,
             listen_http: None,
+            listen_sentinel: None,
+            sentinel_announce_port: None,
+            options: gateway::Options::default(),
+            max_tracked_keys: 1_000_000,
             unixsocket: None,
             unixsocketperm: 0o700,
             sentinel_names: "mymaster".into(),
@@ -234,6 +246,12 @@ impl Settings {
             if let Some(shown @ (Shown::Number(_) | Shown::Bytes(_))) = row.show.map(|show| show(self)) {
                 row.set(&mut Chosen::default(), shown.plain().into())?;
             }
+        }
+        if self.options.is_standalone() && !self.forward {
+            return Err(Usage::flag(
+                "redirect",
+                "a client of --redis-mode standalone cannot follow MOVED; use forward",
+            ));
         }
         let (heartbeat, election) = (self.heartbeat.as_millis(), self.election_timeout.as_millis());
         if heartbeat >= election / 2 {

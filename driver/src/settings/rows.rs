@@ -89,6 +89,17 @@ const fn setting(
     Row { name, value, help, changes: Changes::Start, set, show: Some(show) }
 }
 
+/// The row of one of the gateway's options.
+macro_rules! option {
+    ($name:literal, $value:literal, $help:literal) => {
+        setting($name, $value, set_option, |of| Shown::Own(of.options.get($name).unwrap_or_default()), $help)
+    };
+}
+
+fn set_option(to: &mut Chosen, flag: &str, value: OsString) -> Result<(), Usage> {
+    to.settings.options.set(flag, &value.to_string_lossy()).map_err(|why| Usage::flag(flag, why))
+}
+
 /// All settings, in the order of the help.
 pub(crate) const ROWS: &[Row] = &[
     about(
@@ -151,6 +162,22 @@ pub(crate) const ROWS: &[Row] = &[
         |to, flag, value| set(&mut to.settings.listen_http, flags::text(flag, value).map(Some)),
         "address for the status page, /livez, /readyz and /metrics (off)",
     ),
+    about(
+        "listen-sentinel",
+        "HOST:PORT",
+        |to, flag, value| set(&mut to.settings.listen_sentinel, flags::text(flag, value).map(Some)),
+        "address of a port that is a Sentinel and nothing else (off)",
+    ),
+    about(
+        "sentinel-announce-port",
+        "N",
+        |to, flag, value| {
+            set(&mut to.settings.sentinel_announce_port, flags::number(flag, &value, 1..=65_535).map(|n| Some(n as u16)))
+        },
+        "the port at which clients reach that Sentinel on the host of CLIENT, if it is mapped",
+    ),
+    option!("redis-mode", "WORD",
+        "standalone: every node looks like one plain master; cluster: like a node of a Redis Cluster"),
     setting(
         "unixsocket",
         "FILE",
@@ -400,6 +427,34 @@ setting(
         },
         |of| Shown::Number(of.slowlog_max_len as u64),
         "maximum number of entries of SLOWLOG",
+    )
+    .by(Changes::Set),
+    option!("busy-reply-threshold", "N",
+        "milliseconds of a script after which its node answers BUSY to other clients; 0 lets them wait").by(Changes::Set),
+    option!("min-replicas-to-write", "N",
+        "writes get NOREPLICAS unless this node hears so many others; a majority is needed anyway").by(Changes::Set),
+    option!("min-replicas-max-lag", "N",
+        "seconds within which it must have heard them").by(Changes::Set),
+    option!("client-query-buffer-limit", "N",
+        "the most bytes of a request or a transaction, if that is less than twice proto-max-bulk-len").by(Changes::Set),
+    option!("client-output-buffer-limit", "LIST",
+        "for each class: the waiting bytes that close a client at once, and those that do after so many seconds").by(Changes::Set),
+    option!("acl-pubsub-default", "WORD",
+        "the channels with which ACL SETUSER begins a user or a selector: resetchannels or allchannels").by(Changes::Set),
+    option!("acllog-max-len", "N",
+        "maximum number of entries of ACL LOG").by(Changes::Set),
+    option!("latency-tracking", "yes|no",
+        "whether INFO and LATENCY HISTOGRAM show the latencies of commands").by(Changes::Set),
+    option!("latency-tracking-info-percentiles", "LIST",
+        "the percentiles that INFO shows").by(Changes::Set),
+    setting(
+        "tracking-table-max-keys",
+        "N",
+        |to, flag, value| {
+            set(&mut to.settings.max_tracked_keys, flags::number(flag, &value, 0..=u32::MAX.into()).map(|n| n as usize))
+        },
+        |of| Shown::Number(of.max_tracked_keys as u64),
+        "maximum number of keys that this node's clients cache; 0 leaves only the limit of 64 MiB",
     )
     .by(Changes::Set),
     setting(

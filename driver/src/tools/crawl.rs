@@ -123,22 +123,31 @@ impl Drop for Crawl {
 }
 
 fn visit(connector: &Connector, address: String, until: Instant) -> (Visit, Members) {
-    let (mut id, mut lines) = (None, String::new());
+    let (mut id, mut members) = (None, Members::new());
     let answer = BlockingConnection::connect_with(connector, &address, until).and_then(|mut connection| {
         let info = NodeInfo::ask(&mut connection, until)?;
-        // The node's INFO counts even if it may not list its members.
-        (id, lines) = (
-            info.number("node_id"),
-            text(&connection.ask(&["CLUSTER", "NODES"], until)?).unwrap_or_default(),
-        );
+        id = info.number("node_id");
+        members = match info.text("member_addresses") {
+            Some(all) => all
+                .split(',')
+                .filter_map(|it| it.split_once('='))
+                .map(|(id, at)| (at.into(), id.parse().ok()))
+                .collect(),
+            // The INFO of an older build counts even if it may not list its members.
+            None => members_in(&text(&connection.ask(&["CLUSTER", "NODES"], until)?).unwrap_or_default()),
+        };
         Ok((info, connection))
     });
+    (Visit { address, id, answer }, members)
+}
+
+fn members_in(lines: &str) -> Members {
     // <id in hexadecimal> <ip>:<port>@<bus port>[,<host>] <flags> …
     let member = |line: &str| {
         let (name, address) = line.split_once('@')?.0.split_once(' ')?;
         (!address.starts_with(':')).then(|| (address.into(), u64::from_str_radix(name, 16).ok()))
     };
-    (Visit { address, id, answer }, lines.lines().filter_map(member).collect())
+    lines.lines().filter_map(member).collect()
 }
 
 #[cfg(test)]

@@ -22,6 +22,9 @@ pub struct Vitals {
     /// The names under which its clients have asked for the leader. The other nodes announce them too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub master_names: Vec<String>,
+    /// Another port at the host of its client address, where clients only ask for the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub second_port: Option<u16>,
     /// Commands of its clients per second.
     pub requests: u64,
     /// How long they took on average, without those that block.

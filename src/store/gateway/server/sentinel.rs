@@ -6,6 +6,7 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::fmt::Write;
 
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ use super::cluster::{is_online, master, name, offset, serves};
 use super::{Answer, NO_SCRIPT, ServerCommand, answer, argument, config, container, help};
 use crate::codec::resp::write;
 use crate::command::{self, Categories, CommandInfo, Group, describe};
-use crate::gateway::connection::{Connection, Step};
+use crate::gateway::connection::{Connection, Context, Step};
 use crate::gateway::process::{Process, SWITCH_MASTER};
 use crate::gateway::reply::{Reply, fields, number};
 use crate::gateway::topology::{leader, leads, split_address};
@@ -46,6 +47,32 @@ pub(super) const ROLE: ServerCommand =
 const fn row(name: &'static str, arity: i32, summary: &'static str) -> CommandInfo {
     describe(name, arity, NO_SCRIPT, if arity == 3 { "master-name" } else { "" }, summary)
         .also_in(Categories::CONNECTION)
+}
+
+/// Whether the port of a Sentinel has the command or subcommand with this name.
+pub(in crate::gateway) fn is_of_sentinel(name: &str) -> bool {
+    const ALL: &str = "auth hello info ping quit role psubscribe punsubscribe subscribe unsubscribe client \
+        client|capa client|getname client|id client|info client|setinfo client|setname";
+    matches!(name.split('|').next(), Some("sentinel" | "command")) || ALL.split(' ').any(|it| it == name)
+}
+
+/// The section `sentinel` of INFO.
+pub(super) fn summarize(to: &mut String, context: &Context<'_>) -> core::fmt::Result {
+    let (node, names) = (context.node, || context.process.master_names());
+    write!(to, "sentinel_masters:{}\r\nsentinel_tilt:0\r\n", names().count())?;
+    let (status, at) = (
+        if leader(node).is_some() { "ok" } else { "odown" },
+        address(node, master(node).unwrap_or(node.id)).join(":"),
+    );
+    let (slaves, all) = (shown_replicas(context), node.members.len());
+    names().enumerate().try_for_each(|(n, name)| {
+        write!(to, "master{n}:name={name},status={status},address={at},slaves={slaves},sentinels={all}\r\n")
+    })
+}
+
+/// In standalone mode every node says that it is a master, so a client would reject it as a replica.
+fn shown_replicas(context: &Context<'_>) -> usize {
+    if context.process.options.is_standalone { 0 } else { context.node.members.len().saturating_sub(1) }
 }
 
 impl Process {
@@ -98,13 +125,14 @@ fn instance(node: &Status, id: NodeId, title: String, kind: &str, is_up: bool) -
     ]
 }
 
-fn describe_master(node: &Status, title: &str) -> Option<Description> {
+fn describe_master(context: &Context<'_>, title: &str) -> Option<Description> {
+    let node = context.node;
     let (mut all, others) =
         (instance(node, master(node)?, title.into(), "master", true), node.members.len().saturating_sub(1));
     all.extend([
         ("role-reported", "master".into()),
         ("config-epoch", node.raft.as_ref()?.term.to_string()),
-        ("num-slaves", others.to_string()),
+        ("num-slaves", shown_replicas(context).to_string()),
         ("num-other-sentinels", others.to_string()),
         ("quorum", (node.members.len() / 2 + 1).to_string()),
     ]);
@@ -143,19 +171,19 @@ fn known_master(step: &Step<'_>) -> Result<NodeId, Reply> {
 fn one_master(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     step.context.process.answers_for(argument(arguments, 2))?;
     known_master(step)?;
-    let master = describe_master(step.context.node, &String::from_utf8_lossy(argument(arguments, 2)));
+    let master = describe_master(step.context, &String::from_utf8_lossy(argument(arguments, 2)));
     answer(Reply::of(|out| write_description(out, &master.unwrap_or_default())))
 }
 
 fn masters(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
     let names = step.context.process.master_names().filter(|_| known_master(step).is_ok());
-    list(names.filter_map(|title| describe_master(step.context.node, title)))
+    list(names.filter_map(|title| describe_master(step.context, title)))
 }
 
 fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     step.context.process.answers_for(argument(arguments, 2))?;
     let (node, master) = (step.context.node, known_master(step)?);
-    list(node.members.keys().filter(|id| **id != master).map(|&id| {
+    list(node.members.keys().filter(|id| **id != master).take(shown_replicas(step.context)).map(|&id| {
         let [host, port] = address(node, master);
         let mut all = instance(node, id, address(node, id).join(":"), "slave", serves(node, id));
         all.extend([
@@ -169,14 +197,17 @@ fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Ans
     }))
 }
 
-fn sentinels(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let node = step.context.node;
-    list(
-        node.members
-            .keys()
-            .filter(|id| **id != node.id)
-            .map(|&id| instance(node, id, name(id), "sentinel", is_online(node, id))),
-    )
+/// The port of a Sentinel names only such ports, which the other nodes report.
+fn sentinels(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let (node, vitals) = (step.context.node, &step.context.process.reports.vitals);
+    list(node.members.keys().filter(|id| **id != node.id).filter_map(|&id| {
+        let mut all = instance(node, id, name(id), "sentinel", is_online(node, id));
+        if connection.modes.is_sentinel {
+            let port = vitals.get(&id)?.second_port?;
+            all.iter_mut().find(|(field, _)| *field == "port")?.1 = port.to_string();
+        }
+        Some(all)
+    }))
 }
 
 fn check_quorum(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
@@ -188,8 +219,8 @@ fn check_quorum(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer 
 }
 
 fn role(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
-    if !expects_sentinel(connection, step) {
-        return answer(Reply::of(|out| role_of_node(step.context.node, out)));
+    if !connection.modes.is_sentinel && !expects_sentinel(connection, step) {
+        return answer(Reply::of(|out| role_of_node(step.context, out)));
     }
     answer(Reply::of(|out| {
         write::array(out, 2);
@@ -198,7 +229,7 @@ fn role(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer
     }))
 }
 
-/// redis-rs greets a Sentinel and a master alike, and demands another role of each. A user for Sentinels tells the two
+/// For the port of clients. redis-rs greets a Sentinel and a master alike, and demands another role of each. A user for Sentinels tells the two
 /// apart. Without one, the followers serve that library as its Sentinels.
 fn expects_sentinel(connection: &Connection, step: &Step<'_>) -> bool {
     const USER: &[u8] = b"sentinel";
@@ -210,13 +241,19 @@ fn expects_sentinel(connection: &Connection, step: &Step<'_>) -> bool {
             connection.client.library.starts_with(b"redis-rs")
                 && connection.commands_answered() <= GREETING
                 && !leads(step.context.node)
+                && !step.context.process.options.is_standalone
         }
     }
 }
 
-fn role_of_node(node: &Status, out: &mut Vec<u8>) {
-    if leads(node) {
-        let followers = node.members.keys().filter(|id| **id != node.id && is_online(node, **id));
+fn role_of_node(context: &Context<'_>, out: &mut Vec<u8>) {
+    let node = context.node;
+    if leads(node) || context.process.options.is_standalone {
+        let followers = node
+            .members
+            .keys()
+            .filter(|id| **id != node.id && is_online(node, **id))
+            .take(shown_replicas(context));
         write::array(out, 3);
         write::bulk(out, b"master");
         number(out, offset(node, node.id));
