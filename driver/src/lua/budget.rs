@@ -42,6 +42,17 @@ pub(super) fn begin(limit: Duration, long: Option<(StopFlag, usize)>) {
     ABORT.set(None);
 }
 
+/// Runs `work` of a long script for at most `time`. `None` if it needs more.
+pub(super) fn within<T>(time: Duration, work: impl FnOnce() -> T) -> Option<T> {
+    let (old, end) = (BEGUN.get(), elapsed() + time);
+    BEGUN.set(old.map(|(at, limit)| (at, limit.min(end))));
+    let result = work();
+    BEGUN.set(old);
+    let is_late = IS_LONG.get() && elapsed() >= end;
+    ABORT.set(ABORT.get().filter(|_| !is_late));
+    (!is_late).then_some(result)
+}
+
 pub(super) fn memory() -> usize {
     MEMORY.get()
 }
@@ -67,7 +78,7 @@ pub(super) fn elapsed() -> Duration {
     BEGUN.get().map_or(Duration::ZERO, |(at, _)| at.elapsed())
 }
 
-fn processor_time() -> Duration {
+pub(super) fn processor_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

@@ -23,7 +23,8 @@ local function of_table(given)
     demand(type(key) == 'string', 'named argument key given to redis.register_function is not a string')
     key = key:lower()
     demand(NAMED[key], 'unknown argument given to redis.register_function')
-    demand(type(value) == NAMED[key][1], key .. ' argument given to redis.register_function must be ' .. NAMED[key][2])
+    local what = key .. (key == 'flags' and ' argument' or ' argument given')
+    demand(type(value) == NAMED[key][1], what .. ' to redis.register_function must be ' .. NAMED[key][2])
     own[key] = value
   end
   local seen, bits = {}, 0

@@ -118,8 +118,12 @@ impl Interpreter for Lua {
 
     fn load(&mut self, library: Script<'_>) -> Result<Result<Vec<Function>, String>, Abort> {
         let mut loaded = Err("ERR the interpreter failed".into());
-        with_vm(&mut Vec::new(), |vm, _| vm.load(library).map(|it| loaded = it).map(|()| true))?;
-        Ok(loaded)
+        let load = || with_vm(&mut Vec::new(), |vm, _| vm.load(library).map(|it| loaded = it).map(|()| true));
+        // A library only registers functions, so one that takes this long is in a loop.
+        match budget::within(Duration::from_secs(3), load) {
+            Some(ended) => ended.map(|_| loaded),
+            None => Ok(Err("ERR Error registering functions: FUNCTION LOAD timeout".into())),
+        }
     }
 
     fn call(

@@ -165,11 +165,33 @@ function coroutine.wrap(f)
   return function(...) return rethrown(coroutine.resume(thread, ...)) end
 end
 
--- The generator is shared, so a seed holds only until its script ends.
-local randomseed, needs_seed = math.randomseed, true
-function math.randomseed(...)
+-- The generator is rand48, as in Redis, in two halves of 24 bits. It is shared, so a seed holds only until
+-- its script ends.
+local floor, high, low, needs_seed = math.floor, 0, 0, true
+
+local function integer(value, at, name)
+  value = tonumber(value) or error('bad argument #' .. at .. " to '" .. name .. "' (number expected)", 3)
+  return value < 0 and -floor(-value) or floor(value)
+end
+
+local function randomseed(seed)
+  high, low = floor(seed % 2 ^ 32 / 256), seed % 256 * 65536 + 0x330e
+end
+
+function math.randomseed(seed)
   needs_seed = true
-  randomseed(...)
+  randomseed(integer(seed, 1, 'randomseed'))
+end
+
+function math.random(first, last)
+  local product = low * 0xece66d + 11
+  high, low = (high * 0xece66d + low * 0x5de + floor(product / 2 ^ 24)) % 2 ^ 24, product % 2 ^ 24
+  local share = (high * 128 + floor(low / 2 ^ 17)) % 0x7fffffff / 0x7fffffff
+  if first == nil then return share end
+  local at = last == nil and 1 or 2
+  first, last = at == 1 and 1 or integer(first, 1, 'random'), integer(last or first, at, 'random')
+  if last < first then error('bad argument #' .. at .. " to 'random' (interval is empty)", 2) end
+  return floor(share * (last - first + 1)) + first
 end
 
 -- Redis
@@ -204,6 +226,11 @@ end
 
 local function is_one_string(...) return select('#', ...) == 1 and type((...)) == 'string' end
 
+function redis.sha1hex(...)
+  if select('#', ...) ~= 1 then error({ err = 'ERR wrong number of arguments' }) end
+  return (native.redis.sha1hex(...))
+end
+
 function redis.status_reply(...)
   if not is_one_string(...) then return { err = 'ERR wrong number or type of arguments' } end
   return { ok = (...) }
@@ -221,12 +248,13 @@ local globals = {
   _VERSION = _VERSION, assert = assert, error = error, gcinfo = gcinfo, getmetatable = getmetatable,
   ipairs = ipairs, rawequal = rawequal, select = select, tonumber = tonumber, tostring = tostring, type = type,
   coroutine = freeze(coroutine), math = freeze(math), string = freeze(string), table = freeze(table),
-  redis = freeze(redis),
+  os = freeze({ clock = bounded(native.clock) }), redis = freeze(redis),
 }
 for _, name in ipairs({ 'bit', 'cjson', 'cmsgpack', 'struct' }) do
   globals[name] = freeze(copy(native[name], {}, bounded))
 end
 local environment, visible = freeze(globals)
+visible.__metatable = freeze({})
 globals._G, globals.server = environment, globals.redis
 getmetatable('').__metatable = freeze({ __index = globals.string })
 
@@ -249,6 +277,8 @@ end
 
 -- C counts the results in an int, which must not overflow.
 function globals.unpack(t, first, last)
+  -- Each argument takes the place of a result.
+  if first == nil and last == nil then return unpack(t) end
   first, last = first or 1, last or type(t) == 'table' and #t or 0
   if not (math.abs(first) < 2 ^ 29 and math.abs(last) < 2 ^ 29) then error('too many results to unpack', 2) end
   return unpack(t, first, last)

@@ -37,6 +37,7 @@ impl Vm {
         native.set("check", lua.create_function(|_, ()| budget::check())?)?;
         native.set("meet_limit", lua.create_function(|_, ()| budget::abort::<()>(Abort::Limit))?)?;
         native.set("check_long", lua.create_function(|_, ()| budget::check_long())?)?;
+        native.set("clock", lua.create_function(|_, ()| Ok(budget::processor_time().as_secs_f64()))?)?;
         native.set("line", lua.create_function(|lua, ()| Ok(line(lua)))?)?;
         native.set("note_string", lua.create_function(budget::note_string)?)?;
         native.set("text_of", lua.create_function(text_of)?)?;

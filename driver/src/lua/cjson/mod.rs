@@ -1,11 +1,10 @@
 //! `cjson`: `encode`, `decode` and `null`. Encoded texts are those of Redis to the byte, because they are stored
 //! and compared.
 
+mod decode;
 pub(super) mod settings;
 
-use json_event_parser::{JsonEvent, SliceJsonParser};
 use mlua::{Lua, Result, String, Table, Value};
-use quorate::script::Abort;
 
 use self::settings::{OFF, ON, Setting};
 use super::values::{MAX_DEPTH, digits, number};
@@ -16,14 +15,7 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         let mut out = Vec::new();
         encode(&value, 0, &mut out).and_then(|()| lua.create_string(out))
     };
-    let of_text = |lua: &Lua, text: String| {
-        let text = text.as_bytes();
-        let masked = str::from_utf8(&text).is_err().then(|| mask(&text)).transpose()?;
-        let mut parser = SliceJsonParser::new(masked.as_deref().unwrap_or(&text));
-        // The second call fails unless the text ends.
-        let [value, end] = [(); 2].map(|()| decode(lua, &mut parser, masked.is_some(), 0));
-        value.and_then(|value| end.map(|_| value))
-    };
+    let of_text = |lua: &Lua, text: String| decode::whole(lua, &text.as_bytes());
     let library = lua.create_table_from([
         ("encode", lua.create_function(to_text)?),
         ("decode", lua.create_function(of_text)?),
@@ -31,61 +23,6 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
     library.set("null", Value::NULL)?;
     settings::add_to(lua, &library)?;
     Ok(library)
-}
-
-/// Strings may have any bytes, and the parser takes only UTF-8. So in other texts each byte above 127 is masked as
-/// a character for private use, from this one on.
-const MASK: u32 = 0x10_fe00;
-
-fn mask(text: &[u8]) -> Result<Vec<u8>> {
-    budget::check_with(4 * text.len())?;
-    let masked = |&byte: &u8| char::from_u32(u32::from(byte) | if byte.is_ascii() { 0 } else { MASK });
-    Ok(text.iter().filter_map(masked).collect::<std::string::String>().into_bytes())
-}
-
-fn unmask(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    for letter in text.chars() {
-        match u8::try_from(u32::from(letter) ^ MASK) {
-            Ok(byte @ 128..) => bytes.push(byte),
-            _ => bytes.extend(letter.encode_utf8(&mut [0; 4]).bytes()),
-        }
-    }
-    bytes
-}
-
-/// The next value or key. `None` at the end of an array, an object or the text.
-fn decode(
-    lua: &Lua,
-    parser: &mut SliceJsonParser<'_>,
-    is_masked: bool,
-    depth: usize,
-) -> Result<Option<Value>> {
-    budget::check()?;
-    Ok(Some(match parser.parse_next().or_else(|error| fail(format!("invalid JSON: {error}")))? {
-        JsonEvent::Null => Value::NULL,
-        JsonEvent::Boolean(value) => Value::Boolean(value),
-        JsonEvent::Number(text) => Value::Number(text.parse().or_else(fail)?),
-        JsonEvent::String(text) | JsonEvent::ObjectKey(text) if is_masked => {
-            Value::String(lua.create_string(unmask(&text))?)
-        }
-        JsonEvent::String(text) | JsonEvent::ObjectKey(text) => Value::String(lua.create_string(&*text)?),
-        JsonEvent::EndArray | JsonEvent::EndObject | JsonEvent::Eof => return Ok(None),
-        _ if depth >= MAX_DEPTH => return budget::abort(Abort::Limit),
-        _ if depth >= Setting::DecodeDepth.get() => {
-            return fail("Found too many nested data structures");
-        }
-        start @ (JsonEvent::StartArray | JsonEvent::StartObject) => {
-            let table = lua.create_table()?;
-            while let Some(first) = decode(lua, parser, is_masked, depth + 1)? {
-                match start {
-                    JsonEvent::StartArray => table.raw_push(first)?,
-                    _ => table.raw_set(first, decode(lua, parser, is_masked, depth + 1)?)?,
-                }
-            }
-            Value::Table(table)
-        }
-    }))
 }
 
 /// The number of a table's keys, and the highest one if all are positive integers.

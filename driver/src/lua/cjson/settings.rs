@@ -22,8 +22,9 @@ pub(super) enum Setting {
     Precision,
     /// What becomes of NaN and infinities: [`OFF`], [`ON`] or `null`.
     EncodesInvalid,
-    // These two have no effect.
+    /// Whether NaN, infinities and hexadecimal numbers are read.
     DecodesInvalid,
+    /// It has no effect.
     KeepsBuffer,
 }
 
