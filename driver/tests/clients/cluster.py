@@ -116,7 +116,7 @@ class Cluster:
         def find():
             for i in self.alive():
                 try:
-                    if self.info(i).get("role") == "master":
+                    if self.info(i).get("raft_role") == "leader":
                         return i
                 except OSError:
                     pass

@@ -71,3 +71,5 @@ if __name__ == "__main__":
     with Cluster() as cluster:
         for mode in ("plain", "cluster"):
             survive(cluster, sys.argv[1], sys.argv[2:], mode)
+    with Cluster(3, "--redis-mode=standalone") as cluster:
+        survive(cluster, sys.argv[1] + ", standalone", sys.argv[2:], "plain")

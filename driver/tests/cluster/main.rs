@@ -14,6 +14,7 @@ mod large;
 mod limits;
 mod long_replies;
 mod membership;
+mod modes;
 mod operate;
 mod recover;
 #[cfg(feature = "lua")]

@@ -1,7 +1,7 @@
 //! The differences that are meant: each is a row of `src/docs/using/redis_compatibility.md`, and says here exactly which pairs of
 //! replies it covers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::collections;
@@ -39,40 +39,40 @@ pub(crate) fn all_exceptions() -> impl Iterator<Item = &'static Exception> {
 }
 
 const EXCEPTIONS: &[Exception] = &[
-    mixed("`HELLO` has other values", hello_fields),
-    mixed("`HELLO … SETNAME` sets no", hello_refused),
-    mixed("`CLIENT ID` returns other", client_id_number),
-    mixed("`CLIENT INFO` has `lib-name`", client_info_fields),
-    mixed("The same holds for each line", client_list_lines),
-    mixed("`CLIENT SETINFO` exists,", client_setinfo),
-    mixed("`INFO` has sections and fields", info_text),
-    mixed("`COMMAND COUNT` is larger,", command_count),
-    mixed("`COMMAND` and `COMMAND INFO`", command_all),
-    mixed("So does `COMMAND LIST`.", command_list),
+    mixed("`HELLO`, `INFO` and `CLIENT` describe", |it, redis, ours| {
+        any(
+            &[hello_fields, info_text, client_id_number, client_info_fields, client_list_lines],
+            it,
+            redis,
+            ours,
+        )
+    }),
+    mixed("`COMMAND` lists newer", |it, redis, ours| {
+        any(&[command_count, command_all, command_list], it, redis, ours)
+    }),
     mixed("`COMMAND DOCS` has other", command_docs_text),
     mixed("`COMMAND INFO` has no tips,", command_info_details),
-    mixed("`COMMAND INFO` returns null", command_info_others),
-    mixed("`COMMAND DOCS` leaves such", command_docs_others),
-    mixed("`COMMAND GETKEYS` of such", command_getkeys_others),
     mixed("`CONFIG GET` knows fewer", config_get_names),
     mixed("`SCAN` with a cursor that", scan_from_anywhere),
-    mixed("`BITCOUNT` with a wrong range", bitcount_of_nothing),
-    mixed("So does `BITPOS`. Redis returns", bitpos_of_nothing),
-    mixed("So does `GETEX` with a wrong", getex_of_nothing),
+    mixed("`GETEX` with a wrong time", getex_of_nothing),
     cluster("`CLUSTER COUNTKEYSINSLOT` fails,", cluster_count_keys),
-    cluster("`CLUSTER INFO` has other", cluster_info_fields),
-    cluster("`CLUSTER MYID` is the number", cluster_myid),
-    cluster("`CLUSTER NODES` has other", cluster_nodes_line),
-    cluster("`CLUSTER SHARDS` has other", cluster_shards_node),
-    cluster("`CLUSTER SLOTS` has other", cluster_slots_node),
+    cluster("`CLUSTER` shows other names,", |it, redis, ours| {
+        any(
+            &[cluster_info_fields, cluster_myid, cluster_nodes_line, cluster_shards_node, cluster_slots_node],
+            it,
+            redis,
+            ours,
+        )
+    }),
     bytes("A NUL byte in an inline command", nul_in_a_line),
     bytes("An array of more arguments", million_arguments),
     bytes("An argument of up to twice", long_bulk),
     bytes("Both servers close a connection", http),
 ];
 
-/// Commands of Redis that are asked for, and are none here.
-const OTHERS: &[&[u8]] = &[b"pfadd"];
+fn any(all: &[Covers], command: &Command, redis: &[u8], ours: &[u8]) -> bool {
+    all.iter().any(|covers| covers(command, redis, ours))
+}
 
 /// A map of either protocol.
 fn map(reply: &[u8]) -> Option<BTreeMap<&[u8], &[u8]>> {
@@ -88,20 +88,13 @@ fn names(reply: &[u8]) -> Vec<&[u8]> {
 }
 
 fn hello_fields(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    const OWN: [&[u8]; 4] = [b"version", b"id", b"mode", b"role"];
+    const OWN: [&[u8]; 2] = [b"version", b"id"];
     let (Some(theirs), Some(mine)) = (map(redis), map(ours)) else { return false };
     // Redis 8 comes with a module.
     let has_no_modules = |name: &[u8]| name == b"modules" && mine.get(name) == Some(&&b"*0\r\n"[..]);
     let same =
         |name: &&[u8]| theirs.get(name) == mine.get(name) || OWN.contains(name) || has_no_modules(name);
     command.is("hello") && redis[0] == ours[0] && names(redis) == names(ours) && names(redis).iter().all(same)
-}
-
-/// The replies are those to CLIENT GETNAME after a HELLO that both refuse in the same words.
-fn hello_refused(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let named = command.words.iter().any(|word| word == text(redis));
-    let is_name = |reply: &[u8]| is_null(reply) || reply[0] == b'$';
-    command.is("hello") && named && is_name(redis) && is_name(ours)
 }
 
 fn client_id_number(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
@@ -123,7 +116,7 @@ fn client_info_fields(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     const SAME: [&[u8]; 8] = [b"name", b"db", b"sub", b"psub", b"ssub", b"multi", b"user", b"resp"];
     let (theirs, mine) = (fields(text(redis)), fields(text(ours)));
     let equal = SAME.iter().all(|name| theirs.contains_key(name) && theirs.get(name) == mine.get(name));
-    command.is_sub("client", "info") && redis[0] == ours[0] && equal
+    command.is_sub("client", "info") && redis[0] == ours[0] && equal && theirs.keys().eq(mine.keys())
 }
 
 fn client_list_lines(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
@@ -134,12 +127,6 @@ fn client_list_lines(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
         && b"$=".contains(&ours[0])
         && lines(redis)
         && lines(ours)
-}
-
-fn client_setinfo(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let unknown =
-        redis.starts_with(b"-ERR unknown subcommand") && !ours.starts_with(b"-ERR unknown subcommand");
-    command.is_sub("client", "setinfo") && unknown
 }
 
 fn info_text(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
@@ -187,30 +174,9 @@ fn command_info_details(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     command.is_sub("command", "info") && redis[0] == ours[0] && equal
 }
 
-fn command_docs_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let named =
-        |reply| names(reply).into_iter().filter(|name| !OTHERS.contains(name)).collect::<BTreeSet<_>>();
-    let more = names(redis).iter().any(|name| OTHERS.contains(name));
-    command.is_sub("command", "docs") && redis[0] == ours[0] && more && named(redis) == named(ours)
-}
-
-fn command_getkeys_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let named = command.words.get(2).is_some_and(|name| OTHERS.contains(&&name[..]));
-    let known = redis[0] == b'*' || redis == b"-ERR Invalid number of arguments specified for command\r\n";
-    command.is_sub("command", "getkeys") && named && known && ours == b"-ERR Invalid command specified\r\n"
-}
-
 /// What is wrong with arguments whatever the key holds.
 fn is_wrong(ours: &[u8]) -> bool {
     ours == b"-ERR syntax error\r\n" || ours == b"-ERR value is not an integer or out of range\r\n"
-}
-
-fn bitcount_of_nothing(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    command.is("bitcount") && integer(redis) == Some(0) && is_wrong(ours)
-}
-
-fn bitpos_of_nothing(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    command.is("bitpos") && matches!(integer(redis), Some(0 | -1)) && is_wrong(ours)
 }
 
 fn getex_of_nothing(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
@@ -226,19 +192,13 @@ fn scan_from_anywhere(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
         .get(1 + usize::from(of_a_key))
         .is_none_or(|cursor| cursor.iter().all(|byte| b"+-0".contains(byte)));
     let form = |reply: &[u8]| reply.starts_with(b"*2\r\n");
-    (command.is("scan") || of_a_key) && !begins && form(redis) && form(ours)
-}
-
-fn command_info_others(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let (theirs, mine) = (elements(redis), elements(ours));
-    let asked = command.words.get(2..).unwrap_or_default();
-    let other = |word: &[u8]| OTHERS.iter().any(|name| word.eq_ignore_ascii_case(name));
-    let covered = |(at, (theirs, mine)): (usize, (&&[u8], &&[u8]))| {
-        is_null(mine) && (is_null(theirs) || other(&asked[at]))
-            || elements(mine).len() == 10 && elements(theirs).len() == 10
-    };
-    let equal = theirs.len() == mine.len() && asked.len() == mine.len();
-    command.is_sub("command", "info") && equal && theirs.iter().zip(&mine).enumerate().all(covered)
+    // Releases have taken an empty or a negative cursor, and clients with signed integers send the latter.
+    let is_odd = command
+        .words
+        .get(1 + usize::from(of_a_key))
+        .is_some_and(|it| !it.first().is_some_and(u8::is_ascii_digit));
+    let is_refused_by_one = is_odd && [redis, ours].iter().any(|it| it.starts_with(b"-ERR invalid cursor"));
+    (command.is("scan") || of_a_key) && (is_refused_by_one || (!begins && form(redis) && form(ours)))
 }
 
 fn config_get_names(command: &Command, redis: &[u8], ours: &[u8]) -> bool {

@@ -3,7 +3,7 @@
 //!
 //! `cargo test` compares a few thousand commands with fixed seeds. `QUORATE_COMPARE=100000` compares so many, prints how often
 //! each command and each option was done, and fails where that is too seldom; `QUORATE_SEED` gives it other commands.
-//! Without a `redis-server` in `PATH` the comparison is left out, and says so. So is that with Redis 8 without a
+//! Without a `redis-server-7.4` in `PATH` the comparison is left out, and says so. So is that with Redis 8 without a
 //! `redis-server-8`. `redis_server.sh` installs both.
 
 mod acl;
@@ -107,7 +107,11 @@ fn print(tally: &Tally) {
 
 /// A cluster with the `proto-max-bulk-len` that these tests give Redis. Random offsets then make no huge strings.
 fn cluster_of(nodes: u64) -> Cluster {
-    let cluster = Cluster::start(nodes, &[]);
+    cluster_in(nodes, "standalone")
+}
+
+fn cluster_in(nodes: u64, mode: &str) -> Cluster {
+    let cluster = Cluster::start(nodes, &["--redis-mode", mode]);
     let set = || {
         Wire::connect(cluster.address(1))
             .ok()?
@@ -157,8 +161,7 @@ fn redis_differs_in_nothing_from_redis() {
     let tally = compare(&servers, Kind::Mixed, full.unwrap_or(20_000));
     print(&tally);
     let enough = if full.is_some() { ENOUGH } else { 1 };
-    // CLIENT SETINFO is newer than Redis 7.0.
-    let known = labels(Kind::Mixed).into_iter().filter(|label| label != "client setinfo");
+    let known = labels(Kind::Mixed).into_iter();
     let seldom: Vec<_> =
         known.filter(|label| tally.counts.get(label).is_none_or(|c| c.done < enough)).collect();
     assert!(seldom.is_empty(), "{seldom:?}");
@@ -205,7 +208,7 @@ fn the_page_names_every_command_that_is_not_there() {
 #[test]
 fn a_cluster_answers_as_a_cluster_of_redis() {
     let Some(redis) = Redis::start_cluster() else { return };
-    let cluster = cluster_of(1);
+    let cluster = cluster_in(1, "cluster");
     let address = cluster.address(1).to_owned();
     let servers = Servers { redis: redis.address.clone(), ours: [address.clone(), address] };
     let full = number("QUORATE_COMPARE");

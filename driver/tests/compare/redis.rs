@@ -22,7 +22,7 @@ pub(crate) struct Redis {
 impl Redis {
     /// Starts a server; says that it is not there, and gives nothing, on a machine without one.
     pub(crate) fn start(flags: &[&str]) -> Option<Self> {
-        Self::start_named("redis-server", flags)
+        Self::start_named("redis-server-7.4", flags)
     }
 
     /// Like [`start`](Self::start), for Redis 8.

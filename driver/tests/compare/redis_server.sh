@@ -6,13 +6,15 @@
 set -euo pipefail
 directory=$1
 
-# What Redis 7.0 lacks is compared with Redis 8, which conda-forge has.
-if ! command -v redis-server-8 >/dev/null && command -v micromamba >/dev/null; then
-  home="$(realpath -m "$directory")/8"
-  [ -x "$home/bin/redis-server" ] ||
-    micromamba create --yes --quiet --prefix "$home" --override-channels --channel conda-forge redis-server=8.8 >/dev/null
-  ln -sf "$home/bin/redis-server" "$directory/redis-server-8"
-fi
+# Replies are compared with Redis 7.4, and later additions with Redis 8. conda-forge has both.
+for release in 7.4=7.4.7 8=8.8; do
+  name="redis-server-${release%=*}" home="$(realpath -m "$directory")/${release%=*}"
+  if ! command -v "$name" >/dev/null && command -v micromamba >/dev/null; then
+    [ -x "$home/bin/redis-server" ] || micromamba create --yes --quiet --prefix "$home" \
+      --override-channels --channel conda-forge "redis-server=${release#*=}" >/dev/null
+    ln -sf "$home/bin/redis-server" "$directory/$name"
+  fi
+done
 
 if command -v redis-server >/dev/null; then exit 0; fi
 if ! command -v redis-check-rdb >/dev/null && [ "$(id -u)" = 0 ]; then

@@ -43,25 +43,26 @@ fn rows_are_those_of_redis() {
     let shared: Vec<_> = items(&ours).iter().filter(|name| items(&theirs).contains(name)).collect();
     assert!(shared.len() > 140, "{}", shared.len());
 
+    let mut wrong = Vec::new();
     for name in shared.iter().map(|name| str::from_utf8(name.text().unwrap()).unwrap()) {
-        let [mut theirs, ours] =
-            ask(&["COMMAND", "INFO", name]).map(|reply| items(&items(&reply)[0]).to_vec());
-        if matches!(name, "zrank" | "zrevrank") {
-            // The page's `zrank-withscore`.
-            theirs[1] = Value::Integer(-3);
-        }
-        assert_eq!(theirs[..7], ours[..7], "name, arity, flags, positions of keys, categories");
+        let [theirs, ours] = ask(&["COMMAND", "INFO", name]).map(|reply| items(&items(&reply)[0]).to_vec());
+        // Name, arity, flags, positions of keys, categories.
+        wrong.extend(
+            theirs.iter().zip(&ours).take(7).filter(|(a, b)| a != b).map(|it| format!("{name}: {it:?}")),
+        );
         // Redis adds notes to some key specifications.
         let specs = |info: &[Value]| {
             let parts = |spec| ["flags", "begin_search", "find_keys"].map(|part| field(spec, part).cloned());
             items(&info[8]).iter().map(parts).collect::<Vec<_>>()
         };
-        assert_eq!(specs(&theirs), specs(&ours), "{name}");
+        wrong.extend((specs(&theirs) != specs(&ours)).then(|| format!("{name}: {:?}", specs(&theirs))));
 
         let [theirs, ours] = ask(&["COMMAND", "DOCS", name]).map(|reply| words(field(&reply, name).unwrap()));
-        let missing: Vec<_> = theirs.difference(&ours).collect();
-        assert!(missing.is_empty(), "{name} lacks {missing:?}");
+        wrong.extend(theirs.difference(&ours).map(|it| format!("{name} lacks {it:?}")));
     }
+    // Redis 8 has dropped `denyoom` from HEXPIRE and its relatives, which help a full server.
+    wrong.retain(|it| !((it.starts_with("hexpire") || it.starts_with("hpexpire")) && it.contains("denyoom")));
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     for call in ["set k v", "set k v get", "rename a b", "eval s 1 k a", "spublish c m", "client list a"] {
         let words: Vec<_> = ["COMMAND", "GETKEYSANDFLAGS"].into_iter().chain(call.split(' ')).collect();
         let [theirs, ours] = ask(&words);

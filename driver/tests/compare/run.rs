@@ -147,7 +147,11 @@ fn send(servers: &Servers, commands: &[Command], tally: &mut Tally) -> io::Resul
     let mut pairs = [Pair::connect(servers, 0)?, Pair::connect(servers, 1)?];
     let mut rest = commands;
     while let Some(first) = rest.first() {
-        let fits = |command: &&Command| !command.is_alone() && command.connection == first.connection;
+        // Redis 7.4 does not answer a failed login while it holds other replies.
+        let logs_in = |command: &Command| command.is("auth") || command.is("hello");
+        let fits = |command: &&Command| {
+            !command.is_alone() && !logs_in(command) && command.connection == first.connection
+        };
         let length = rest.iter().take(BATCH).take_while(fits).count().max(1);
         let length = rest[..length].iter().position(Command::is_last).map_or(length, |last| last + 1);
         let batch;

@@ -1,4 +1,4 @@
-//! Random commands for streams, beside Redis 7.0. Ids are given, and a script hides what depends on a clock.
+//! Random commands for streams, beside Redis 7.4. Ids are given, and a script hides what depends on a clock.
 
 use quorate::rng::Rng;
 
@@ -6,7 +6,6 @@ use crate::arguments::pick;
 use crate::generate::Command;
 use crate::redis::Redis;
 use crate::run::Servers;
-use crate::support::Cluster;
 use crate::{compare_episodes, number};
 
 /// `[…]` is optional, `a|b` are alternatives, and `<…>` is drawn. `_` joins the words of one part.
@@ -21,7 +20,7 @@ const FORMS: &[&str] = &[
     "xlen <key>",
     "xrange <key> -|<id>|(<id> +|<id>|(<id> [COUNT_<n>]",
     "xrevrange <key> +|<id>|(<id> -|<id>|(<id> [COUNT_<n>]",
-    "xread [COUNT_<n>] STREAMS <key>_<id>|<key>_<key>_0_$|<key>_<key>_<id>_<id>",
+    "xread [COUNT_<n>] STREAMS <key>_<id>|<key>_<key>_0_$|<key>_+|<key>_<key>_<id>_<id>",
     "xgroup CREATE <key> <group> 0|$|<id> [MKSTREAM] [ENTRIESREAD_<n>]",
     "xgroup SETID <key> <group> 0|-|$|<id> [ENTRIESREAD_<n>]",
     "xgroup CREATECONSUMER|DELCONSUMER <key> <group> <consumer>",
@@ -39,13 +38,31 @@ const FORMS: &[&str] = &[
     "type_<key>|copy_<key>_<key>_REPLACE|object_encoding_<key>|exists_<key>",
 ];
 
+/// What Redis 8 has added, and enough to give it something to do.
+const NEWER: &[&str] = &[
+    "xadd <key> <new> f <n>",
+    "xadd <key> <new> g <n>",
+    "xadd <key> KEEPREF|DELREF|ACKED MAXLEN_<n>|MINID_<id> <new> f v",
+    "xtrim <key> MAXLEN_<n>|MINID_<id> KEEPREF|DELREF|ACKED",
+    "xdelex <key> [KEEPREF|DELREF|ACKED] IDS 1_<id>|2_<id>_<id>",
+    "xackdel <key> <group> [KEEPREF|DELREF|ACKED] IDS 1_<id>|3_<id>_<id>_<id>",
+    "xgroup CREATE <key> <group> 0|$",
+    "xreadgroup GROUP <group> <consumer> [COUNT_<n>] [CLAIM_900000] STREAMS <key> >",
+    "xack <key> <group> <id> <id>",
+    "xpending_<key>_<group>|xrange_<key>_-_+",
+    "increx string [BYINT_<n>|BYINT_-7|BYFLOAT_0.5] [LBOUND_<n>] [UBOUND_9] [SATURATE] [EX_900|PERSIST] [ENX]",
+    "set_string_<n>|set_other_<id>|digest_<key>|del_string|get_result",
+    "bitop DIFF|DIFF1|ANDOR|ONE result string|other [other|none] [result]",
+];
+
 const ODD: &[&str] = &["", "x", "-1", "-", "+", "(", "1-", "1-1-1", "COUNT", "LIMIT", "99999999999999999999"];
 
 /// Runs a command, and replaces times and the sizes of Redis's tree by 0.
 const HIDING: &str = "local function hide(all)
       for at, it in ipairs(all) do
         if type(it) == 'table' then hide(it)
-        elseif it == 'idle' or it == 'radix-tree-keys' or it == 'radix-tree-nodes' then all[at + 1] = 0
+        elseif it == 'inactive' then all[at + 1] = math.min(all[at + 1], 0)
+      elseif it == 'idle' or it == 'radix-tree-keys' or it == 'radix-tree-nodes' then all[at + 1] = 0
         elseif type(it) == 'number' and (it > 1e12 or ARGV[1] == 'xpending' and at == 3) then all[at] = 0 end
       end
       return all
@@ -53,9 +70,9 @@ const HIDING: &str = "local function hide(all)
     return hide({redis.pcall(unpack(ARGV))})[1]";
 
 /// `top` is about the first part of the highest id.
-fn draw(rng: &mut Rng, top: &mut u64) -> Vec<String> {
+fn draw(forms: &[&'static str], rng: &mut Rng, top: &mut u64) -> Vec<String> {
     let mut words = Vec::new();
-    for part in pick(rng, FORMS).split(' ') {
+    for part in pick(rng, forms).split(' ') {
         if part.starts_with('[') && rng.chance(1, 2) {
             continue;
         }
@@ -77,7 +94,7 @@ fn draw(rng: &mut Rng, top: &mut u64) -> Vec<String> {
     }
     let at = 1 + rng.below(words.len() as u64 - 1) as usize;
     match rng.below(24) {
-        _ if !words[0].starts_with('x') => {}
+        _ if !words[0].starts_with('x') || forms == NEWER => {}
         0 => words[at] = pick(rng, ODD).into(),
         1 => words.push(pick(rng, ODD).into()),
         2 => words.truncate(at + 1),
@@ -86,20 +103,20 @@ fn draw(rng: &mut Rng, top: &mut u64) -> Vec<String> {
     words
 }
 
-fn episode(seed: u64) -> Vec<Command> {
+fn episode(forms: &[&'static str], seed: u64) -> Vec<Command> {
     let (mut rng, mut top) = (Rng::stream(seed, 0x57), 0);
     let mut all = vec![Command::plain(&["CONFIG", "SET", "notify-keyspace-events", "EAn"])];
     all.push(Command::plain(&["HELLO", if seed.is_multiple_of(2) { "2" } else { "3" }]));
     all.push(Command::plain(&["SET", "string", "v"]));
     for _ in 0..400 {
-        let words = draw(&mut rng, &mut top);
+        let words = draw(forms, &mut rng, &mut top);
         let mut words: Vec<_> = words.iter().map(String::as_str).collect();
         let has_times =
             matches!(words[..], ["xinfo", "STREAM" | "CONSUMERS", ..] | ["xpending", _, _, _, ..]);
         if has_times {
             words.splice(..0, ["EVAL", HIDING, "0"]);
         }
-        let is_watched = rng.chance(1, 10);
+        let is_watched = forms == FORMS && rng.chance(1, 10);
         all.extend(is_watched.then(|| Command::plain(&["WATCH", "a"])));
         all.push(Command::plain(&words));
         let exec = [&["MULTI"][..], &["XINFO", "GROUPS", "a"], &["EXEC"]];
@@ -110,11 +127,21 @@ fn episode(seed: u64) -> Vec<Command> {
 
 #[test]
 fn replies_and_events_of_streams_are_those_of_redis() {
-    let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(1, &[]);
+    compare(Redis::start(&[]), FORMS);
+}
+
+#[test]
+fn later_additions_answer_as_in_redis_8() {
+    compare(Redis::start_newer(), NEWER);
+}
+
+fn compare(redis: Option<Redis>, forms: &[&'static str]) {
+    let Some(redis) = redis else { return };
+    let cluster = crate::cluster_of(1);
     let servers =
         Servers { redis: redis.address.clone(), ours: [1, 1].map(|id| cluster.address(id).to_owned()) };
     let length = number("QUORATE_COMPARE").unwrap_or(4000);
-    let tally = compare_episodes(&servers, |seed, _, tally| (tally.commands < length).then(|| episode(seed)));
+    let tally =
+        compare_episodes(&servers, |seed, _, tally| (tally.commands < length).then(|| episode(forms, seed)));
     println!("{} commands", tally.commands);
 }

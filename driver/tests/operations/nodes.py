@@ -73,8 +73,9 @@ class Nodes(Cluster):
 
     def __init__(self, count: int = 3, *flags: str) -> None:
         super().__init__(count, "--segment-bytes=1MiB", f"--election-timeout-ms={500 if count > 1 else 100}", *flags)
-        ports = iter(free_ports(3 * (count + 1)))
-        self.client, self.peer, self.http = ({i: next(ports) for i in range(1, count + 2)} for _ in range(3))
+        ports = iter(free_ports(4 * (count + 1)))
+        kinds = ({i: next(ports) for i in range(1, count + 2)} for _ in range(4))
+        self.client, self.peer, self.http, self.sentinel = kinds
         self.variables: list[str] = []
 
     def __exit__(self, *error: object) -> None:

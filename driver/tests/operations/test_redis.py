@@ -20,6 +20,12 @@ IN_SENTINEL_MODE = {
 }
 
 
+class WithSentinels(Nodes):
+    def host(self, i):
+        host, line = super().host(i)
+        return host, [*line, f"QUORATE_LISTEN_SENTINEL={host}:{self.sentinel[i]}"]
+
+
 @contextlib.contextmanager
 def program(*line):
     """Yields what sends it a line, and returns its answer."""
@@ -37,11 +43,13 @@ def cli(nodes, *words):
 
 @pytest.mark.long
 @pytest.mark.parametrize("library", IN_SENTINEL_MODE)
-def test_sentinel_mode_goes_on_through_kills_of_the_leader(library):
-    with Nodes(3, "--sentinel-names=other,shop") as nodes:
+@pytest.mark.parametrize("mode", ["cluster", "standalone"])
+def test_sentinel_mode_goes_on_through_kills_of_the_leader(library, mode):
+    with WithSentinels(3, "--sentinel-names=other,shop", f"--redis-mode={mode}") as nodes:
+        ports = nodes.sentinel if mode == "standalone" else nodes.client
         assert nodes.connect(nodes.leader())("CONFIG SET requirepass secret") == "+OK"
         until(lambda: all(nodes.connect(i)("PING").startswith("-NOAUTH") for i in nodes.ids))
-        with program(*IN_SENTINEL_MODE[library], "secret", *(nodes.client[i] for i in nodes.ids)) as increment:
+        with program(*IN_SENTINEL_MODE[library], "secret", *(ports[i] for i in nodes.ids)) as increment:
             assert increment() == "1"
             for count in "234":
                 old = nodes.leader()

@@ -163,10 +163,6 @@ impl Episode<'_> {
             if is_spoiled {
                 (0..1 + self.rng().below(2)).for_each(|_| self.spoil(form, &mut words));
                 counts.clear();
-                // Redis 8 reads odd cursors in another way than Redis 7.0, which Quorate follows.
-                if self.subject.is_newer && words[0] == b"hscan" && words.len() > 2 {
-                    words[2] = b"0".to_vec();
-                }
             }
             words[0] = recased(&words[0], self.rng());
             let mut command = Command { words, counts, ..Command::plain(&[]) };
@@ -228,9 +224,7 @@ impl Episode<'_> {
         for _ in 0..self.rng().below(7) {
             let is_other = self.rng().chance(1, 4);
             let command = if is_other { self.other() } else { self.of_a_type() };
-            // Redis 7.0 does not queue a ZRANK with a third argument, so the others would run on one server only.
-            let is_rank = (command.is("zrank") || command.is("zrevrank")) && command.words.len() > 3;
-            if is_for_one_step(&command) && (self.subject.is_newer || !is_rank) {
+            if is_for_one_step(&command) {
                 self.out.push(command);
                 of_the_types += u64::from(!is_other);
             }

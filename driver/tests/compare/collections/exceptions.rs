@@ -12,16 +12,13 @@ const fn named(name: &'static str, covers: Covers) -> Exception {
 /// All of them, in the page's order.
 pub(crate) const EXCEPTIONS: &[Exception] = &[
     named("A score has the fewest digits", score_digits),
-    named("A large hash or set has another", order_of_elements),
-    named("`ZRANK` and `ZREVRANK` have", zrank_withscore),
-    named("`BITCOUNT`, `BITPOS`, `GETEX`", arguments_before_type),
+    named("A set or a large hash has another", order_of_elements),
+    named("`GETEX`, `INCRBYFLOAT` and `LCS`", arguments_before_type),
     named("`OBJECT ENCODING` gives the", object_encoding),
-    named("`OBJECT IDLETIME` fails:", object_idletime),
-    named("`OBJECT REFCOUNT` is always", object_refcount),
-    named("`MEMORY USAGE` gives the", memory_usage),
+    named("`MEMORY USAGE` gives the", own_measures),
 ];
 
-/// Redis 7.0 writes 17 digits. Ours are the fewest that give the same number, and a zero may have the other sign.
+/// Redis sometimes writes a digit more, or an exponent. Ours are the fewest that give the same number, and a zero may have the other sign.
 fn score_digits(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     fn same(redis: &[u8], ours: &[u8]) -> bool {
         let (theirs, mine) = (elements(redis), elements(ours));
@@ -43,18 +40,12 @@ fn score_digits(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
 fn order_of_elements(command: &Command, encoding: &[u8], _: &[u8]) -> bool {
     let is_unsorted_set =
         command.words.get(1).is_some_and(|name| name.starts_with(b"sort")) && text(encoding) == b"intset";
-    command.is("(order)") && (command.meets_large || is_unsorted_set || text(encoding) == b"listpackex")
-}
-
-/// To Redis 7.0 a third argument is one too many.
-fn zrank_withscore(command: &Command, redis: &[u8], _: &[u8]) -> bool {
-    let command = inner(command);
-    let is_refused = text(redis).to_ascii_lowercase().starts_with(b"err wrong number of arg");
-    (command.is("zrank") || command.is("zrevrank")) && command.words.len() > 3 && is_refused
+    command.is("(order)")
+        && (command.meets_large || is_unsorted_set || matches!(text(encoding), b"listpackex" | b"set"))
 }
 
 fn arguments_before_type(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let is_named = ["bitcount", "bitpos", "getex", "incrbyfloat", "lcs"].iter().any(|name| command.is(name));
+    let is_named = ["getex", "incrbyfloat", "lcs"].iter().any(|name| command.is(name));
     let is_of_type = redis.starts_with(b"-WRONGTYPE") || redis.ends_with(b"must contain string values\r\n");
     is_named && is_of_type && ours.starts_with(b"-ERR ")
 }
@@ -71,16 +62,10 @@ fn object_encoding(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
     inner(command).is_sub("object", "encoding") && redis[0] == ours[0] && is_one_type
 }
 
-fn object_idletime(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    let is_refused = ours.starts_with(b"-ERR idle time not tracked");
-    inner(command).is_sub("object", "idletime") && integer(redis).is_some() && is_refused
-}
-
-/// Redis shares the objects of small integers.
-fn object_refcount(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    inner(command).is_sub("object", "refcount") && integer(redis) > Some(1) && integer(ours) == Some(1)
-}
-
-fn memory_usage(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
-    inner(command).is_sub("memory", "usage") && integer(redis) > Some(0) && integer(ours) > Some(0)
+fn own_measures(command: &Command, redis: &[u8], ours: &[u8]) -> bool {
+    let (is, redis, ours) = (|name, sub| inner(command).is_sub(name, sub), integer(redis), integer(ours));
+    // Redis shares the objects of small integers, and their idle times.
+    (is("memory", "usage") && redis > Some(0) && ours > Some(0))
+        || (is("object", "refcount") && redis > Some(1) && ours == Some(1))
+        || (is("object", "idletime") && redis >= Some(0) && ours >= Some(0))
 }

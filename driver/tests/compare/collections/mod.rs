@@ -1,4 +1,4 @@
-//! Hashes, lists, sets, sorted sets and databases, beside Redis 7.0. What is newer is compared with Redis 8.
+//! Hashes, lists, sets, sorted sets and databases, beside Redis 7.4. What is newer is compared with Redis 8.
 //!
 //! `QUORATE_COMPARE` is the number of commands of these types in each version of the protocol. Commands on keys,
 //! strings and databases come on top.

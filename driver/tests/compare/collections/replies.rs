@@ -181,12 +181,16 @@ pub(crate) fn judge(
 /// Whether Redis keeps the key in a hash table, or an exception covers the other order.
 fn has_no_order(pair: &mut Pair, command: &Command, tally: &mut Tally) -> io::Result<bool> {
     let redis = pair.redis.ask(&[&b"OBJECT"[..], b"ENCODING", &command.words[1]])?;
+    // The order of a packed set is an accident of the commands that have made it.
+    let is_packed_set =
+        text(&redis) == b"listpack" && pair.redis.ask(&[&b"TYPE"[..], &command.words[1]])? == b"+set\r\n";
     let is_hashed = text(&redis) == b"hashtable" || text(&redis) == b"skiplist" && command.is("zscan");
     let order = Command {
         words: vec![b"(order)".to_vec(), command.words[0].to_ascii_lowercase()],
         ..command.clone()
     };
-    Ok(is_hashed || is_covered(Kind::Collections, &order, &redis, &redis, tally))
+    let encoding = if is_packed_set { &b"+set\r\n"[..] } else { &redis };
+    Ok(is_hashed || is_covered(Kind::Collections, &order, encoding, encoding, tally))
 }
 
 /// All that an iteration gives whose first reply is `first`.
