@@ -9,6 +9,6 @@ COPY --from=build /src/target/release/quorate /usr/local/bin/quorate
 RUN install -d -o 1000 -g 1000 -m 700 /data
 USER 1000:1000
 VOLUME /data
-EXPOSE 7101 7201 7301
+EXPOSE 7101 7201 7301 7401
 ENTRYPOINT ["quorate"]
 CMD ["help"]

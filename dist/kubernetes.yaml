@@ -17,8 +17,9 @@ spec:
     - {name: client, port: 7101}
     - {name: peer, port: 7201}
     - {name: http, port: 7301}
+    - {name: sentinel, port: 7401}
 ---
-# For clients without cluster mode. Add q-ready.prod.svc to the certificate q-client.
+# For clients without Sentinel mode. Add q-ready.prod.svc to the certificate q-client.
 apiVersion: v1
 kind: Service
 metadata: {name: q-ready, namespace: prod}
@@ -80,6 +81,9 @@ spec:
             - --listen-client=0.0.0.0:7101
             - --listen-peer=0.0.0.0:7201
             - --listen-http=0.0.0.0:7301
+            - --listen-sentinel=0.0.0.0:7401
+            # For libraries in cluster mode: cluster.
+            - --redis-mode=standalone
             - --log-format=json
             - --election-timeout-ms=1000
             - --aclfile=/secrets/users/users.acl
@@ -92,6 +96,7 @@ spec:
             - {name: client, containerPort: 7101}
             - {name: peer, containerPort: 7201}
             - {name: http, containerPort: 7301}
+            - {name: sentinel, containerPort: 7401}
           # The pod leaves its Service a little after the stop has begun, and must take connections until then.
           lifecycle:
             preStop:
