@@ -108,6 +108,8 @@ pub enum Interest {
     Read(Vec<Bytes>),
     /// Its client caches nothing any more.
     Untrack,
+    /// It has not read these keys after all, and takes the last `Read` of each back.
+    Unread(Vec<Bytes>),
 }
 
 /// The number of subscribers of each topic. Cloning takes constant time.

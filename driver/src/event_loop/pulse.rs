@@ -83,7 +83,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         (own.memory_bytes, own.free_disk_bytes) = (self.process.memory, self.history.free_bytes());
         own.master_names = self.process.asked_master_names();
         own.second_port =
-            self.clients.sentinel.map(|at| self.settings.sentinel_announce_port.unwrap_or(at.port()));
+            self.clients.sentinel.map(|at| self.settings.announce_sentinel.unwrap_or(at.port()));
         self.events.push(Event::Vitals(own));
         pulse.past.push_back(Arc::clone(self.node.reports()));
         pulse.past.drain(..pulse.past.len().saturating_sub(KEPT));
@@ -127,6 +127,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else { return };
         if !replica.is_state_lent() {
             self.process.follow_store(store);
+            self.process.discards = self.jobs.discards();
         }
         let logged = *self.pulse.flushed.get_or_insert_with(|| replica.status().commit);
         for (index, command) in

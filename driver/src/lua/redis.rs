@@ -28,6 +28,7 @@ pub(super) fn serving<T>(host: &mut dyn Host, script: impl FnOnce() -> T) -> T {
 struct Space {
     words: Vec<Bytes>,
     bytes: BytesMut,
+    digits: Vec<u8>,
     reply: Vec<u8>,
 }
 
@@ -41,7 +42,12 @@ impl Space {
             let argument = argument?;
             match (&argument, values::number(&argument)) {
                 (Value::String(text), _) => self.bytes.extend_from_slice(&text.as_bytes()),
-                (_, Some(number)) => self.bytes.extend_from_slice(values::digits(number, 17).as_bytes()),
+                // The sum makes 0 of -0.
+                (_, Some(number)) => {
+                    self.digits.clear();
+                    values::write_number(&mut self.digits, number + 0.0);
+                    self.bytes.extend_from_slice(&self.digits);
+                }
                 _ => return Ok(Some("ERR Lua redis lib command arguments must be strings or integers")),
             }
             total += self.bytes.len();

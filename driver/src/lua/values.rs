@@ -19,6 +19,11 @@ pub(super) fn number(value: &Value) -> Option<f64> {
     }
 }
 
+/// Appends a number as Redis passes it from a script to a command or a client.
+pub(super) fn write_number(out: &mut Vec<u8>, number: f64) {
+    if number.is_nan() { out.extend(b"nan") } else { quorate::kv::write_double(out, number) }
+}
+
 /// A number as C prints it with `%.{precision}g`.
 pub(super) fn digits(number: f64, precision: usize) -> String {
     if precision >= 14 && number.abs() < 1e14 && number == (number as i64) as f64 {
@@ -54,6 +59,15 @@ pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
                 rest.split_off(..len() + 2).and_then(|it| it.strip_suffix(b"\r\n")).unwrap_or_default(),
             )
             .map(Value::String),
+        (b'=', is_resp3) => {
+            let text = rest.split_off(..len() + 2).and_then(|it| it.get(4..len())).unwrap_or_default();
+            let text = lua.create_string(text)?;
+            if !is_resp3 {
+                return Ok(Value::String(text));
+            }
+            let fields = [("format", lua.create_string("txt")?), ("string", text)];
+            named("verbatim_string", Value::Table(lua.create_table_from(fields)?))
+        }
         (b'+', _) => named("ok", Value::String(lua.create_string(line)?)),
         (b'-', _) => named("err", Value::String(lua.create_string(line)?)),
         (b'_', false) => Ok(Value::Boolean(false)),
@@ -144,7 +158,9 @@ impl Writer<'_> {
         } else if let Value::String(text) = field("ok")? {
             self.line(b'+', &text.as_bytes());
         } else if let Some(number) = number(&field("double")?) {
-            self.line(b',', digits(number, 17).as_bytes());
+            self.out.push(b',');
+            write_number(self.out, number);
+            self.out.extend(b"\r\n");
         } else if let Value::String(text) = field("big_number")? {
             let text = text.as_bytes();
             match text.strip_prefix(b"-").unwrap_or(&text) {

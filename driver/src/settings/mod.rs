@@ -76,7 +76,7 @@ pub struct Settings {
     /// Where to be a Sentinel and nothing else, as `host:port`.
     pub listen_sentinel: Option<String>,
     /// The port at which clients reach that, if it is mapped to another one.
-    pub sentinel_announce_port: Option<u16>,
+    pub announce_sentinel: Option<u16>,
     /// `redis-mode`, and the settings of Redis that concern connections.
     pub options: gateway::Options,
     /// How many different keys the clients of this node may cache, or 0 for any number.
@@ -136,7 +136,7 @@ impl Default for Settings {
             aclfile: None,
             listen_http: None,
             listen_sentinel: None,
-            sentinel_announce_port: None,
+            announce_sentinel: None,
             options: gateway::Options::default(),
             max_tracked_keys: 1_000_000,
             unixsocket: None,

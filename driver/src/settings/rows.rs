@@ -169,10 +169,10 @@ pub(crate) const ROWS: &[Row] = &[
         "address of a port that is a Sentinel and nothing else (off)",
     ),
     about(
-        "sentinel-announce-port",
+        "announce-sentinel",
         "N",
         |to, flag, value| {
-            set(&mut to.settings.sentinel_announce_port, flags::number(flag, &value, 1..=65_535).map(|n| Some(n as u16)))
+            set(&mut to.settings.announce_sentinel, flags::number(flag, &value, 1..=65_535).map(|n| Some(n as u16)))
         },
         "the port at which clients reach that Sentinel on the host of CLIENT, if it is mapped",
     ),

@@ -241,6 +241,7 @@ mod tests {
             };
             let value = ["17", "70000", "yes", "no", "moved", "debug", "json", "accept", "thrifty"]
                 .into_iter()
+                .chain(["standalone", "allchannels", "2mb", "normal 1 1 1"])
                 .find(takes)
                 .unwrap();
             let capitals = row.name.to_uppercase().replace('-', "_");

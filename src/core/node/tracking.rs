@@ -29,13 +29,13 @@ const PROBES: u64 = 6;
 const MOST_WORK: usize = 256 << 10;
 const WORK_OF_PUSH: usize = 8;
 
-/// Keys or prefixes, each with a connection.
-type Table = BTreeSet<(Bytes, u64)>;
+/// Keys or prefixes, each with a connection, and whether that has registered it only once.
+type Table = BTreeMap<(Bytes, u64), bool>;
 /// Connections, each with keys to invalidate.
 type Told = Vec<(u64, Vec<Bytes>)>;
 
 fn connections(table: &Table, name: Bytes) -> impl Iterator<Item = u64> {
-    table.range((name.clone(), 0)..=(name, u64::MAX)).map(|(_, connection)| *connection)
+    table.range((name.clone(), 0)..=(name, u64::MAX)).map(|((_, connection), _)| *connection)
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ pub(super) struct Tracking {
 
 impl Tracking {
     fn unregister(&mut self, entry: &(Bytes, u64)) {
-        if self.readers.remove(entry) {
+        if self.readers.remove(entry).is_some() {
             self.bytes -= entry.0.len() + PER_KEY;
             self.keys -= usize::from(connections(&self.readers, entry.0.clone()).next().is_none());
         }
@@ -67,7 +67,7 @@ impl Tracking {
 
     fn register(&mut self, entry: &(Bytes, u64)) {
         self.keys += usize::from(connections(&self.readers, entry.0.clone()).next().is_none());
-        if self.readers.insert(entry.clone()) {
+        if *self.readers.entry(entry.clone()).and_modify(|once| *once = false).or_insert(true) {
             self.bytes += entry.0.len() + PER_KEY;
         }
     }
@@ -81,7 +81,12 @@ impl Tracking {
         out: &mut Actions<S>,
     ) {
         while (self.bytes > budget::TRACKED || (self.keys > most_keys && tries > 0))
-            && let Some(victim) = self.readers.range(newest..).nth(1).or(self.readers.first()).cloned()
+            && let Some(victim) = self
+                .readers
+                .range(newest..)
+                .nth(1)
+                .or(self.readers.first_key_value())
+                .map(|(it, _)| it.clone())
         {
             tries = tries.saturating_sub(1);
             self.unregister(&victim);
@@ -161,13 +166,20 @@ impl<S: StateMachine> Node<S> {
                     Box::new(Tracking { fresh_at: self.now.mono, ..Tracking::default() })
                 });
                 it.lengths.extend(prefixes.iter().map(Bytes::len));
-                it.prefixes.extend(prefixes.iter().map(|prefix| (prefix.clone(), connection)));
+                it.prefixes.extend(prefixes.iter().map(|prefix| ((prefix.clone(), connection), true)));
                 it.clients.insert(connection, (prefixes, skips_own));
             }
             (Interest::Read(keys), Some(it)) => {
                 for entry in keys.into_iter().map(|key| (key, connection)) {
                     it.register(&entry);
                     it.shrink(&entry, self.max_tracked_keys, 2, out);
+                }
+            }
+            (Interest::Unread(keys), Some(it)) => {
+                for entry in keys.into_iter().map(|key| (key, connection)) {
+                    if it.readers.get(&entry) == Some(&true) {
+                        it.unregister(&entry);
+                    }
                 }
             }
             (Interest::Untrack, Some(it)) => {
@@ -178,7 +190,7 @@ impl<S: StateMachine> Node<S> {
                     self.member.iter_mut().for_each(|member| member.replica.keep_invalidated(false));
                 }
             }
-            (Interest::Read(_) | Interest::Untrack, None) => {}
+            (Interest::Read(_) | Interest::Unread(_) | Interest::Untrack, None) => {}
         }
     }
 

@@ -92,7 +92,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     pub(crate) fn awaited_topics(&self) -> usize {
-        self.blocked.lines.topics()
+        self.blocked.writes.topics()
     }
 
     /// Admits a [`Request::Block`].

@@ -47,14 +47,14 @@ const CHOICES: [(&str, Choice); 6] = [
 impl MemoryLimit {
     /// A limit with these values.
     pub const fn new(bytes: u64, evicts: bool) -> Self {
-        Self { bytes, evicts, choice: None, ceilings: [0; 3] }
+        Self { bytes, evicts, choice: None, ceilings: [0; 4] }
     }
 
     /// A limit with the policy of this name. An unknown one evicts nothing.
     #[doc(hidden)]
     pub fn named(bytes: u64, policy: &[u8]) -> Self {
         let choice = CHOICES.iter().find(|(name, _)| name.as_bytes() == policy).map(|(_, it)| *it);
-        Self { bytes, evicts: policy == b"volatile-ttl", choice, ceilings: [0; 3] }
+        Self { bytes, evicts: policy == b"volatile-ttl", choice, ceilings: [0; 4] }
     }
 
     /// The name of the policy in Redis.

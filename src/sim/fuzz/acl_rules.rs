@@ -95,7 +95,12 @@ fn rights(server: &mut Server, name: &str, rules: &[Vec<u8>]) -> Vec<Value> {
             &[b"CONFIG", b"GET", key],
         ];
         for command in commands {
-            replies.push(server.call(&[&[b"ACL", &b"DRYRUN"[..], name.as_bytes()], command].concat()));
+            replies.push(
+                match server.call(&[&[b"ACL", &b"DRYRUN"[..], name.as_bytes()], command].concat()) {
+                    Value::Bulk(denial) => Value::Bulk(denial.slice("User ".len() + name.len()..)),
+                    other => other,
+                },
+            );
         }
     }
     replies

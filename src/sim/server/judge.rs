@@ -8,6 +8,7 @@ use super::failovers::Spared;
 use super::model::{Log, State};
 use super::ops::{Op, Part};
 use crate::codec::resp::Value;
+use crate::kv::OOM;
 use crate::raft::LogIndex;
 use crate::sim::Tally;
 use crate::time::Micros;
@@ -42,7 +43,7 @@ pub(super) fn all(
 }
 
 /// Whether a reply says that nothing was done, and that the command may be sent again.
-fn is_refusal(reply: &Value) -> bool {
+pub(super) fn is_refusal(reply: &Value) -> bool {
     matches!(reply.error_code(), Some(b"TRYAGAIN" | b"CLUSTERDOWN" | b"MISCONF" | b"LOADING"))
 }
 
@@ -73,6 +74,7 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
         let Ask::Write { number, is_once } = call.ask else { continue };
         let (reply, ran) = (call.answer.as_ref().map(|(reply, _)| reply), log.ran.get(&number));
         let refusal = broken.filter(|(batch, _)| *batch == call.batch).map(|(_, reply)| reply);
+        let is_logged = || log.out_of_memory.iter().any(|index| is_once || *index > call.sent.committed);
         let (met, is_right) = match (reply, ran) {
             _ if refusal.is_some() && !is_once && ran.is_some() => ("", false),
             (None, _) => ("writes: connection lost", true),
@@ -86,6 +88,17 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 let is_early = lacks(log, call.sent.committed, ops[number].parts());
                 ("writes: refused before the raise", is_early && (is_once || ran.is_none()))
             }
+            (Some(Value::Error(text)), _) if call.is_spoilt && text.starts_with(b"EXECABORT") => {
+                ("writes: refused", is_once || ran.is_none())
+            }
+            (Some(Value::Error(text)), _)
+                if !is_once && text.starts_with(b"EXECABORT") && text.ends_with(OOM.as_bytes()) =>
+            {
+                (
+                    "writes: out of memory",
+                    ran.map_or_else(is_logged, |(_, it)| *it == Some(Value::Error(OOM.into()))),
+                )
+            }
             // A node that lags behind the raise aborts a transaction too, if it cannot catch up.
             (Some(reply), _) if reply.error_code() == Some(b"EXECABORT") => {
                 let is_early = lacks(log, call.sent.applied, ops[number].parts());
@@ -97,8 +110,7 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 ("writes: aborted", true)
             }
             (Some(reply), None) => {
-                let is_logged = log.out_of_memory.iter().any(|index| is_once || *index > call.sent.committed);
-                ("writes: out of memory", reply.error_code() == Some(b"OOM") && is_logged)
+                ("writes: out of memory", reply.error_code() == Some(b"OOM") && is_logged())
             }
         };
         if !is_right {

@@ -147,6 +147,7 @@ fn play_pauses(seed: u64) -> Checked<()> {
         let node = &mut settings.node;
         (node.raft.max_entry_bytes, node.snapshot_log_bytes, node.request_timeout) =
             (large::ENTRY_BYTES, Some(32 << 10), 3 * SECOND);
+        node.snapshot_growth_percent = 0;
         settings
     })?;
     run.is_busy = false;

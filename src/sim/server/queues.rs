@@ -179,9 +179,11 @@ impl Run {
         };
         let worker = self.begin_wait(node, pop)?;
         let timeout = self.insist_anywhere("BLPOP idle 0.01")?;
+        // XREADGROUP begins with one try, which shows its consumer alive.
+        let tries = commands(&self.cluster).min(pop.starts_with("XREADGROUP").into());
         let producer = self.clients.ask_once(&mut self.cluster, leader, push);
-        self.cluster.run_until(SECOND, |cluster| commands(cluster) > 0)?;
-        let appended = commands(&self.cluster);
+        self.cluster.run_until(SECOND, |cluster| commands(cluster) > tries)?;
+        let appended = commands(&self.cluster) - tries;
         for socket in [worker, producer] {
             self.until("a reply", |run| Ok(run.clients.take_result(&mut run.cluster, socket)))?;
         }

@@ -154,31 +154,3 @@ fn each_rule_of_caches_at_clients_is_needed() {
 fn writes_that_are_stepped_singly_each_find_space() {
     play_greed(4).unwrap();
 }
-
-#[test]
-#[ignore]
-fn tmp() {
-    for job in std::env::var("J").unwrap().split(' ') {
-        let p: Vec<&str> = job.split(':').collect();
-        let f: fn(u64) -> Checked<()> = match p[0] {
-            "large" => |s| play_large(s).map(drop),
-            "all" => play_large_under_all_faults,
-            "pauses" => play_pauses,
-            "pressure" => play_pressure,
-            _ => |s| run(s).map(drop),
-        };
-        let t = std::time::Instant::now();
-        let go = || {
-            (p[1].parse().unwrap()..p[2].parse().unwrap())
-                .filter_map(|s| f(s).err())
-                .take(if p.len() > 3 { 2 } else { 8 })
-                .for_each(|e| println!("  {:.700}", e.to_string()))
-        };
-        if p.len() > 3 {
-            with(find(p[3]).unwrap(), go);
-        } else {
-            go()
-        }
-        println!("{job} {:?}", t.elapsed());
-    }
-}

@@ -54,13 +54,21 @@ impl Terms {
 pub(crate) struct Report {
     calls: Vec<u8>,
     count: usize,
+    /// Whether something is left out. An empty array says so.
+    is_cut: bool,
 }
 
 impl Report {
     #[cold]
     pub(super) fn add(&mut self, database: Option<u8>, words: &[Bytes]) {
+        let has_long = words.iter().any(|word| word.len() > MAX_WORD);
         let words = words.iter().map(|word| &word[..word.len().min(MAX_WORD)]);
-        if self.calls.len() + words.clone().map(|word| word.len() + 8).sum::<usize>() < MAX_REPORT {
+        let fits = self.calls.len() + words.clone().map(|word| word.len() + 8).sum::<usize>() < MAX_REPORT;
+        if (has_long || !fits) && !core::mem::replace(&mut self.is_cut, true) {
+            write::array(&mut self.calls, 0);
+            self.count += 1;
+        }
+        if fits {
             write::array(&mut self.calls, 1 + words.len());
             write::bulk(&mut self.calls, database.map(|it| it.to_string()).unwrap_or_default().as_bytes());
             words.for_each(|word| write::bulk(&mut self.calls, word));

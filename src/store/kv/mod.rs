@@ -106,8 +106,6 @@ pub use pipeline::pipelined;
 pub(crate) use pipeline::{hides_entries, is_pop, join, removes_items};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
-#[doc(hidden)]
-pub use reply::OOM;
 pub use selection::parse_in;
 pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, Sources, sha_of};
 pub use store::{
@@ -121,3 +119,5 @@ pub use transaction::{transaction, versions, watch};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use {keys::presence::Versions, transaction::unwatched};
+#[doc(hidden)]
+pub use {number::write_double, reply::OOM};

@@ -67,7 +67,7 @@ fn parse_hexadecimal(text: &str) -> Option<f64> {
 }
 
 /// Appends the shortest text that is read as `value`, with an exponent where Redis 7.2 has one.
-pub(super) fn write_double(out: &mut Vec<u8>, value: f64) {
+pub fn write_double(out: &mut Vec<u8>, value: f64) {
     struct Text<'a>(&'a mut Vec<u8>);
     impl Write for Text<'_> {
         fn write_str(&mut self, text: &str) -> fmt::Result {

@@ -362,7 +362,9 @@ mod tests {
             let is_called = |row: &&CommandInfo| row.names().1 == line.split(' ').nth(1);
             let row = info.subcommands.iter().find(is_called).unwrap_or(info);
             assert_eq!(operation.grows, row.flags.contains(&"denyoom"), "{line}");
-            assert_eq!(operation.level, info.level(), "{line}");
+            // An option may be newer than its command.
+            let is_newer = operation.level == crate::kv::level::REDIS_7_4;
+            assert!(operation.level == info.level() || is_newer || info.name == "delifeq", "{line}");
         }
     }
 

@@ -1,5 +1,6 @@
 //! The room as a whole: commands in, exact replies out.
 
+mod additions;
 mod ceilings;
 mod commands;
 mod databases;

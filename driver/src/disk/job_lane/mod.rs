@@ -78,7 +78,14 @@ impl<S: StateMachine> JobLanes<S> {
 
     /// Frees data on a thread of its own.
     pub fn discard(&self, garbage: Garbage<S>) {
+        self.garbage.shared.drops[0].fetch_add(1, Relaxed);
         self.garbage.send(Work::Drop(garbage));
+    }
+
+    /// How many of those wait, and how many are done.
+    pub(crate) fn discards(&self) -> [u64; 2] {
+        let [sent, done] = self.garbage.shared.drops.each_ref().map(|it| it.load(Relaxed));
+        [sent - done, done]
     }
 
     /// Whether jobs that run [ahead](quorate::node::Pace::Ahead) of time or at
@@ -133,6 +140,8 @@ pub(crate) struct Report<S: StateMachine> {
 /// The state that the event loop and a lane share.
 #[derive(Debug, Default)]
 struct Shared {
+    /// The garbage that was sent, and that which is freed.
+    drops: [AtomicU64; 2],
     /// The number of urgent items that are queued and not started.
     waiting: AtomicUsize,
     /// Whether a background job has become urgent.
@@ -222,7 +231,10 @@ impl<S: StateMachine> Lane<S> {
                     let _ = self.report.send(Report { job, free_bytes: self.disk.free_bytes() });
                     self.wakeup.notify();
                 }
-                Work::Drop(garbage) => self.drop_at_leisure(garbage),
+                Work::Drop(garbage) => {
+                    self.drop_at_leisure(garbage);
+                    self.shared.drops[1].fetch_add(1, Relaxed);
+                }
             }
         }
     }

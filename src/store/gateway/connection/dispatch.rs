@@ -101,10 +101,13 @@ impl Connection {
             return self.catch_up(arguments, step);
         }
         let is_queued = self.transaction.is_some() && in_multi(row) != InMulti::Runs && !executes;
-        if is_queued && step.context.process.usage.is_full && row.has(Flag::DenyOom) {
-            // This node may not have applied the removals that its client has seen.
-            let is_sure = is_caught_up || self.transaction.as_ref().is_some_and(|it| it.failed);
-            return if is_sure { self.reject(Reply::error(kv::OOM)) } else { self.catch_up(arguments, step) };
+        let lacks_room = is_queued && step.context.process.usage.is_full && row.has(Flag::DenyOom);
+        // This node may not have applied the removals that its client has seen.
+        if lacks_room
+            && !is_caught_up
+            && self.transaction.as_ref().is_some_and(|it| !it.failed && !it.lacks_room)
+        {
+            return self.catch_up(arguments, step);
         }
         if is_watched {
             self.show_command(row, arguments, step);
@@ -116,7 +119,7 @@ impl Connection {
             step,
         );
         if is_queued {
-            return self.enqueue(row, arguments, step);
+            return self.enqueue(row, arguments, lacks_room, step);
         }
         match (self.respond(row, arguments, step), row) {
             (Ok(Response::Reply(reply)), _) | (Err(reply), Row::Server(_)) => self.answer_now(reply),
@@ -352,7 +355,8 @@ impl Connection {
             if process.version.machine >= kv::level::REDIS_7_4 {
                 let terms = Terms {
                     reports_denials: reports,
-                    reports_calls: reports && !process.watchers.monitors().is_empty(),
+                    reports_calls: reports
+                        && (self.tracking.is_some() || !process.watchers.monitors().is_empty()),
                     lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono),
                 };
                 rules = terms.encode(self.login.name(), &rules);

@@ -46,8 +46,10 @@ impl Connection {
 
     /// Takes the report off the reply to a script. Monitors get its commands, and ACL LOG the denied ones.
     #[cold]
-    pub(super) fn take_report(&self, reply: &mut Bytes, step: &mut Step<'_>) {
-        for (database, words) in Report::take(reply).iter().flatten().filter_map(|call| call.split_first()) {
+    pub(super) fn take_report(&mut self, number: u64, reply: &mut Bytes, step: &mut Step<'_>) {
+        let Some(calls) = Report::take(reply) else { return };
+        self.track_calls(number, &calls, step);
+        for (database, words) in calls.iter().filter_map(|call| call.split_first()) {
             if !database.is_empty() {
                 tell_monitors(format_args!("{} lua", database.escape_ascii()), words, step);
             } else if let Some((user, row)) = self.login.user().zip(self.commands.resolve(words))

@@ -239,7 +239,7 @@ impl Connection {
             && reply.first() == Some(&b'|')
             && self.commands.has_scripts()
         {
-            self.take_report(reply, step);
+            self.take_report(number, reply, step);
         }
         match (self.pipelines.remove(number), outcome) {
             (None, outcome) if self.continuations.is_empty() => {

@@ -402,7 +402,10 @@ impl Connection {
             }
             self.continuations.insert(number, data.continuation);
         }
-        if !self.login.is_unrestricted || step.context.process.is_watched(step.now.mono) {
+        if !self.login.is_unrestricted
+            || self.tracking.is_some()
+            || step.context.process.is_watched(step.now.mono)
+        {
             self.restrict(&mut data.request, step);
         }
         self.send_request(number, data.request, step);

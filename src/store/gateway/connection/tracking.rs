@@ -4,7 +4,7 @@
 //! invalidation is repeated behind it.
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::mem;
@@ -43,7 +43,8 @@ pub(crate) struct Tracking {
 pub(super) struct Reads {
     /// Those of the commands since MULTI.
     queued: Vec<Bytes>,
-    pending: VecDeque<Vec<Bytes>>,
+    /// Those of a script come with the number of its request.
+    pending: VecDeque<(Vec<Bytes>, Option<u64>)>,
     answered: u64,
     /// For each key its last read, and the last one that a change has overtaken.
     keys: BTreeMap<Bytes, (u64, u64)>,
@@ -90,9 +91,9 @@ impl Connection {
     ) {
         let Some(tracking) = &mut self.tracking else { return };
         let reads = self.reads.get_or_insert_default();
-        if tracking.opts_in.is_none_or(|opts_in| opts_in == tracking.makes_exception)
-            && (row.has(Flag::Readonly) || row.group == Group::Scripting)
-        {
+        let is_tracked = tracking.opts_in.is_none_or(|opts_in| opts_in == tracking.makes_exception);
+        let is_script = is_tracked && row.group == Group::Scripting;
+        if is_script || is_tracked && row.has(Flag::Readonly) {
             let keys: Vec<_> = row.keys_in(arguments).map(|(key, _)| Bytes::copy_from_slice(key)).collect();
             reads.bytes += counted(&keys);
             reads.queued.extend(keys);
@@ -101,14 +102,42 @@ impl Connection {
             return;
         }
         tracking.makes_exception = false;
-        if !reads.queued.is_empty() {
+        if is_script || !reads.queued.is_empty() {
             let (keys, read) = (mem::take(&mut reads.queued), reads.last() + 1);
             keys.iter().for_each(|key| reads.keys.entry(key.clone()).or_default().0 = read);
             if tracking.prefixes.is_empty() {
                 step.out.push(Action::Observe(Interest::Read(keys.clone())));
             }
-            reads.pending.push_back(keys);
+            reads
+                .pending
+                .push_back((keys, (is_script && tracking.prefixes.is_empty()).then(|| self.queue.next())));
             self.current.marks |= Stamp::TRACKED;
+        }
+    }
+
+    /// Corrects the keys that the script of request `number` has declared by the `calls` of its report.
+    pub(super) fn track_calls(&mut self, number: u64, calls: &[Vec<Bytes>], step: &mut Step<'_>) {
+        let Some(reads) = &mut self.reads else { return };
+        let mut pending = (reads.answered + 1..).zip(&mut reads.pending);
+        let Some((read, (keys, _))) = pending.find(|(_, it)| it.1 == Some(number)) else { return };
+        let mut used = BTreeSet::new();
+        for words in calls.iter().filter_map(|call| call.get(1..)) {
+            let row = self.commands.resolve(words).filter(|row| row.has(Flag::Readonly));
+            used.extend(row.iter().flat_map(|row| row.keys_in(words)).map(|(key, _)| key));
+        }
+        if !calls.iter().any(Vec::is_empty) {
+            let is_unread =
+                |key: &&Bytes| !used.contains(key) && reads.keys.get(*key).is_some_and(|it| it.0 == read);
+            step.out
+                .push(Action::Observe(Interest::Unread(keys.iter().filter(is_unread).cloned().collect())));
+        }
+        // Any other key was not registered in time, so the client must not keep the reply.
+        keys.iter().for_each(|key| _ = used.remove(key));
+        for key in used.into_iter().map(|key| Bytes::copy_from_slice(key)) {
+            let (last, overtaken) = reads.keys.entry(key.clone()).or_default();
+            (*last, *overtaken) = (read.max(*last), read.max(*overtaken));
+            reads.bytes += key.len() + PER_KEY;
+            keys.push(key);
         }
     }
 
@@ -137,7 +166,7 @@ impl Connection {
     /// The output has the reply to the oldest tracked read.
     pub(super) fn end_tracked_read(&mut self, step: &mut Step<'_>) {
         let Some(reads) = &mut self.reads else { return };
-        let mut keys = reads.pending.pop_front().unwrap_or_default();
+        let (mut keys, _) = reads.pending.pop_front().unwrap_or_default();
         reads.answered += 1;
         reads.bytes -= counted(&keys);
         keys.retain(|key| {

@@ -62,6 +62,8 @@ pub(super) struct Transaction {
     bytes: usize,
     /// Whether a command could not be queued. EXEC then fails.
     pub(super) failed: bool,
+    /// Whether a command got `OOM`. That fails EXEC too, but not within ONCE, whose first attempt may have run.
+    pub(super) lacks_room: bool,
     /// Whether CLIENT PAUSE WRITE holds its EXEC.
     pub(super) is_paused: bool,
     /// The user at MULTI, and the commands as RESP: they are checked again if users change before EXEC.
@@ -95,6 +97,7 @@ pub(crate) struct Assembly {
     calls: usize,
     parts: Vec<(usize, Reply)>,
     protocol: Protocol,
+    is_once: bool,
     /// The database after the transaction, if that is another one.
     pub(super) selects: Option<Prefix>,
     /// Whether the subscriptions of the connection were changed.
@@ -192,7 +195,9 @@ impl Assembly {
                 Reply::of(|out| out.extend_from_slice(b"*-1\r\n"))
             }
             Some(b'*') if !self.parts.is_empty() => self.interleave(node),
-            Some(b'-') if node.starts_with(b"-OOM ") => Reply::error(&kv::discarded(kv::OOM)),
+            Some(b'-') if !self.is_once && node.starts_with(b"-OOM ") => {
+                Reply::error(&kv::discarded(kv::OOM))
+            }
             _ => Reply::Canonical(node.clone()),
         }
     }
@@ -311,7 +316,7 @@ impl Connection {
     }
 
     /// Queues an admitted command, and answers it.
-    pub(super) fn enqueue(&mut self, row: Row, arguments: &[Bytes], step: &mut Step<'_>) {
+    pub(super) fn enqueue(&mut self, row: Row, arguments: &[Bytes], lacks_room: bool, step: &mut Step<'_>) {
         if row.name == "client|list"
             && let Ok(Response::ListClients(filter)) = self.respond(row, arguments, step)
         {
@@ -329,6 +334,10 @@ impl Connection {
         match queued.and_then(|queued| transaction.push(queued, bytes, most)) {
             Ok(()) => {
                 transaction.keep_words(arguments);
+                if lacks_room {
+                    (transaction.lacks_room, self.current.rejected) = (true, true);
+                    return self.answer_now(Reply::error(kv::OOM));
+                }
                 self.answer_now(Reply::of(|out| write::simple(out, "QUEUED")));
             }
             Err(error) => self.reject(error),
@@ -409,7 +418,9 @@ impl Connection {
             .map(|((_, key), version)| (key, version))
             .collect();
         self.unwatch();
-        if transaction.failed && !planted!("exec-runs-after-a-failed-queue") {
+        if (transaction.failed || transaction.lacks_room && once.is_none())
+            && !planted!("exec-runs-after-a-failed-queue")
+        {
             return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
         }
         if transaction.has_old_form && step.context.process.version.machine > 0 {
@@ -450,8 +461,15 @@ impl Connection {
         self.refusals.has_missing_database |= has_stray_write;
         let selects = Some(self.client.database).filter(|database| *database != database_before);
         let memory = size_of_val(&parts[..]) + reply_bytes;
-        let assembly =
-            Assembly { calls: calls.len(), parts, protocol: self.protocol, selects, subscribes, memory };
+        let assembly = Assembly {
+            is_once: once.is_some(),
+            calls: calls.len(),
+            parts,
+            protocol: self.protocol,
+            selects,
+            subscribes,
+            memory,
+        };
         if calls.is_empty() && watched.is_empty() && once.is_none() {
             return Ok(Response::Reply(assembly.interleave(b"")));
         }

@@ -373,12 +373,12 @@ mod tests {
              cmdstat_ping:calls=0,usec=0,usec_per_call=0.00,rejected_calls=1,failed_calls=0\r\n"
         );
         let mut text = String::new();
-        stats.describe_latencies(&mut text).expect("a string takes all");
+        stats.describe_latencies(&[50.0, 99.0, 99.9], &mut text).expect("a string takes all");
         assert_eq!(text, "latency_percentiles_usec_get:p50=503.000,p99=991.000,p99.9=1007.000\r\n");
         stats.reset();
         let mut text = String::new();
         stats.describe_counts(&mut text).expect("a string takes all");
-        stats.describe_latencies(&mut text).expect("a string takes all");
+        stats.describe_latencies(&[50.0, 99.0, 99.9], &mut text).expect("a string takes all");
         assert_eq!(text, "");
     }
 }

@@ -99,7 +99,7 @@ pub struct Process {
     pub(super) options: Options,
     pub(super) scripts: scripts::Scripts,
     /// Whether an option may refuse any command.
-    is_guarded: bool,
+    pub(super) is_guarded: bool,
     /// Each connection that watches keys holds a clone.
     pub(super) watching: alloc::sync::Arc<()>,
     /// The connections with subscriptions, and the keys for which commands wait at this leader.

@@ -1,6 +1,7 @@
 //! What connections know of scripts: the texts that this node has applied, and the long ones that it runs.
 
 use alloc::vec::Vec;
+use core::cell::RefCell;
 
 use bytes::Bytes;
 
@@ -13,7 +14,7 @@ use crate::time::Micros;
 pub(in crate::gateway) struct Scripts {
     /// `None` if the driver does not show them.
     pub(in crate::gateway) sources: Option<Sources>,
-    running: Vec<Running>,
+    running: RefCell<Vec<Running>>,
 }
 
 #[derive(Debug, Clone)]
@@ -26,8 +27,8 @@ pub(in crate::gateway) struct Running {
 
 impl Scripts {
     /// The oldest long script.
-    pub(in crate::gateway) fn running(&self) -> Option<&Running> {
-        self.running.iter().find(|it| !it.stop.is_set())
+    pub(in crate::gateway) fn running(&self) -> Option<Running> {
+        self.running.borrow().iter().find(|it| !it.stop.is_set()).cloned()
     }
 }
 
@@ -42,12 +43,13 @@ impl Process {
     }
 
     /// Notes the start of a long script, for `busy-reply-threshold` and FUNCTION STATS.
-    pub fn note_long_script<S>(&mut self, script: &LongScript<S>, now: Micros) {
+    pub fn note_long_script<S>(&self, script: &LongScript<S>, now: Micros) {
         let is_function = |words: &Vec<Bytes>| {
             words.first().is_some_and(|name| name.to_ascii_lowercase().starts_with(b"fcall"))
         };
         let function = Some(scripted::first_words(script.command())).filter(is_function);
-        self.scripts.running.retain(|it| !it.stop.is_set());
-        self.scripts.running.push(Running { since: now, function, stop: script.stop_flag() });
+        let mut running = self.scripts.running.borrow_mut();
+        running.retain(|it| !it.stop.is_set());
+        running.push(Running { since: now, function, stop: script.stop_flag() });
     }
 }

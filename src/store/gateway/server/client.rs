@@ -13,6 +13,14 @@ use crate::command::{self, Categories, CommandError, CommandInfo, Group, Pause, 
 use crate::gateway::connection::{Connection, Content, Filter, Order, Replies, Response, Step, Victims};
 use crate::gateway::reply::{NO_DRIVER, Reply};
 
+macro_rules! filters {
+    () => {
+        "ID id:int...|TYPE (NORMAL|MASTER|SLAVE|REPLICA|PUBSUB)|USER user|ADDR ip:port|\
+         LADDR ip:port|SKIPME (YES|NO)|MAXAGE seconds:int|IDLE seconds:int|NAME name|FLAGS flags|DB db:int|\
+         LIB-NAME name|LIB-VER version|CAPA capa|IP ip"
+    };
+}
+
 #[rustfmt::skip]
 pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, "2.4.0", "Connections.", &[
     row("client|caching", 3, NO_SCRIPT, "(YES|NO)", "Track the keys of the next command, or do not.")
@@ -24,8 +32,8 @@ pub(super) const CLIENT: ServerCommand = container("client", Group::Connection, 
     row("client|id", 2, NO_SCRIPT, "", "Return the ID of the current connection.")
         .runs(|connection, _, _| answer(Reply::number(connection.id))),
     row("client|info", 2, NO_SCRIPT, "", "Return information about the current client connection.").runs(info),
-    row("client|kill", -3, ADMIN, FILTERS, "Close the connections that match.").runs(kill).not_in_multi(),
-    row("client|list", -2, ADMIN, FILTERS, "Return information about client connections.")
+    row("client|kill", -3, ADMIN, concat!("(address|", filters!(), ")..."), "Close the connections that match.").runs(kill).not_in_multi(),
+    row("client|list", -2, ADMIN, concat!("[", filters!(), "]..."), "Return information about client connections.")
         .runs(list).routine(),
     row("client|no-evict", 3, ADMIN, "(ON|OFF)", "Exempt this connection from maxmemory-clients.")
         .runs(no_evict).routine(),
@@ -54,10 +62,6 @@ pub(super) const MONITOR: ServerCommand =
 
 const TRACKING: &str =
     "(ON|OFF) [REDIRECT client-id:int] [PREFIX prefix]... [BCAST] [OPTIN] [OPTOUT] [NOLOOP]";
-const FILTERS: &str = "[ID id:int...|TYPE (NORMAL|MASTER|SLAVE|REPLICA|PUBSUB)|USER user|ADDR ip:port|\
-    LADDR ip:port|SKIPME (YES|NO)|MAXAGE seconds:int|IDLE seconds:int|NAME name|FLAGS flags|DB db:int|\
-    LIB-NAME name|LIB-VER version|CAPA capa|IP ip]...";
-
 const fn row(
     name: &'static str,
     arity: i32,
@@ -93,9 +97,10 @@ fn setname(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -
 
 fn setinfo(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
     let (attribute, value) = (argument(arguments, 2), argument(arguments, 3));
+    let checked = || checked_name(value, str::from_utf8(attribute).unwrap_or_default());
     match &attribute.to_ascii_lowercase()[..] {
-        b"lib-name" => connection.client.library = checked_name(value, "lib-name")?,
-        b"lib-ver" => connection.client.library_version = checked_name(value, "lib-ver")?,
+        b"lib-name" => connection.client.library = checked()?,
+        b"lib-ver" => connection.client.library_version = checked()?,
         _ => return Err(Reply::quoting_all("ERR Unrecognized option '", attribute, "'")),
     }
     ok()

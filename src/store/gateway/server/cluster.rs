@@ -45,10 +45,10 @@ pub(super) const CLUSTER: ServerCommand = container("cluster", Group::Cluster, "
     describe("cluster|nodes", 2, STALE, "", "Return the members: the leader is the master of all slots.")
         .runs(|_, _, step| text(&nodes(step.context.node))),
     describe("cluster|replicas", 3, ADMIN, "node-id", "Return the replicas of a node.").runs(replicas).routine(),
-    describe("cluster|shards", 2, STALE, "", "Return the slot range and the nodes associated with it.")
+    describe("cluster|shards", 2, super::ANY_TIME, "", "Return the slot range and the nodes associated with it.")
         .runs(|_, _, step| answer(Reply::of(|out| shards(step.context.node, out)))),
     describe("cluster|slaves", 3, ADMIN, "node-id", "The older name of REPLICAS.").runs(replicas).routine(),
-    describe("cluster|slots", 2, STALE, "", "Return the slot range with its master and replicas.")
+    describe("cluster|slots", 2, super::ANY_TIME, "", "Return the slot range with its master and replicas.")
         .runs(|_, _, step| answer(Reply::of(|out| slots(step.context.node, out)))),
     command::help("cluster|help").runs(help),
 ]);

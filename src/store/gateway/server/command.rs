@@ -22,8 +22,8 @@ pub(super) const COMMAND: ServerCommand = row("command", -1, "", "Returns detail
         row("command|count", 2, "", "Return the total number of commands in this server.")
             .runs(|connection, _, _| answer(Reply::number(connection.commands.offered().count() as u64))),
         row("command|docs", -2, "[name...]", "Return documentation details about commands.").runs(docs),
-        row("command|getkeys", -4, "command arg...", "Return the keys of a call.").runs(getkeys),
-        row("command|getkeysandflags", -4, "command arg...", "Return the keys of a call, and how it uses them.")
+        row("command|getkeys", -3, "command [arg]...", "Return the keys of a call.").runs(getkeys),
+        row("command|getkeysandflags", -3, "command [arg]...", "Return the keys of a call, and how it uses them.")
             .runs(getkeysandflags),
         row("command|info", -2, "[name...]", "Return details about commands.").runs(info),
         row("command|list", -2, "[FILTERBY (MODULE name|ACLCAT category|PATTERN pattern:pattern)]",

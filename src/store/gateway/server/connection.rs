@@ -69,8 +69,8 @@ pub(super) const TIME: ServerCommand = describe("time", 1, ANY_TIME_FAST, "", "R
     .in_script(|_, _, draft| time(draft.unix_ms()));
 
 const HELLO_WITHOUT_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
-    HELLO AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
-    the same time";
+    HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
+    version at the same time";
 
 fn auth(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let process = step.context.process;

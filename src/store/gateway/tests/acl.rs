@@ -7,7 +7,7 @@ use crate::raft::Version;
 use crate::replica::{Catalog, Outcome, Request};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.|";
-const NO_KEY: &str = "NOPERM this user has no permissions to access one of the keys used as arguments|";
+const NO_KEY: &str = "NOPERM No permissions to access a key|";
 
 impl Harness {
     fn raised(file: &str) -> Self {

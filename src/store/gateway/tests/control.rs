@@ -114,7 +114,7 @@ fn words_are_those_of_redis() {
             ("cluster keyslot", "cluster|keyslot"),
             ("config get", "config|get"),
             ("command count a", "command|count"),
-            ("command getkeys ping", "command|getkeys"),
+            ("command getkeys", "command|getkeys"),
             ("reset a", "reset"),
             ("auth", "auth"),
         ]
@@ -133,8 +133,8 @@ fn each_container_has_its_help() {
     let mut h = Harness::new();
     for (container, lines) in [
         ("ACL", 27),
-        ("CLIENT", 37),
-        ("CLUSTER", 23),
+        ("CLIENT", 39),
+        ("CLUSTER", 25),
         ("COMMAND", 17),
         ("CONFIG", 11),
         ("SESSION", 9),

@@ -7,7 +7,7 @@ use crate::gateway::{Caller, Commands, Settings, UserFile};
 use crate::raft::Version;
 use crate::replica::{Catalog, StateMachine};
 
-const NO_KEY: &str = "-NOPERM this user has no permissions to access one of the keys used as arguments|";
+const NO_KEY: &str = "-NOPERM No permissions to access a key|";
 
 /// A connection whose user has these rules. The list `k` has one element, which names the string `w1`.
 fn harness(rules: &str) -> Harness {
@@ -31,7 +31,9 @@ fn admitted(rules: &str, line: &'static str) -> Option<&'static str> {
     let mut caller = Caller::new(&Commands::KEY_VALUE, Settings::default());
     caller.assume(Some(rules.as_bytes()));
     let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
-    caller.admit(&words, 0, &mut Vec::new()).map(|row| row.name)
+    let (store, effects) = (&mut crate::replica::StateMachine::empty(0), &mut Default::default());
+    let draft = crate::kv::Draft::new(store, crate::replica::Context::at(1, 0), effects);
+    caller.admit(&words, (&draft, 0), &mut Default::default(), &mut Vec::new()).map(|row| row.name)
 }
 
 #[test]
@@ -80,7 +82,7 @@ fn subcommands_for_data_run_in_transactions_and_scripts_and_have_their_own_right
     assert_eq!(run(all, "object freq"), "-ERR wrong number of arguments for 'object|freq' command|");
 
     let rules = "+object|refcount +memory ~k";
-    let no_command = "-NOPERM this user has no permissions to run the 'object|encoding' command|";
+    let no_command = "-NOPERM User default has no permissions to run the 'object|encoding' command|";
     assert_eq!(
         run(rules, "object refcount k;object encoding k;memory usage w1"),
         format!(":1|{no_command}{NO_KEY}")

@@ -46,7 +46,7 @@ fn exec_and_discard_want_a_multi_and_multis_do_not_nest() {
 #[test]
 fn what_redis_refuses_when_it_is_queued_spoils_all_and_what_it_refuses_when_it_runs_spoils_itself() {
     let mut h = Harness::new();
-    for bad in ["GET", "NONE a", "SESSION OPEN", "HELLO 3", "CLIENT LIST", "TRANSFER", "MEMBER LIST"] {
+    for bad in ["GET", "NONE a", "SESSION OPEN", "HELLO 3", "CLIENT KILL ID 1", "TRANSFER", "MEMBER LIST"] {
         let said = h.say(format!("MULTI\r\nSET a 1\r\n{bad}\r\nEXEC\r\n"));
         let lines: Vec<&str> = said.lines().collect();
         assert_eq!(&lines[..2], ["+OK", "+QUEUED"], "{bad}");

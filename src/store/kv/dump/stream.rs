@@ -34,8 +34,16 @@ pub struct Stream {
     pub flaw: Option<&'static str>,
     /// Whether it has more than level 1 takes.
     pub(super) has_long: bool,
-    /// Whether its dump is older than Redis 7.0, so that `read` of its groups is worked out.
+    pub extras: Extras,
+}
+
+/// What RESTORE takes from a dump, and an export does not write.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Extras {
+    /// Whether the dump is older than Redis 7.0, so that `read` of its groups is worked out.
     pub(crate) is_estimated: bool,
+    /// When each consumer last got an entry, from Redis 7.2 on. `u64::MAX` is never.
+    pub(crate) active_at: Vec<Millis>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -51,8 +59,6 @@ pub struct Consumer {
     pub name: Vec<u8>,
     /// No command sets it, so an import loses it.
     pub seen_at: Millis,
-    /// When it last got an entry, if the dump has that apart from `seen_at`. `u64::MAX` is never.
-    pub active_at: Option<Millis>,
     /// Each id with the time of its last delivery, and the number of deliveries.
     pub pending: Vec<(StreamId, Millis, u64)>,
 }
@@ -75,7 +81,7 @@ impl Stream {
             groups: Vec::new(),
             flaw: None,
             has_long: false,
-            is_estimated: false,
+            extras: Extras::default(),
         }
     }
 
@@ -83,7 +89,6 @@ impl Stream {
         let consumer = |it: StoredConsumer<'_>| Consumer {
             name: it.name().into(),
             seen_at: it.seen_at(),
-            active_at: None,
             pending: it.pending().collect(),
         };
         let group = |it: StoredGroup<'_>| Group {
@@ -124,7 +129,7 @@ impl Stream {
                 _ => Some(len),
             };
         }
-        self.is_estimated = true;
+        self.extras.is_estimated = true;
     }
 
     /// Finds what a command would refuse, so that an import does not fail halfway.

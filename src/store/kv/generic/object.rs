@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn what_is_not_recorded_is_an_error_and_a_missing_key_is_null() {
-        let mut client = Client::at_level(1);
+        let mut client = Client::at_level(2);
         for command in
             ["object encoding", "object freq", "object idletime", "object refcount", "memory usage"]
         {
@@ -336,7 +336,7 @@ mod tests {
             ("set k 1", "+OK|"),
             ("object refcount k", ":1|"),
             ("object freq k", &format!("-{NO_FREQUENCY}|")),
-            ("object idletime k", &format!("-{NO_IDLE_TIME}|")),
+            ("object idletime k", ":0|"),
         ]);
         assert_eq!(&packed("memory usage k")[..], b"\x9d\x03\x01k");
     }

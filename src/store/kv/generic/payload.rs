@@ -223,16 +223,17 @@ fn fill(stream: &mut StreamMut<'_, '_>, all: &dump::Stream, is_old: bool) {
     let mut head = stream.view().head();
     (head.last, head.max_deleted, head.added) = (all.last, all.max_deleted, all.added);
     stream.set_head(head);
+    let mut active_at = all.extras.active_at.iter().copied();
     for stream::Group { name, last, read, consumers } in &all.groups {
         stream.create_group(
             name,
             *last,
-            read.filter(|_| !(is_old && all.is_estimated)).map(u64::cast_signed),
+            read.filter(|_| !(is_old && all.extras.is_estimated)).map(u64::cast_signed),
         );
         let Some(group) = stream.view().group(name) else { continue };
         for consumer in consumers {
-            let active = consumer
-                .active_at
+            let active = active_at
+                .next()
                 .filter(|_| !is_old)
                 .map_or(Some(consumer.seen_at), |at| (at < u64::MAX).then_some(at));
             let owner = stream.set_consumer(group, &consumer.name, consumer.seen_at, |_| active);

@@ -28,7 +28,7 @@ fn examples() -> impl Iterator<Item = &'static str> {
 
 #[test]
 fn every_command_refuses_another_type() {
-    let mut client = client();
+    let mut client = Client::at_level(2);
     client.say("set k v");
     let digest = client.store.digest();
     examples().for_each(|line| assert_eq!(client.say(line), WRONG_TYPE, "{line}"));

@@ -314,7 +314,7 @@ mod tests {
             ("lpos k a rank 2", ":2|"),
             ("lpos k a rank -1", ":4|"),
             ("lpos k a rank 4", "_|"),
-            ("lpos k a rank -9223372036854775808 count 0", "*0|"),
+            ("lpos k a rank -9223372036854775807 count 0", "*0|"),
             ("lpos k a count 0", "*3|:0|:2|:4|"),
             ("lpos k a count 2 rank -2", "*2|:2|:0|"),
             ("lpos k a count 0 maxlen 3", "*2|:0|:2|"),

@@ -49,7 +49,7 @@ const COMMANDS: &[CommandInfo] = &[
         .from_level(1),
     command("sinterstore", -3, GROW, KeyPositions::ALL, |args, space| store(Operator::Intersection, args, space))
         .with_arguments("destination:key key...")
-        .with_key_specs(&[KeySpec::at(1, KeyAccess::RW_UPDATE), SOURCES])
+        .with_key_specs(&[KeySpec::at(1, KeyAccess::OW_UPDATE), SOURCES])
         .docs(Group::Set, "1.0.0", "Store the members that all given sets have")
         .complexity(BY_SMALLEST)
         .from_level(1),

@@ -52,7 +52,11 @@ impl Counters {
 
     /// Moves a group to the next entry, which has this id.
     pub(super) fn advance(self, group: &mut ConsumerGroup, id: StreamId) {
-        let counted = group.read.filter(|_| !self.may_skip(group.last, id)).map(|read| read.wrapping_add(1));
+        let is_trimmed = !self.is_old && group.last < self.first;
+        let counted = group
+            .read
+            .filter(|_| !is_trimmed && !self.may_skip(group.last, id))
+            .map(|read| read.wrapping_add(1));
         (group.last, group.read) = (id, counted.or_else(|| self.added_until(id)));
     }
 

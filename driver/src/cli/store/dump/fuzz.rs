@@ -109,6 +109,11 @@ pub fn rdb(data: &[u8]) {
         assert!(result.is_err() && keys.starts_with(&before), "a file of {len} bytes is cut at {cut}");
     }
     keys.retain(|key| key.entry().is_some());
+    for key in &mut keys {
+        if let Owned::Stream(all) = &mut key.value {
+            all.extras = Default::default();
+        }
+    }
     for dialect in [Dialect::Redis, Dialect::Valkey] {
         let mut exported = export(&keys, dialect);
         assert_eq!(read_rdb(&mut &exported[..]), (keys.clone(), Ok(())), "an export has the same keys");
@@ -221,10 +226,8 @@ fn keys_of(replay: &Replay) -> Vec<Key> {
             *all = sorted(all);
         } else if let Owned::Stream(all) = &mut key.value {
             // No command restores it.
-            all.groups
-                .iter_mut()
-                .flat_map(|it| &mut it.consumers)
-                .for_each(|it| (it.seen_at, it.active_at) = (0, None));
+            all.groups.iter_mut().flat_map(|it| &mut it.consumers).for_each(|it| it.seen_at = 0);
+            all.extras = Default::default();
         }
     }
     keys.sort_by(|a, b| (a.db, &a.key).cmp(&(b.db, &b.key)));

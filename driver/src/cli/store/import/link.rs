@@ -1,5 +1,6 @@
 //! Sends batches of commands to a cluster, and sends them again after a failure.
 
+use std::cell::Cell;
 use std::io;
 
 use quorate::codec::resp::{Value, write};
@@ -41,11 +42,38 @@ pub(super) struct Link<'a> {
     needed: u64,
     /// Whether the cluster's level must be checked before the first write.
     checks_level: bool,
+    /// Until the modes are compared: whether the source is a Redis Cluster, if that is known.
+    source: Cell<Option<Option<bool>>>,
 }
 
 impl<'a> Link<'a> {
     pub(super) fn new(target: &'a ConnectFlags, checks_level: bool) -> Result<Self, Failure> {
-        Ok(Self { nodes: Nodes::new(target)?, connection: None, needed: 0, checks_level })
+        Ok(Self {
+            nodes: Nodes::new(target)?,
+            connection: None,
+            needed: 0,
+            checks_level,
+            source: Cell::new(None),
+        })
+    }
+
+    /// Warns at the first connection if the source had another mode than the cluster.
+    pub(super) fn of_redis(self, is_cluster: Option<bool>) -> Self {
+        Self { source: Cell::new(Some(is_cluster)), ..self }
+    }
+
+    fn compare_modes(&self, info: &NodeInfo) {
+        let mode = info.text("mode").unwrap_or("cluster");
+        let (source, other) = match (self.source.take(), mode) {
+            (Some(Some(true)), "standalone") => ("is a Redis Cluster", "cluster"),
+            (Some(Some(false)), "cluster") => ("is a standalone Redis", "standalone"),
+            (Some(None), "cluster") => ("may be a standalone Redis", "standalone"),
+            _ => return,
+        };
+        crate::cli::complain(format_args!(
+            "warning: the source {source}, and these nodes are in {mode} mode. Programs that ask may use other keys \
+             or refuse commands; for them, start the nodes with --redis-mode {other}"
+        ));
     }
 
     /// The next command fails if so many bytes exceed `maxmemory`.
@@ -121,6 +149,7 @@ impl<'a> Link<'a> {
             }
             accepted(Value::Error(text))?;
         }
+        info.inspect(|info| self.compare_modes(info));
         Ok(Ok(connection))
     }
 

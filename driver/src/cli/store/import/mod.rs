@@ -88,6 +88,10 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     let mut census = Census::new(db, strings_only, now);
     let unusable = |error: io::Error| Usage(format!("{name}: {error}; nothing was written"));
     let mut dump = Dump::open(file.as_ref(), now).map_err(unusable)?;
+    let is_of_cluster = match &mut dump {
+        Dump::Rdb(source) => source.fill_buf().ok().and_then(quorate::kv::dump::rdb::is_of_cluster),
+        _ => None,
+    };
     dump.each(&mut |entry| census.count(entry)).map_err(unusable)?;
     if let Some(left_out) = census.left_out() {
         if !strings_only && arguments.flag("partial").is_none() {
@@ -112,6 +116,9 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     }
     let mut link =
         Link::new(&target, census.has_collections || census.has_other_databases || census.libraries > 0)?;
+    if matches!(dump, Dump::Rdb(_) | Dump::Aof(_)) {
+        link = link.of_redis(is_of_cluster.or(census.has_other_databases.then_some(false)));
+    }
     link.expect(census.bytes);
     let mut sender = Sender::new(link, existing, target.timeout);
     sender.send_all(&mut dump, &census).map_err(|failure| match failure {

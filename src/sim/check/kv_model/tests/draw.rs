@@ -169,7 +169,7 @@ fn word(letter: &str, rng: &mut Rng, now: i64) -> Bytes {
         },
         "P" => ["*", "k*", "k[0-2]", "?1", "[^k]*", "n\\1", "zz"][rng.below(7) as usize].into(),
         "G" => float(rng),
-        "Q" => ["foo", "ex", "NX", "xX", "get", "ifeq", "ifdeq", "bit", "withmatchlen"]
+        "Q" => ["foo", "ex", "NX", "xX", "get", "ifeq", "ifany", "bit", "withmatchlen"]
             [rng.below(9) as usize]
             .into(),
         fixed => fixed.into(),

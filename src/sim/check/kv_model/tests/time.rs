@@ -83,7 +83,7 @@ fn what_is_newer_than_the_reference_does_what_is_documented() {
          set k x ifeq w nx => -ERR syntax error|
          delex k ifeq x => :0|
          delex k ifne w => :0|
-         delex k ifdeq w => -ERR syntax error|
+         delex k ifany w => -ERR syntax error|
          delex k ifeq w => :1|
          delex k ifne w => :0|
          msetex 2 a 1 b 2 px 10 => :1|

@@ -96,6 +96,26 @@ pub fn read(from: Source<'_>, visit: Visit<'_>) -> Result<()> {
     }
 }
 
+/// Whether a node of a Redis Cluster has written the dump that begins so. Only those from Redis 7.4 on show it.
+pub fn is_of_cluster(mut head: &[u8]) -> Option<bool> {
+    let source =
+        &mut |to: &mut [u8]| head.split_off(..to.len()).map(|bytes| to.copy_from_slice(bytes)).is_some();
+    let room = &mut Room(Some(16 << 20));
+    let mut reader = Reader::new(source, room);
+    let names_slots = reader.array::<9>().ok()? >= *b"REDIS0012";
+    loop {
+        match reader.array::<1>().ok()?[0] {
+            SLOT_INFO => return Some(true),
+            AUX if reader.text().ok()? == b"slot-info" => return Some(true),
+            AUX | FUNCTION => reader.pass(&[Part::Text]).ok()?,
+            SELECT => reader.pass(&[Part::Number]).ok()?,
+            RESIZE => reader.pass(&[Part::Number; 2]).ok()?,
+            END | MODULE_AUX => return None,
+            _ => return names_slots.then_some(false),
+        }
+    }
+}
+
 /// What DUMP returns and RESTORE takes: a type and a value. FUNCTION DUMP has libraries instead.
 #[derive(Clone, Copy)]
 pub struct Payload<'a> {

@@ -88,7 +88,7 @@ impl Reader<'_> {
             (_, all.max_deleted, all.added) = (self.id()?, self.id()?, self.number()?);
         }
         for _ in 0..self.number()? {
-            let group = self.group(code, &mut all.flaw)?;
+            let group = self.group(code, &mut all)?;
             all.groups.push(group);
         }
         if code < STREAM {
@@ -104,7 +104,7 @@ impl Reader<'_> {
         Ok(StreamId { ms: self.number()?, seq: self.number()? })
     }
 
-    fn group(&mut self, code: u8, flaw: &mut Option<&'static str>) -> Result<Group> {
+    fn group(&mut self, code: u8, all: &mut Stream) -> Result<Group> {
         let mut group = Group { name: self.text()?, last: self.id()?, ..Group::default() };
         if code >= STREAM {
             group.read = Some(self.number()?).filter(|read| *read != u64::MAX);
@@ -120,7 +120,7 @@ impl Reader<'_> {
                 ..Consumer::default()
             };
             if code >= 21 {
-                consumer.active_at = Some(u64::from_le_bytes(self.array()?));
+                all.extras.active_at.push(u64::from_le_bytes(self.array()?));
             }
             for _ in 0..self.number()? {
                 let id = id_of(self.array()?);
@@ -134,7 +134,7 @@ impl Reader<'_> {
             self.pass(&[Part::Many(&[Part::Raw(16)])])?;
         }
         if !pending.is_empty() {
-            *flaw = Some("streams with pending entries that have no consumer");
+            all.flaw = Some("streams with pending entries that have no consumer");
         }
         Ok(group)
     }

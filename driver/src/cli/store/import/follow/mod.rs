@@ -102,7 +102,11 @@ struct Follower<'a> {
 pub(super) fn run(source: &Source, target: &ConnectFlags, is_partial: bool) -> Result<(), Failure> {
     let mut it = Follower {
         source,
-        sender: Sender::new(Link::new(target, true)?, Existing::Replace, target.timeout),
+        sender: Sender::new(
+            Link::new(target, true)?.of_redis(Some(false)),
+            Existing::Replace,
+            target.timeout,
+        ),
         left_out: is_partial.then(BTreeSet::new),
         position: Position::default(),
         db: 0,

@@ -1,0 +1,47 @@
+//! Level 2: what only Valkey has, and what older logs must not notice. `driver/tests/compare` has the rest.
+
+use super::*;
+
+#[test]
+fn additions_of_valkey_answer_as_there() {
+    Client::at_level(2).check(&[
+        ("set k v", "+OK|"),
+        ("delifeq k w", ":0|"),
+        ("delifeq k v", ":1|"),
+        ("hsetex h xx fields 1 a 1", ":0|"),
+        ("hsetex h nx fnx fields 1 a 1", ":1|"),
+        ("hsetex h nx fields 1 b 1", ":0|"),
+        ("geoadd g 1 1 a 2 2 b 3 3 c", ":3|"),
+        ("zscan g 0 match a noscores", "*2|$1|0|*1|$1|a|"),
+        (
+            "geosearch g bypolygon 3 0 0 5 0 0 5 withdist asc",
+            "*2|*2|$1|b|$10|52215.9234|*2|$1|a|$11|105054.1987|",
+        ),
+    ]);
+}
+
+#[test]
+fn level_1_keeps_its_results() {
+    let mut clients = [1, 2].map(Client::at_level);
+    for client in &mut clients {
+        (1..=300).for_each(|id| _ = client.say(&format!("xadd s {id} f v")));
+        for line in ["xgroup create s g $", "xtrim s minid 51", "geoadd g 1 1 a"] {
+            client.say(line);
+        }
+    }
+    for (line, expected) in [
+        ("xreadgroup group g c streams s >", ["_", "_"]),
+        ("xinfo consumers s g", ["*0", "*1"]),
+        ("xread streams s +", ["-ERR Invalid stream ID", "%1"]),
+        ("xtrim s maxlen ~ 180", [":0", ":50"]),
+        ("xdel s 300", [":1", ":1"]),
+        ("xsetid s 299", ["+OK", "-ERR The ID"]),
+        ("geosearchstore d g bypolygon 3 0 0 5 0 0 5", ["-ERR syntax", ":1"]),
+        ("bitop one d none", ["-ERR", ":0"]),
+    ] {
+        for (client, start) in clients.iter_mut().zip(expected) {
+            let reply = client.say(line);
+            assert!(reply.starts_with(start), "{line}: {reply}");
+        }
+    }
+}
