@@ -1,6 +1,6 @@
 //! Runs a long task at one node after the other until one completes it: for backups and imports.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -35,7 +35,7 @@ pub(super) struct Nodes<'a> {
     target: &'a ConnectFlags,
     connector: Connector,
     /// Client addresses: the given ones, and all that nodes have named.
-    known: Cell<Vec<String>>,
+    known: RefCell<Vec<String>>,
     /// When to give up, unless there is progress.
     end: Cell<Instant>,
 }
@@ -48,6 +48,10 @@ impl<'a> Nodes<'a> {
             known: target.connect.clone().into(),
             end: Cell::new(Instant::now() + target.timeout),
         })
+    }
+
+    pub(super) fn addresses(&self) -> Vec<String> {
+        self.known.borrow().clone()
     }
 
     pub(super) fn progressed(&self) {
@@ -78,7 +82,7 @@ impl<'a> Nodes<'a> {
                 (info.leader().is_some(), info.leads() == leads, info.number("applied_index"))
             };
             nodes.sort_by_key(|(_, info)| Reverse(info.as_ref().ok().map(rank)));
-            self.known.set(crawl.addresses());
+            self.known.replace(crawl.addresses());
             let mut errors = Vec::new();
             for (address, info) in &nodes {
                 match task(address, info.as_ref().ok()) {

@@ -147,6 +147,19 @@ pub fn library_name(text: &[u8]) -> Result<Bytes, String> {
     Ok(name)
 }
 
+/// Finds out whether FUNCTION LOAD would take a text.
+///
+/// # Errors
+/// Why it would not.
+pub fn check_library(interpreter: &mut dyn Interpreter, text: &[u8]) -> Result<(), String> {
+    interpreter.begin();
+    compile(interpreter, text).map(drop).map_err(|failure| match failure {
+        Failure::Error(why) => why,
+        Failure::Limit(why) => why.into(),
+        Failure::Aborted(_) => "it takes too much time or memory".into(),
+    })
+}
+
 /// Lets the interpreter find the functions of a text.
 fn compile(interpreter: &mut dyn Interpreter, text: &[u8]) -> Result<Library, Failure> {
     const TOO_LONG: &str = "ERR a library has at most 1 MiB: divide it";

@@ -30,8 +30,8 @@ use crate::pubsub::Audience;
 use crate::replica::{Context, Kill, Ran, Runner, StopFlag};
 use calls::Calls;
 pub(crate) use eval::only_reads;
-pub use functions::library_name;
 pub(crate) use functions::stats;
+pub use functions::{check_library, library_name};
 use place::{Apart, MOST_BYTES_IN_STEP, Place};
 
 /// The longest text of a script, in bytes.

@@ -1,11 +1,20 @@
 //! Decides which keys of a dump come in, and counts them and the others.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use quorate::kv::{Item, MAX_KEY};
 use quorate::time::Millis;
 
+use super::server::{Done, Server, info_of};
 use crate::cli::store::dump::{DATABASES, Entry, Value};
+use crate::cli::{Failure, printable};
+use crate::lua::Lua;
+
+/// Whether a cluster can have such a key.
+pub(super) fn can_exist(db: u64, key: &[u8]) -> bool {
+    db < DATABASES && key.len() <= MAX_KEY
+}
 
 /// What a dump contains.
 #[derive(Default)]
@@ -13,7 +22,7 @@ pub(super) struct Census {
     /// The one database to take, into database 0.
     only_db: Option<u64>,
     strings_only: bool,
-    now: Millis,
+    pub(super) now: Millis,
     pub(super) keys: u64,
     pub(super) libraries: u64,
     /// What they count for `maxmemory`.
@@ -38,6 +47,13 @@ impl Census {
             _ if expires_at.is_some_and(|at| at <= self.now) => return Ok(None),
             Value::Collection(all) if all.alive(self.now).next().is_none() => return Ok(None),
             Value::Library(_) if self.strings_only => Some("function libraries"),
+            Value::Library(text) if value.flaw().is_none() => {
+                let checked =
+                    quorate::script::check_library(&mut Lua::new(Duration::from_secs(10), None), text);
+                return checked
+                    .map(|()| Some(entry))
+                    .map_err(|why| printable(&format!("function libraries that do not load: {why}")));
+            }
             Value::Library(_) => value.flaw(),
             _ if self.only_db.map_or(db >= DATABASES, |only| db != only) => {
                 return Err(format!("keys in database {db}"));
@@ -53,7 +69,8 @@ impl Census {
     }
 
     pub(super) fn count(&mut self, entry: Entry<'_>) {
-        let example = || String::from_utf8_lossy(entry.key).chars().take(40).collect();
+        let name = if let Value::Library(text) = entry.value { text } else { entry.key };
+        let example = || String::from_utf8_lossy(name).chars().take(40).collect();
         match self.judge(entry) {
             Ok(Some(Entry { db, key, expires_at, value })) => {
                 let (string, elements) = match value {
@@ -71,6 +88,13 @@ impl Census {
             Ok(None) => self.expired += 1,
             Err(kind) => self.left_out.entry(kind).or_insert_with(|| (0, example())).0 += 1,
         }
+    }
+
+    /// Refuses a cluster whose `maxmemory` is surely too low.
+    pub(super) fn check_room(&self, cluster: &mut dyn Server) -> Done {
+        let limit = info_of(&cluster.try_ask(0, &[b"INFO", b"quorate"])?).number("data_limit");
+        let Some(limit) = limit.filter(|it| (1..self.bytes).contains(it)) else { return Ok(()) };
+        Err(Failure::not_done(format!("the dump needs {} bytes, and maxmemory is {limit}", self.bytes)))
     }
 
     /// Names what cannot come in, if there is any.

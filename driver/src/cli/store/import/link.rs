@@ -1,171 +1,193 @@
-//! Sends batches of commands to a cluster, and sends them again after a failure.
+//! The connection to the cluster. After a failure, it sends its batch to the next node.
 
-use std::cell::Cell;
-use std::io;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use std::{fmt, io};
 
-use quorate::codec::resp::{Value, write};
+use quorate::codec::resp::Value;
+use quorate::time::Millis;
 
-use crate::cli::Failure;
+use super::server::{Batch, Done, Server, info_of, is_transient};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::nodes::{Nodes, accepted};
+use crate::cli::{Failure, complain};
 use crate::flags::Usage;
+use crate::os::clock::unix_ms;
 use crate::tools::blocking_client::BlockingConnection;
 use crate::tools::node_info::NodeInfo;
 
 const TOO_OLD: &str = "the dump has collections or several databases, and the cluster cannot keep them yet: \
     start this build on all nodes and run 'quorate upgrade', or use --strings-only; nothing was written";
 
-/// Commands that are sent together. Running any of them twice must do no harm.
-#[derive(Default)]
-pub(super) struct Batch {
-    pub(super) bytes: Vec<u8>,
-    pub(super) commands: usize,
-}
-
-impl Batch {
-    pub(super) fn add(&mut self, words: &[&[u8]]) {
-        write::request(&mut self.bytes, words);
-        self.commands += 1;
-    }
-}
+/// How often a server is [checked](Server::check).
+pub(super) const CHECK: Duration = Duration::from_secs(1);
 
 /// A connection, and the database that it has selected.
-type Selected = (BlockingConnection, u64);
+pub(super) struct Selected(pub(super) BlockingConnection, pub(super) u64);
 
-/// Makes an error of each reply after which the batch is to be sent again.
-type Judge<'a> = &'a dyn Fn(Value) -> io::Result<Value>;
+impl Selected {
+    /// One attempt. A transient error of any command fails it.
+    pub(super) fn exchange(
+        mut self,
+        db: u64,
+        batch: &Batch,
+        patience: Duration,
+    ) -> io::Result<(Self, Vec<Value>)> {
+        // A slow link may take a microsecond for each byte of a long value.
+        let until = Instant::now()
+            + patience
+            + Duration::from_micros(batch.bytes.len().saturating_sub(4 << 20) as u64);
+        // Its reply comes first: behind a refused SELECT, the batch would meet another database.
+        if std::mem::replace(&mut self.1, db) != db {
+            accepted(self.0.ask(&["SELECT", &db.to_string()], until)?)?;
+        }
+        self.0.send(&batch.bytes, until)?;
+        let mut replies = Vec::with_capacity(batch.commands);
+        for _ in 0..batch.commands {
+            let reply = self.0.reply(until)?;
+            replies.push(if is_transient(&reply) { accepted(reply)? } else { reply });
+        }
+        Ok((self, replies))
+    }
+}
 
 pub(super) struct Link<'a> {
     nodes: Nodes<'a>,
     connection: Option<Selected>,
-    /// What the dump counts for `maxmemory`.
-    needed: u64,
-    /// Whether the cluster's level must be checked before the first write.
-    checks_level: bool,
-    /// Until the modes are compared: whether the source is a Redis Cluster, if that is known.
-    source: Cell<Option<Option<bool>>>,
+    /// Whether no node has answered for the whole timeout.
+    is_lost: bool,
+    /// While evictions are watched: what each process had counted before, and when that was last compared.
+    evicted: Option<(BTreeMap<String, u64>, Instant)>,
+    may_evict: bool,
+    /// By how many milliseconds the clock of its node is ahead.
+    ahead: i64,
 }
 
 impl<'a> Link<'a> {
-    pub(super) fn new(target: &'a ConnectFlags, checks_level: bool) -> Result<Self, Failure> {
+    pub(super) fn new(target: &'a ConnectFlags) -> Done<Self> {
         Ok(Self {
             nodes: Nodes::new(target)?,
             connection: None,
-            needed: 0,
-            checks_level,
-            source: Cell::new(None),
+            is_lost: false,
+            evicted: None,
+            may_evict: false,
+            ahead: 0,
         })
     }
 
-    /// Warns at the first connection if the source had another mode than the cluster.
-    pub(super) fn of_redis(self, is_cluster: Option<bool>) -> Self {
-        Self { source: Cell::new(Some(is_cluster)), ..self }
+    /// Refuses a cluster that keeps only strings. An old build does not know the command, and a new one refuses it.
+    pub(super) fn check_level(&mut self) -> Done {
+        let reply = self.try_ask(0, &[b"LLEN", b"quorate-import"])?;
+        if reply.error_code() == Some(b"ERR") { Err(Usage(TOO_OLD.into()).into()) } else { Ok(()) }
     }
 
-    fn compare_modes(&self, info: &NodeInfo) {
-        let mode = info.text("mode").unwrap_or("cluster");
-        let (source, other) = match (self.source.take(), mode) {
-            (Some(Some(true)), "standalone") => ("is a Redis Cluster", "cluster"),
-            (Some(Some(false)), "cluster") => ("is a standalone Redis", "standalone"),
-            (Some(None), "cluster") => ("may be a standalone Redis", "standalone"),
-            _ => return,
+    /// Warns if the source had another mode. `None` if its dump does not say.
+    pub(super) fn compare_modes(&mut self, is_cluster: Option<bool>) -> Done {
+        let info = info_of(&self.try_ask(0, &[b"INFO", b"server"])?);
+        let mode = info.text("redis_mode").unwrap_or_default();
+        let (source, other) = match (is_cluster, mode) {
+            (Some(true), "standalone") => ("is a Redis Cluster", "cluster"),
+            (Some(false), "cluster") => ("is a standalone Redis", "standalone"),
+            (None, "cluster") => ("may be a standalone Redis", "standalone"),
+            _ => return Ok(()),
         };
-        crate::cli::complain(format_args!(
+        complain(format_args!(
             "warning: the source {source}, and these nodes are in {mode} mode. Programs that ask may use other keys \
              or refuse commands; for them, start the nodes with --redis-mode {other}"
         ));
+        Ok(())
     }
 
-    /// The next command fails if so many bytes exceed `maxmemory`.
-    pub(super) fn expect(&mut self, bytes: u64) {
-        (self.needed, self.connection) = (bytes, None);
+    fn read_clock(&mut self, info: &NodeInfo) {
+        self.ahead =
+            info.number("server_time_usec").map_or(0, |it| (it / 1000).wrapping_sub(unix_ms()).cast_signed());
     }
 
-    /// Runs a batch that is one transaction, and returns its results. `None` if it is too much work for one.
-    pub(super) fn try_transaction(&mut self, batch: &Batch) -> Result<Option<Vec<Value>>, Failure> {
-        let is_too_much = |text: &[u8]| text.starts_with(b"ERR ") || text.starts_with(b"EXECABORT ");
-        let judge = |reply| match reply {
-            Value::Error(text) if is_too_much(&text) => Ok(Value::Null),
-            other => accepted(other),
-        };
-        Ok(if let Some(Value::Array(results)) = self.exchange(0, batch, &judge)?.pop() {
-            Some(results)
-        } else {
-            None
-        })
+    /// From now on an eviction is a failure, or a warning if the cluster `may_evict`.
+    pub(super) fn watch_evictions(&mut self, may_evict: bool) -> Done {
+        // This also finds the other nodes, where the import may have to go on.
+        let own = self.try_ask(0, &[b"INFO"])?;
+        self.read_clock(&info_of(&own));
+        let ask =
+            |address: String| self.nodes.connect(&address).ok()?.ask(&["INFO"], Instant::now() + CHECK).ok();
+        let all = self.nodes.addresses().into_iter().filter_map(ask).chain([own]);
+        self.evicted = Some((all.filter_map(|it| evictions(&info_of(&it))).collect(), Instant::now()));
+        self.may_evict = may_evict;
+        Ok(())
     }
+}
 
-    /// Runs a batch in a database, and returns its replies. None of them is an error.
-    pub(super) fn send(&mut self, db: u64, batch: &Batch) -> Result<Vec<Value>, Failure> {
-        self.exchange(db, batch, &accepted)
-    }
+fn evictions(info: &NodeInfo) -> Option<(String, u64)> {
+    Some((info.text("run_id")?.into(), info.number("evicted_keys")?))
+}
 
-    fn exchange(&mut self, db: u64, batch: &Batch, judge: Judge<'_>) -> Result<Vec<Value>, Failure> {
-        self.nodes.progressed();
-        let (connection, replies) = match self.connection.take().map(|it| self.attempt(it, db, batch, judge))
-        {
+impl Server for Link<'_> {
+    fn exchange(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>> {
+        if self.is_lost {
+            return Err(Failure::not_done("the cluster is out of reach"));
+        }
+        if self.evicted.as_ref().is_some_and(|(_, at)| at.elapsed() > CHECK) {
+            self.check()?;
+        }
+        let (nodes, patience) = (&self.nodes, self.nodes.until() - Instant::now());
+        let (connection, replies) = match self.connection.take().map(|it| it.exchange(db, batch, patience)) {
             Some(Ok(done)) => done,
-            _ => self.nodes.until_done(true, |address, info| match self.open(address, info)? {
-                Ok(connection) => self.attempt((connection, 0), db, batch, judge).map(Ok),
-                Err(failure) => Ok(Err(failure)),
-            })?,
+            _ => {
+                nodes.progressed();
+                let done = nodes.until_done(true, |address, _| {
+                    let mut connection = nodes.connect(address)?;
+                    // A long command would end a connection that lacks its login, without saying why.
+                    accepted(connection.ask(&["HELLO"], nodes.until().min(Instant::now() + 3 * CHECK))?)?;
+                    Selected(connection, 0).exchange(db, batch, patience).map(Ok)
+                });
+                done.inspect_err(|_| self.is_lost = true)?
+            }
         };
-        (self.connection, self.checks_level) = (Some(connection), false);
+        self.connection = Some(connection);
         Ok(replies)
     }
 
-    pub(super) fn ask(&mut self, db: u64, words: &[&[u8]]) -> Result<Value, Failure> {
-        let mut batch = Batch::default();
-        batch.add(words);
-        Ok(self.send(db, &batch)?.pop().unwrap_or(Value::Null))
+    /// A node has few reads of collections under way for one connection, but a transaction counts as one.
+    fn read(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>> {
+        let mut whole = Batch::of(&[b"MULTI"]);
+        whole.append(batch);
+        whole.add(&[b"EXEC"]);
+        match self.exchange(db, &whole)?.pop() {
+            Some(Value::Array(replies)) if replies.len() == batch.commands => Ok(replies),
+            _ => self.exchange(db, batch),
+        }
     }
 
-    /// The inner error says why the cluster cannot take the dump.
-    fn open(
-        &self,
-        address: &str,
-        info: Option<&NodeInfo>,
-    ) -> io::Result<Result<BlockingConnection, Failure>> {
-        let (nodes, needed) = (&self.nodes, self.needed);
-        if let Some(limit) =
-            info.and_then(|info| info.number("data_limit")).filter(|it| (1..needed).contains(it))
-        {
-            return Ok(Err(Failure::not_done(format!(
-                "the dump needs {needed} bytes, and maxmemory is {limit}"
-            ))));
-        }
-        let mut connection = nodes.connect(address)?;
-        // A long command would end a connection that lacks its login, without saying why.
-        accepted(connection.ask(&["HELLO"], nodes.until())?)?;
-        // An old build does not know the command, and a new one refuses it below level 1. A node without a
-        // leader may not have learned the level yet.
-        if self.checks_level
-            && let Value::Error(text) = connection.ask(&["LLEN", "quorate-import"], nodes.until())?
-            && !text.starts_with(b"WRONGTYPE ")
-            && !text.starts_with(b"NOPERM ")
-        {
-            if text.starts_with(b"ERR ") && info.is_none_or(NodeInfo::leads) {
-                return Ok(Err(Usage(TOO_OLD.into()).into()));
-            }
-            accepted(Value::Error(text))?;
-        }
-        info.inspect(|info| self.compare_modes(info));
-        Ok(Ok(connection))
+    fn now(&self) -> Millis {
+        unix_ms().saturating_add_signed(self.ahead)
     }
 
-    fn attempt(
-        &self,
-        (mut connection, selected): Selected,
-        db: u64,
-        batch: &Batch,
-        judge: Judge<'_>,
-    ) -> io::Result<(Selected, Vec<Value>)> {
-        // Its reply comes first: behind a refused SELECT, the batch would write to another database.
-        if db != selected {
-            accepted(connection.ask(&["SELECT", &db.to_string()], self.nodes.until())?)?;
+    fn check(&mut self) -> Done {
+        let Some((before, _)) = self.evicted.take() else { return Ok(()) };
+        let info = info_of(&self.try_ask(0, &[b"INFO"])?);
+        self.read_clock(&info);
+        let Some((process, count)) = evictions(&info) else {
+            complain("warning: this user may not run INFO, so evictions go unnoticed");
+            return Ok(());
+        };
+        let limit = info.number("maxmemory").unwrap_or(0);
+        let is_due = info.text("maxmemory_policy") != Some("noeviction")
+            && info.number("used_memory_dataset") > Some(limit);
+        if limit == 0 || (!is_due && count <= before.get(&process).copied().unwrap_or(0)) {
+            self.evicted = Some((before, Instant::now()));
+            return Ok(());
         }
-        connection.send(&batch.bytes, self.nodes.until())?;
-        let replies = (0..batch.commands).map(|_| judge(connection.reply(self.nodes.until())?));
-        replies.collect::<io::Result<_>>().map(|replies| ((connection, db), replies))
+        let what = format!("the cluster evicts keys, because the data exceeds its maxmemory of {limit}");
+        if !self.may_evict {
+            return Err(Failure::not_done(format!("{what}: raise that, or accept the loss by --partial")));
+        }
+        complain(format_args!("warning: {what}"));
+        Ok(())
+    }
+}
+
+impl fmt::Display for Link<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the cluster")
     }
 }

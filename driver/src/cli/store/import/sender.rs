@@ -1,10 +1,9 @@
-//! Writes the keys of a dump so that each appears whole, and a retry does no harm.
+//! Writes keys so that each appears whole.
 //!
-//! A string is one SET, and a collection of one piece is one transaction that begins afresh. Both may run
-//! twice. A larger collection grows as a *draft* under another name, and is renamed at the end. Its pieces
-//! go one after the other, each exactly once by a session.
+//! A string or a collection of one piece lies within one transaction. A larger collection grows as a *draft* under
+//! another name, and is renamed at the end.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
@@ -12,16 +11,14 @@ use quorate::codec::resp::Value as Reply;
 use quorate::kv::MAX_KEY;
 
 use super::census::Census;
-use super::link::{Batch, Link};
-use crate::cli::Failure;
-use crate::cli::store::dump::{Dump, Entry, Piece, Value};
+use super::server::{Batch, Done, Server, items, quoted};
+use super::session::{Session, Write};
+use crate::cli::store::dump::{Entry, Piece, Value};
+use crate::cli::{Failure, say};
 use crate::flags::Choice;
-use crate::os::clock::unix_ms;
-use crate::os::process::random_u128;
 
-/// About the most commands and bytes that are sent before their replies are read.
-const BATCH_COMMANDS: usize = 4096;
-const BATCH_BYTES: usize = 4 << 20;
+/// About the most commands and bytes of a transaction.
+const MOST: [usize; 2] = [4096, 2 << 20];
 
 /// A draft expires if it gets no piece for the timeout and so much longer.
 const DRAFT_MARGIN: Duration = Duration::from_secs(60);
@@ -37,195 +34,194 @@ impl Choice for Existing {
 }
 
 pub(super) struct Sender<'a> {
-    pub(super) link: Link<'a>,
-    existing: Existing,
+    pub(super) session: Session<'a>,
+    pub(super) existing: Existing,
+    /// With `--partial`: what was left out.
+    pub(super) left_out: Option<BTreeSet<String>>,
     /// In milliseconds.
     draft_lifetime: String,
-    /// What waits for each database, and how many keys that is.
-    waiting: BTreeMap<u64, (Batch, u64)>,
+    draft_suffix: String,
+    /// What waits, how many commands and bytes that is, and how many keys.
+    waiting: (Vec<Write>, [usize; 2], u64),
     pub(super) sent: u64,
     pub(super) kept: u64,
 }
 
 impl<'a> Sender<'a> {
-    pub(super) fn new(link: Link<'a>, existing: Existing, timeout: Duration) -> Self {
-        let draft_lifetime = (timeout + DRAFT_MARGIN).as_millis().to_string();
-        // Even a dump without keys finds out whether the cluster answers.
-        let waiting = BTreeMap::from([(0, Default::default())]);
-        Self { link, existing, draft_lifetime, waiting, sent: 0, kept: 0 }
-    }
-
-    pub(super) fn send_all(&mut self, dump: &mut Dump, census: &Census) -> Result<(), Failure> {
-        let mut result = Ok(());
-        let read = dump.each(&mut |entry| {
-            if let (Ok(()), Ok(Some(entry))) = (&result, census.judge(entry)) {
-                result = self.add(entry);
-            }
-        });
-        result.and(read.map_err(Failure::not_done))?;
-        self.finish()
-    }
-
-    /// Sends what waits.
-    pub(super) fn finish(&mut self) -> Result<(), Failure> {
-        mem::take(&mut self.waiting).into_iter().try_for_each(|(db, waiting)| self.flush(db, waiting))
-    }
-
-    pub(super) fn delete(&mut self, db: u64, key: &[u8]) {
-        if key.len() <= MAX_KEY {
-            self.waiting.entry(db).or_default().0.add(&[b"DEL", key]);
+    /// No other import has the same `nonce`.
+    pub(super) fn new(session: Session<'a>, timeout: Duration, nonce: u128) -> Self {
+        Self {
+            session,
+            existing: Existing::Replace,
+            left_out: None,
+            draft_lifetime: (timeout + DRAFT_MARGIN).as_millis().to_string(),
+            draft_suffix: format!(":import-{nonce:032x}"),
+            waiting: Default::default(),
+            sent: 0,
+            kept: 0,
         }
     }
 
-    pub(super) fn add(&mut self, entry: Entry<'_>) -> Result<(), Failure> {
-        let (Entry { db, key, .. }, existing) = (entry, self.existing);
-        let (batch, keys) = self.waiting.entry(db).or_default();
+    /// For reads.
+    pub(super) fn cluster(&mut self) -> &mut dyn Server {
+        self.session.cluster
+    }
+
+    /// Adds a key of a running source, unless it cannot come in.
+    pub(super) fn admit(&mut self, entry: Entry<'_>) -> Done {
+        match Census::default().judge(entry) {
+            Ok(Some(entry)) => self.add(entry),
+            Ok(None) => self.delete(entry.db, entry.key),
+            Err(kind) if matches!(entry.value, Value::Library(_)) => self.leave_out(&kind),
+            Err(kind) => self.leave_out(&kind).and_then(|()| self.delete(entry.db, entry.key)),
+        }
+    }
+
+    pub(super) fn leave_out(&mut self, kind: &str) -> Done {
+        let refused = || {
+            Failure::not_done(format!(
+                "the source has {kind}, which cannot come in: --partial leaves them out"
+            ))
+        };
+        if self.left_out.as_mut().ok_or_else(refused)?.insert(kind.into()) {
+            say(format_args!("left out: {kind}"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete(&mut self, db: u64, key: &[u8]) -> Done {
+        if super::census::can_exist(db, key) { self.write(db, Batch::of(&[b"DEL", key])) } else { Ok(()) }
+    }
+
+    pub(super) fn add(&mut self, entry: Entry<'_>) -> Done {
+        let (Entry { db, key, .. }, keeps, mut batch) =
+            (entry, self.existing == Existing::Keep, Batch::default());
         match entry.value {
             Value::String(value) => {
                 let date = entry.expires_at.map(|at| at.to_string());
                 let mut words = vec![b"SET", key, value];
                 words.extend(date.iter().flat_map(|date| [b"PXAT", date.as_bytes()]));
-                words.extend((existing == Existing::Keep).then_some(&b"NX"[..]));
+                words.extend(keeps.then_some(&b"NX"[..]));
                 batch.add(&words);
             }
             Value::Collection(_) | Value::Stream(_) => {
-                let mut pieces = entry.value.pieces(unix_ms());
-                match [pieces.next(), pieces.next()] {
-                    [Some(first), Some(second)] => {
-                        return self.send_large(entry, [first, second].into_iter().chain(pieces));
-                    }
-                    [Some(only), None] => add_small(batch, entry, &only, existing)?,
-                    // Its fields have expired since the census.
-                    [None, _] => {}
+                let mut pieces = entry.value.pieces(self.cluster().now());
+                let first = pieces.next();
+                if let Some(second) = pieces.next() {
+                    return self.send_large(entry, first.into_iter().chain([second]).chain(pieces));
                 }
+                let draft = if keeps { self.draft_of(key) } else { key.into() };
+                batch.add(&[b"DEL", &draft]);
+                first.inspect(|only| only.commands(&draft, &mut |words| batch.add(words)));
+                self.add_end(&mut batch, entry, &draft);
             }
             Value::Library(text) => return self.load(text),
             Value::Other(_) => return Ok(()),
         }
-        *keys += 1;
-        if batch.commands < BATCH_COMMANDS && batch.bytes.len() < BATCH_BYTES {
-            return Ok(());
-        }
-        let full = (mem::take(batch), mem::take(keys));
-        self.flush(db, full)
+        self.waiting.2 += 1;
+        self.write(db, batch)
     }
 
-    fn load(&mut self, library: &[u8]) -> Result<(), Failure> {
-        let name = quorate::script::library_name(library).map_err(Failure::not_done)?;
-        if self.existing == Existing::Keep
-            && self.link.ask(0, &[b"FUNCTION", b"LIST", b"LIBRARYNAME", &name])? != Reply::Array(Vec::new())
-        {
-            return Ok(());
-        }
-        self.link.ask(0, &[b"FUNCTION", b"LOAD", b"REPLACE", library]).map(drop)
+    /// Adds commands that run in one transaction. None of them may fail.
+    pub(super) fn write(&mut self, db: u64, batch: Batch) -> Done {
+        let (writes, [commands, bytes], _) = &mut self.waiting;
+        (*commands, *bytes) = (*commands + batch.commands, *bytes + batch.bytes.len());
+        writes.push((db, batch));
+        if *commands < MOST[0] && *bytes < MOST[1] { Ok(()) } else { self.flush() }
     }
 
-    fn flush(&mut self, db: u64, (batch, keys): (Batch, u64)) -> Result<(), Failure> {
-        for reply in self.link.send(db, &batch)? {
-            self.note(&reply)?;
+    /// The same in a transaction of their own, which runs now. Returns their replies.
+    pub(super) fn run(&mut self, db: u64, batch: Batch) -> Done<Vec<Reply>> {
+        self.flush()?;
+        let replies = self.session.run(&[(db, batch)])?.pop().unwrap_or_default();
+        self.accept(&replies).map(|()| replies)
+    }
+
+    /// Sends what waits.
+    pub(super) fn flush(&mut self) -> Done {
+        let (writes, _, keys) = mem::take(&mut self.waiting);
+        for replies in self.session.run(&writes)? {
+            self.accept(&replies)?;
+            self.count_kept(&replies);
         }
         self.sent += keys;
         Ok(())
     }
 
-    /// Counts a key that was kept, and finds the errors within a transaction.
-    fn note(&mut self, reply: &Reply) -> Result<(), Failure> {
-        let results = results(reply)?;
-        let is_kept = *reply == Reply::Null || matches!(results, [.., Reply::Integer(0), Reply::Integer(1)]);
-        self.kept += u64::from(self.existing == Existing::Keep && is_kept);
-        Ok(())
+    /// Ends an import that has `done` this. No write of it can run afterwards, unless the cluster is out of reach.
+    pub(super) fn end(&mut self, done: Done) -> Done {
+        let done = done.and_then(|()| self.flush()).and_then(|()| self.cluster().check());
+        done.and(self.session.close())
     }
 
-    fn send_large<'p>(
-        &mut self,
-        entry: Entry<'_>,
-        pieces: impl Iterator<Item = Piece<'p>>,
-    ) -> Result<(), Failure> {
-        let Entry { db, key, .. } = entry;
-        // JSON may name a key twice, and the order decides.
-        let earlier = self.waiting.remove(&db).unwrap_or_default();
-        self.flush(db, earlier)?;
-        if self.existing == Existing::Keep && self.link.ask(db, &[b"EXISTS", key])? == Reply::Integer(1) {
+    /// A draft that expires at once cannot be renamed, which is no error.
+    fn accept(&self, replies: &[Reply]) -> Done {
+        let counts = |reply: &&Reply| !matches!(reply, Reply::Error(text) if text == "ERR no such key");
+        replies.iter().filter(counts).try_for_each(|reply| self.session.cluster.accept(reply))
+    }
+
+    fn count_kept(&mut self, replies: &[Reply]) {
+        let is_kept = matches!(replies, [Reply::Null] | [.., Reply::Integer(0), Reply::Integer(1)]);
+        self.kept += u64::from(self.existing == Existing::Keep && is_kept);
+    }
+
+    fn load(&mut self, library: &[u8]) -> Done {
+        let name = quorate::script::library_name(library).map_err(Failure::not_done)?;
+        if self.existing == Existing::Keep
+            && !items(self.cluster().ask(0, &[b"FUNCTION", b"LIST", b"LIBRARYNAME", &name])?).is_empty()
+        {
+            return Ok(());
+        }
+        self.run(0, Batch::of(&[b"FUNCTION", b"LOAD", b"REPLACE", library])).map(drop)
+    }
+
+    fn send_large<'p>(&mut self, entry: Entry<'_>, pieces: impl Iterator<Item = Piece<'p>>) -> Done {
+        let (Entry { db, key, .. }, draft) = (entry, self.draft_of(entry.key));
+        if self.existing == Existing::Keep && self.cluster().ask(db, &[b"EXISTS", key])? == Reply::Integer(1)
+        {
             (self.sent, self.kept) = (self.sent + 1, self.kept + 1);
             return Ok(());
         }
-        let draft = draft_of(key)?;
-        let name = &draft[draft.len() - SUFFIX_LEN..];
-        let Reply::Integer(session) = self.link.ask(db, &[b"SESSION", b"OPEN", name])? else {
-            return Err(Failure::not_done("the cluster has opened no session"));
-        };
-        let session = session.to_string();
-        for (n, piece) in (1_u64..).zip(pieces.map(Some).chain([None])) {
-            let (mut batch, number) = (Batch::default(), n.to_string());
-            batch.add(&[b"MULTI"]);
-            batch.add(&[b"PERSIST", &draft]);
+        for (n, piece) in pieces.map(Some).chain([None]).enumerate() {
+            let mut batch = Batch::of(&[b"PERSIST", &draft]);
             if let Some(piece) = &piece {
                 piece.commands(&draft, &mut |words| batch.add(words));
                 batch.add(&[b"PEXPIRE", &draft, self.draft_lifetime.as_bytes()]);
             } else {
-                add_end(&mut batch, entry, &draft, self.existing);
+                self.add_end(&mut batch, entry, &draft);
             }
-            batch.add(&[b"ONCE", session.as_bytes(), number.as_bytes(), number.as_bytes(), b"EXEC"]);
-            let reply = self.link.send(db, &batch)?.pop().unwrap_or(Reply::Null);
-            if results(&reply)?.first() != Some(&Reply::Integer((n > 1).into())) {
-                let key: String = String::from_utf8_lossy(key).chars().take(40).collect();
+            let replies = self.run(db, batch)?;
+            if replies.first() != Some(&Reply::Integer((n > 0).into())) {
                 return Err(Failure::not_done(format!(
-                    "the first part of {key:?} was evicted, deleted or has expired"
+                    "the first part of {} was evicted, deleted or has expired",
+                    quoted(key)
                 )));
             }
             if piece.is_none() {
-                self.note(&reply)?;
+                self.count_kept(&replies);
             }
         }
         self.sent += 1;
-        self.link.ask(db, &[b"SESSION", b"CLOSE", session.as_bytes()]).map(drop)
+        Ok(())
     }
-}
 
-/// Adds the transaction for a collection of one piece. To keep a key, it needs a draft too.
-fn add_small(
-    batch: &mut Batch,
-    entry: Entry<'_>,
-    piece: &Piece<'_>,
-    existing: Existing,
-) -> Result<(), Failure> {
-    let draft = if existing == Existing::Keep { draft_of(entry.key)? } else { entry.key.into() };
-    batch.add(&[b"MULTI"]);
-    batch.add(&[b"DEL", &draft]);
-    piece.commands(&draft, &mut |words| batch.add(words));
-    add_end(batch, entry, &draft, existing);
-    batch.add(&[b"EXEC"]);
-    Ok(())
-}
-
-/// Adds the commands that make the key of a finished draft. If the key is kept, they answer 0 and then 1.
-fn add_end(batch: &mut Batch, Entry { key, expires_at, .. }: Entry<'_>, draft: &[u8], existing: Existing) {
-    if let Some(at) = expires_at {
-        batch.add(&[b"PEXPIREAT", draft, at.to_string().as_bytes()]);
+    /// Adds the commands that make the key of a finished draft. If the key is kept, they answer 0 and then 1.
+    fn add_end(&self, batch: &mut Batch, Entry { key, expires_at, .. }: Entry<'_>, draft: &[u8]) {
+        if let Some(at) = expires_at {
+            batch.add(&[b"PEXPIREAT", draft, at.to_string().as_bytes()]);
+        }
+        if self.existing == Existing::Keep {
+            batch.add(&[b"RENAMENX", draft, key]);
+            batch.add(&[b"DEL", draft]);
+        } else if draft != key {
+            // The old key goes even if the draft has just expired.
+            batch.add(&[b"DEL", key]);
+            batch.add(&[b"RENAME", draft, key]);
+        }
     }
-    if existing == Existing::Keep {
-        batch.add(&[b"RENAMENX", draft, key]);
-        batch.add(&[b"DEL", draft]);
-    } else if draft != key {
-        batch.add(&[b"RENAME", draft, key]);
+
+    /// It begins like the key, so a user's patterns for keys cover it.
+    fn draft_of(&self, key: &[u8]) -> Vec<u8> {
+        [&key[..key.len().min(MAX_KEY - self.draft_suffix.len())], self.draft_suffix.as_bytes()].concat()
     }
-}
-
-const SUFFIX_LEN: usize = ":import-".len() + 32;
-
-/// A new name. It begins like the key, so a user's patterns for keys cover it.
-fn draft_of(key: &[u8]) -> Result<Vec<u8>, Failure> {
-    let suffix = format!(":import-{:032x}", random_u128().map_err(Failure::not_done)?);
-    Ok([&key[..key.len().min(MAX_KEY - SUFFIX_LEN)], suffix.as_bytes()].concat())
-}
-
-/// The replies within a transaction, or its first error. A draft that expires at once cannot be renamed,
-/// which is no error.
-fn results(reply: &Reply) -> Result<&[Reply], Failure> {
-    let Reply::Array(results) = reply else { return Ok(&[]) };
-    let error = results.iter().find_map(|result| match result {
-        Reply::Error(text) if text != "ERR no such key" => Some(String::from_utf8_lossy(text)),
-        _ => None,
-    });
-    error.map_or(Ok(results), |text| Err(Failure::not_done(text)))
 }

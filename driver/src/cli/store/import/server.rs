@@ -1,0 +1,190 @@
+//! The one door between the decisions of an import and the world. Tests put simulated servers behind it.
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use quorate::codec::resp::{Value, write};
+use quorate::time::Millis;
+
+use crate::cli::{Failure, printable};
+use crate::tools::node_info::NodeInfo;
+
+pub(super) type Done<T = ()> = Result<T, Failure>;
+
+/// Commands that are sent together.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) bytes: Vec<u8>,
+    pub(super) commands: usize,
+}
+
+impl Batch {
+    pub(super) fn append(&mut self, other: &Self) {
+        self.bytes.extend_from_slice(&other.bytes);
+        self.commands += other.commands;
+    }
+
+    pub(super) fn of(words: &[&[u8]]) -> Self {
+        let mut batch = Self::default();
+        batch.add(words);
+        batch
+    }
+
+    pub(super) fn add(&mut self, words: &[&[u8]]) {
+        write::request(&mut self.bytes, words);
+        self.commands += 1;
+    }
+}
+
+/// What older servers lack.
+#[derive(Clone, Copy)]
+pub(super) struct Abilities {
+    /// PEXPIRETIME, from Redis 7.0 on.
+    pub(super) has_dates: bool,
+    pub(super) has_field_deadlines: bool,
+}
+
+impl Abilities {
+    pub(super) const ALL: Self = Self { has_dates: true, has_field_deadlines: true };
+
+    /// By how much a deadline may be wrong that is worked out from a lifetime.
+    pub(super) fn slack(self) -> Millis {
+        if self.has_dates { 0 } else { 100 }
+    }
+
+    pub(super) fn ask_deadline(self, key: &[u8], batch: &mut Batch) {
+        if !self.has_dates {
+            batch.add(&[b"TIME"]);
+        }
+        batch.add(&[if self.has_dates { b"PEXPIRETIME" } else { b"PTTL" }, key]);
+    }
+
+    /// Takes the replies to that question. `None` if there is no such key.
+    pub(super) fn deadline(self, replies: &mut impl Iterator<Item = Value>) -> Option<Option<Millis>> {
+        let time = if self.has_dates { Vec::new() } else { items(replies.next()?) };
+        let [seconds, micros] = [0, 1].map(|at| number(time.get(at).and_then(Value::text)).unwrap_or(0));
+        let since = seconds.saturating_mul(1000).saturating_add(micros / 1000);
+        match replies.next()? {
+            Value::Integer(ms @ 0..) => Some(Some(since.saturating_add_signed(ms))),
+            Value::Integer(-1) => Some(None),
+            _ => None,
+        }
+    }
+}
+
+/// The cluster, or a master of the source. It is displayed as the subject of a message.
+pub(super) trait Server: Display {
+    /// Sends a batch until each command has a reply that is not [transient](is_transient). **Earlier attempts may run
+    /// too, and at any later time.** So writes belong in a [session](super::session).
+    fn exchange(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>>;
+
+    /// The same for a batch of short reads.
+    fn read(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>> {
+        self.exchange(db, batch)
+    }
+
+    /// Unix time.
+    fn now(&self) -> Millis;
+
+    fn abilities(&self) -> Abilities {
+        Abilities::ALL
+    }
+
+    /// Whether the key is in one of its slots, and whether all are.
+    fn owns(&self, _key: &[u8]) -> bool {
+        true
+    }
+
+    fn owns_all(&self) -> bool {
+        true
+    }
+
+    /// Fails if keys may have left it unnoticed: by an eviction, or with their slot.
+    fn check(&mut self) -> Done {
+        Ok(())
+    }
+
+    fn accept(&self, reply: &Value) -> Done {
+        let Value::Error(text) = reply else { return Ok(()) };
+        Err(Failure::not_done(printable(&format!("{self} answers: {}", String::from_utf8_lossy(text)))))
+    }
+
+    /// The reply to one command, which may be an error.
+    fn try_ask(&mut self, db: u64, words: &[&[u8]]) -> Done<Value> {
+        Ok(self.exchange(db, &Batch::of(words))?.pop().unwrap_or(Value::Null))
+    }
+
+    fn ask(&mut self, db: u64, words: &[&[u8]]) -> Done<Value> {
+        self.try_ask(db, words).and_then(|reply| self.accept(&reply).map(|()| reply))
+    }
+
+    /// Database 0 and all others with keys, each with the number of those.
+    fn databases(&mut self) -> Done<std::collections::BTreeMap<u64, u64>> {
+        let info = info_of(&self.ask(0, &[b"INFO", b"keyspace"])?);
+        let sizes = info.iter().filter_map(|(name, line)| {
+            Some((name.strip_prefix("db")?.parse().ok()?, line.split(['=', ',']).nth(1)?.parse().ok()?))
+        });
+        Ok([(0, 0)].into_iter().chain(sizes).collect())
+    }
+}
+
+/// Whether another attempt may get a better reply.
+pub(super) fn is_transient(reply: &Value) -> bool {
+    let codes =
+        ["TRYAGAIN", "CLUSTERDOWN", "UNDETERMINED", "LOADING", "MOVED", "BUSY", "NOREPLICAS", "SESSIONFULL"];
+    reply.error_code().is_some_and(|code| codes.iter().any(|it| it.as_bytes() == code))
+}
+
+/// An iteration over the keys of a database. A key may come twice.
+pub(super) struct Scan {
+    db: u64,
+    cursor: Option<Bytes>,
+}
+
+impl Scan {
+    pub(super) fn of(db: u64) -> Self {
+        Self { db, cursor: Some("0".into()) }
+    }
+
+    pub(super) fn next(&mut self, server: &mut dyn Server) -> Done<Option<Vec<Bytes>>> {
+        let Some(cursor) = self.cursor.take() else { return Ok(None) };
+        let reply = server.ask(self.db, &[b"SCAN", &cursor, b"COUNT", b"1000"])?;
+        let Ok([cursor, keys]) = <[_; 2]>::try_from(items(reply)) else { return Err(unlike_redis(server)) };
+        self.cursor = cursor.text().filter(|it| *it != "0").cloned();
+        Ok(Some(texts(keys).filter(|key| server.owns(key)).collect()))
+    }
+}
+
+pub(super) fn unlike_redis(server: &dyn Server) -> Failure {
+    Failure::not_done(format!("{server} does not answer as Redis does"))
+}
+
+pub(super) fn items(reply: Value) -> Vec<Value> {
+    if let Value::Array(all) = reply { all } else { Vec::new() }
+}
+
+pub(super) fn texts(reply: Value) -> impl Iterator<Item = Bytes> {
+    items(reply).into_iter().filter_map(|it| if let Value::Bulk(text) = it { Some(text) } else { None })
+}
+
+/// A value of a map in RESP2.
+pub(super) fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    let Value::Array(all) = map else { return None };
+    all.chunks_exact(2).find(|pair| pair[0].text().is_some_and(|it| it == name)).map(|pair| &pair[1])
+}
+
+pub(super) fn number(word: Option<&Bytes>) -> Option<u64> {
+    str::from_utf8(word?).ok()?.parse().ok()
+}
+
+pub(super) fn info_of(reply: &Value) -> NodeInfo {
+    NodeInfo::parse(&String::from_utf8_lossy(reply.text().map_or(&[], |text| text)))
+}
+
+/// A name for a message.
+pub(super) fn quoted(name: &[u8]) -> String {
+    let (start, more) = name.split_at(name.len().min(200));
+    let text = str::from_utf8(start)
+        .map_or_else(|_| format!("\"{}\"", start.escape_ascii()), |it| format!("{it:?}"));
+    if more.is_empty() { text } else { text + "…" }
+}
