@@ -42,7 +42,7 @@ fn crc16(bytes: &[u8]) -> u16 {
 /// The slot of a key. If the text between the first `{` and the next `}` is not empty, only that
 /// text counts.
 #[inline]
-pub(crate) fn of_key(key: &[u8]) -> u16 {
+pub fn of_key(key: &[u8]) -> u16 {
     let (whole, has_brace) = scan(key);
     (if has_brace { hash_tag(key).map_or(whole, crc16) } else { whole }) % SLOTS
 }

@@ -116,8 +116,8 @@ pub(crate) use table::for_old_cluster;
 pub use table::{COMMANDS, parse};
 pub(crate) use transaction::discarded;
 pub use transaction::{transaction, versions, watch};
+#[doc(hidden)]
+pub use {crate::slot::of_key as slot_of, number::write_double, reply::OOM};
 #[cfg(feature = "sim")]
 #[doc(hidden)]
 pub use {keys::presence::Versions, transaction::unwatched};
-#[doc(hidden)]
-pub use {number::write_double, reply::OOM};

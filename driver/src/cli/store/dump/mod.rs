@@ -24,8 +24,8 @@ pub(super) use quorate::kv::dump::{
 pub(super) const DATABASES: u64 = 16;
 
 /// Bytes that can be read more than once.
-pub(super) trait Source: BufRead + Seek {}
-impl<T: BufRead + Seek> Source for T {}
+pub(super) trait Source: BufRead + Seek + Send {}
+impl<T: BufRead + Seek + Send> Source for T {}
 
 pub(super) enum Dump {
     Rdb(Box<dyn Source>),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate::codec::resp::split_inline;
 use quorate::time::Millis;
 
-pub(crate) use self::replay::Replay;
+pub(crate) use self::replay::{Replay, target, without_limit};
 use super::rdb;
 
 const TAKE_AN_RDB: &str = "import an RDB instead (redis-cli --rdb FILE)";

@@ -27,7 +27,7 @@ const HARMLESS: &str = "xcfgset xidmprecord ardel ardelrange arseek pfcount ping
 
 /// Commands for collections that Quorate lacks, or whose result would be drawn anew. Servers write SPOP as
 /// SREM, and a blocking pop as a plain one.
-const UNREPEATABLE: &str = "spop xackdel xdelex xnack";
+const UNREPEATABLE: &str = "spop xnack";
 
 /// While commands run, it is 1970: as in Redis, nothing expires before all have. Log time is 1,
 /// because at 0 a lifetime cannot end at once.
@@ -110,7 +110,7 @@ impl Replay {
                 // SORT takes a marker that one of its patterns names for a value.
                 let is_misled =
                     name == "sort" && self.has_markers && words.iter().any(|it| it.contains(&b'*'));
-                if is_misled || self.apply(words).is_err() {
+                if is_misled || self.apply(without_limit(name, words).as_deref().unwrap_or(words)).is_err() {
                     self.give_up(name, words)?;
                 }
             }
@@ -253,11 +253,24 @@ fn is_for_collections(info: &CommandInfo) -> bool {
 }
 
 /// The database that MOVE or COPY names.
-fn target(name: &str, words: &[Bytes]) -> Option<u64> {
+pub(crate) fn target(name: &str, words: &[Bytes]) -> Option<u64> {
     match name {
         "move" => number(words.get(2)?),
         "copy" => number(&words.windows(2).skip(3).rfind(|pair| pair[0].eq_ignore_ascii_case(b"db"))?[1]),
         _ => None,
+    }
+}
+
+/// Redis passes an approximate trim on as an exact one, but leaves its LIMIT, which only a replica takes and ignores.
+pub(crate) fn without_limit(name: &str, words: &[Bytes]) -> Option<Vec<Bytes>> {
+    let mut at = matches!(name, "xadd" | "xtrim").then_some(2)?;
+    loop {
+        at += match &words.get(at)?.to_ascii_lowercase()[..] {
+            b"limit" => return Some([&words[..at], words.get(at + 2..)?].concat()),
+            b"maxlen" | b"minid" if words.get(at + 1)? == "=" => 3,
+            b"nomkstream" | b"keepref" | b"delref" | b"acked" => 1,
+            _ => return None,
+        };
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A replica of Redis lets nothing expire by itself, but the cluster does. So a command that the source ran before a
 //! deadline may come too late here, such as one that prolongs a session. Its keys are then in doubt, and so is all that
-//! later commands make of them.
+//! later commands make of them. If only fields may have expired, only those that it names are.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -11,9 +11,11 @@ use bytes::Bytes;
 use quorate::kv::CommandInfo;
 use quorate::time::Millis;
 
+use crate::cli::store::dump::aof::target;
 use crate::cli::store::dump::{DATABASES, Entry, Value};
+use crate::cli::store::import::server::number;
 
-/// By how much the cluster's clock may be ahead of this machine's.
+/// By how much the cluster's time may be ahead of the clock of one node.
 const SKEW: Millis = 2_000;
 
 const NEVER: Millis = Millis::MAX;
@@ -25,20 +27,64 @@ pub(super) struct Doubts([Database; DATABASES as usize]);
 struct Database {
     /// Nothing expires before these times: the key, and any of its fields.
     deadlines: BTreeMap<Box<[u8]>, [Millis; 2]>,
-    doubtful: BTreeSet<Bytes>,
+    doubtful: BTreeMap<Bytes, Doubt>,
 }
 
-pub(super) fn number(word: Option<&Bytes>) -> Option<u64> {
-    str::from_utf8(word?).ok()?.parse().ok()
+/// What may differ of a key.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Doubt {
+    Whole,
+    /// Its deadline, and these fields.
+    Parts(BTreeSet<Bytes>),
+}
+
+/// The times between which a command has run here.
+#[derive(Clone, Copy)]
+pub(super) struct Span {
+    pub(super) from: Millis,
+    pub(super) to: Millis,
+}
+
+impl Database {
+    /// Notes new deadlines of a key, and of some of its fields.
+    fn note(&mut self, key: &[u8], deadlines: [Option<Millis>; 2]) {
+        if deadlines != [None; 2] {
+            let [of_key, of_fields] = self.deadlines.entry(key.into()).or_insert([NEVER; 2]);
+            (*of_key, *of_fields) =
+                (deadlines[0].unwrap_or(*of_key), deadlines[1].unwrap_or(NEVER).min(*of_fields));
+        }
+    }
 }
 
 impl Doubts {
-    pub(super) fn keys(&self) -> impl Iterator<Item = (u64, Bytes)> {
-        (0..).zip(&self.0).flat_map(|(db, it)| it.doubtful.iter().map(move |key| (db, key.clone())))
+    pub(super) fn of(&self, db: u64) -> &BTreeMap<Bytes, Doubt> {
+        &self.0[db as usize].doubtful
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.iter().all(|it| it.doubtful.is_empty())
     }
 
     pub(super) fn add(&mut self, db: u64, key: &Bytes) {
-        self.0.get_mut(db as usize).into_iter().for_each(|it| _ = it.doubtful.insert(key.clone()));
+        self.0[db as usize].doubtful.insert(key.clone(), Doubt::Whole);
+    }
+
+    /// The key's deadline and these fields are about to be set anew.
+    pub(super) fn repaired(
+        &mut self,
+        db: u64,
+        key: &Bytes,
+        fields: &BTreeSet<Bytes>,
+        [of_key, of_fields]: [Option<Millis>; 2],
+    ) {
+        let it = &mut self.0[db as usize];
+        it.note(key, [of_key.or(Some(NEVER)), of_fields]);
+        if let Some(Doubt::Parts(open)) = it.doubtful.get_mut(key) {
+            fields.iter().for_each(|name| _ = open.remove(name));
+            if open.is_empty() {
+                it.doubtful.remove(key);
+            }
+        }
     }
 
     /// The key is about to be copied anew.
@@ -54,18 +100,19 @@ impl Doubts {
             Value::Collection(all) => all.alive(0).filter_map(|it| it.expires_at).min(),
             _ => None,
         };
-        let deadlines = [entry.expires_at, of_fields].map(|it| it.unwrap_or(NEVER));
-        if let Some(it) = self.0.get_mut(entry.db as usize).filter(|_| deadlines != [NEVER; 2]) {
-            it.deadlines.insert(entry.key.into(), deadlines);
-        }
+        self.0
+            .get_mut(entry.db as usize)
+            .into_iter()
+            .for_each(|it| it.note(entry.key, [entry.expires_at, of_fields]));
     }
 
-    /// The cluster has run this command of one of its databases, not after `now`.
-    pub(super) fn repeated(&mut self, db: u64, words: &[Bytes], has_failed: bool, now: Millis) {
+    /// The cluster has run this command, whose words it has found valid.
+    pub(super) fn repeated(&mut self, db: u64, words: &[Bytes], has_failed: bool, ran: Span) {
         let Some(info) = CommandInfo::find(&words[0]) else { return };
-        let (it, keys) = (&mut self.0[db as usize], || info.keys.among(words));
-        let options =
-            words.get(if matches!(info.name, "set" | "copy") { 3.. } else { 2.. }).unwrap_or_default();
+        // XGROUP has its key behind a subcommand.
+        let keys = || info.keys.among(words).chain(words.get(2).filter(|_| info.name == "xgroup"));
+        let it = &mut self.0[db as usize];
+        let options = words.get(if info.name == "set" { 3.. } else { 2.. }).unwrap_or_default();
         let find = |name: &str| options.iter().position(|it| it.eq_ignore_ascii_case(name.as_bytes()));
         let option = |name| number(options.get(find(name)? + 1));
 
@@ -74,11 +121,11 @@ impl Doubts {
         if is_plain_set || matches!(info.name, "del" | "unlink" | "mset") {
             keys().for_each(|key| _ = it.deadlines.remove(&key[..]));
         }
-        let first = keys().filter_map(|key| it.deadlines.get(&key[..])).flatten().min();
-        let mut is_doubtful = has_failed
-            || first.is_some_and(|at| *at <= now + SKEW)
-            || keys().any(|key| it.doubtful.contains(key));
-        let (mut target, mut deadlines) = (None, [None; 2]);
+        let first =
+            [0, 1].map(|at| keys().filter_map(|key| it.deadlines.get(&key[..])).map(|it| it[at]).min());
+        let [mut is_whole, mut is_part] = first.map(|it| it.is_some_and(|at| at <= ran.to + SKEW));
+        is_whole |= has_failed || keys().any(|key| it.doubtful.get(key) == Some(&Doubt::Whole));
+        let (mut other, mut deadlines) = (None, [None; 2]);
         match info.name {
             "flushall" => return *self = Self::default(),
             "flushdb" => return drop(mem::take(it)),
@@ -90,25 +137,46 @@ impl Doubts {
             }
             // These carry deadlines to another key.
             "rename" | "renamenx" | "copy" | "move" => {
-                target = if info.name == "move" { number(words.get(2)) } else { option("db") };
-                is_doubtful |= first.is_some() || target.is_some();
+                other = target(info.name, words);
+                is_whole |= first[0].is_some() || other.is_some();
             }
             "pexpireat" => deadlines[0] = number(words.get(2)),
+            "expireat" => deadlines[0] = number(words.get(2)).map(|at| at.saturating_mul(1000)),
             "hpexpireat" => deadlines[1] = number(words.get(2)),
             "set" | "hsetex" | "hgetex" => {
                 deadlines[usize::from(info.name != "set")] = option("pxat");
-                is_doubtful |= ["ex", "px", "exat"].into_iter().any(|name| find(name).is_some());
+                is_whole |= ["ex", "px", "exat"].into_iter().any(|name| find(name).is_some());
             }
-            // Older servers send lifetimes, which would begin too late here.
-            name => is_doubtful |= name.contains("expire") || name.ends_with("etex") || name == "restore",
+            // Older servers send lifetimes, which begin too late here.
+            "expire" | "pexpire" => {
+                let life = number(words.get(2)).unwrap_or(0).saturating_mul(if info.name == "expire" {
+                    1000
+                } else {
+                    1
+                });
+                (deadlines[0], is_part) = (Some(ran.from.saturating_add(life)), true);
+            }
+            name => is_whole |= name.contains("expire") || name.ends_with("etex") || name == "restore",
         }
-        if deadlines != [None; 2] {
-            let [of_key, of_fields] = it.deadlines.entry(words[1][..].into()).or_insert([NEVER; 2]);
-            (*of_key, *of_fields) =
-                (deadlines[0].unwrap_or(*of_key), deadlines[1].unwrap_or(NEVER).min(*of_fields));
-        }
-        for db in target.into_iter().chain([db]).filter(|_| is_doubtful) {
-            keys().for_each(|key| self.add(db, key));
+        let Some(key) = keys().next() else { return };
+        it.note(key, deadlines);
+        if is_whole || (is_part && keys().count() > 1) {
+            for db in other.into_iter().chain([db]) {
+                keys().for_each(|key| self.add(db, key));
+            }
+        } else if is_part
+            && let Doubt::Parts(fields) =
+                it.doubtful.entry(key.clone()).or_insert(Doubt::Parts(BTreeSet::new()))
+        {
+            let named = match info.name {
+                "hset" | "hmset" | "hsetnx" | "hincrby" | "hincrbyfloat" => options.iter().step_by(2),
+                name => {
+                    let listed =
+                        find("fields").filter(|_| name.starts_with('h')).and_then(|at| options.get(at + 2..));
+                    listed.unwrap_or_default().iter().step_by(if name == "hsetex" { 2 } else { 1 })
+                }
+            };
+            fields.extend(named.cloned());
         }
     }
 }
@@ -125,10 +193,15 @@ mod tests {
                 0,
                 &line.split(' ').map(|it| it.to_owned().into()).collect::<Vec<_>>(),
                 false,
-                100,
+                Span { from: 100, to: 100 },
             );
         }
-        doubts.keys().map(|(db, key)| format!("{db}{} ", key.escape_ascii())).collect()
+        let all = (0..DATABASES).flat_map(|db| doubts.of(db).iter().map(move |it| (db, it)));
+        all.map(|(db, (key, doubt))| match doubt {
+            Doubt::Whole => format!("{db}{} ", key.escape_ascii()),
+            Doubt::Parts(fields) => format!("{db}{}{fields:?} ", key.escape_ascii()),
+        })
+        .collect()
     }
 
     #[test]
@@ -138,7 +211,8 @@ mod tests {
             ""
         );
         assert_eq!(after("SET a 1 PXAT 50; PEXPIREAT a 9000"), "0a ");
-        assert_eq!(after("HPEXPIREAT a 50 FIELDS 1 f; HINCRBY a f 1; SWAPDB 0 3"), "3a ");
+        assert_eq!(after("HPEXPIREAT a 50 FIELDS 1 f; HINCRBY a f 1; SWAPDB 0 3"), r#"3a{b"f"} "#);
+        assert_eq!(after("EXPIRE a 9; RPUSH a 1; PEXPIREAT b 50; XGROUP CREATE b g 0"), "0a{} 0b ");
         assert_eq!(after("PEXPIREAT a 50; SUNIONSTORE b a; SMOVE b c x"), "0a 0b 0c ");
         assert_eq!(after("SET a 1 PXAT 9000; RENAME a b; SET c 1 EX 9; MOVE d 1"), "0a 0b 0c 0d 1d ");
     }
