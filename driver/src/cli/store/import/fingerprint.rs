@@ -1,0 +1,178 @@
+//! What is compared of a key. It depends neither on a server's encoding, nor on the pages in which it was read.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use quorate::time::Millis;
+
+use crate::cli::store::dump::{Entry, Kind, Value};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Type {
+    String,
+    Collection(Kind),
+    Stream,
+    /// One that Quorate lacks.
+    Other,
+    /// The key was deleted or replaced while it was read.
+    Torn,
+}
+
+impl Type {
+    const NAMES: [(&str, Self); 6] = [
+        ("string", Self::String),
+        ("list", Self::Collection(Kind::List)),
+        ("set", Self::Collection(Kind::Set)),
+        ("zset", Self::Collection(Kind::SortedSet)),
+        ("hash", Self::Collection(Kind::Hash)),
+        ("stream", Self::Stream),
+    ];
+
+    /// By the reply to TYPE.
+    pub(super) fn named(name: &[u8]) -> Option<Self> {
+        (name != b"none")
+            .then(|| Self::NAMES.iter().find(|it| it.0.as_bytes() == name).map_or(Self::Other, |it| it.1))
+    }
+
+    fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|it| it.1 == self).map_or("unknown", |it| it.0)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Fingerprint {
+    pub(super) kind: Type,
+    pub(super) expires_at: Option<Millis>,
+    /// Bytes, elements or entries.
+    len: u64,
+    /// Sums of hashes: of the contents, and of the deadlines of fields or the groups of a stream.
+    contents: u64,
+    extras: u64,
+}
+
+/// A string is hashed in blocks of this length, so each of its pages but the last is a multiple of it.
+pub(super) const BLOCK: usize = 16 << 10;
+
+pub(super) fn add_hash(sum: &mut u64, of: impl Hash) {
+    let mut hasher = DefaultHasher::new();
+    of.hash(&mut hasher);
+    *sum = sum.wrapping_add(hasher.finish());
+}
+
+impl Fingerprint {
+    pub(super) fn new(kind: Type) -> Self {
+        Self { kind, expires_at: None, len: 0, contents: 0, extras: 0 }
+    }
+
+    /// Without the fields that have expired at `now`.
+    pub(super) fn of(entry: Entry<'_>, now: Millis) -> Self {
+        let mut it = Self::new(match entry.value {
+            Value::String(_) => Type::String,
+            Value::Collection(all) => Type::Collection(all.kind),
+            Value::Stream(_) => Type::Stream,
+            Value::Library(_) | Value::Other(_) => Type::Other,
+        });
+        it.add(entry.value, true, now);
+        Self { expires_at: entry.expires_at, ..it }
+    }
+
+    /// Adds a page. The last one of a stream has its last id, and all groups.
+    pub(super) fn add(&mut self, page: Value<'_>, is_last: bool, now: Millis) {
+        match page {
+            Value::String(bytes) => {
+                let registers = (self.len == 0 && bytes.len() < BLOCK).then(|| registers(bytes)).flatten();
+                for block in registers.as_deref().unwrap_or(bytes).chunks(BLOCK) {
+                    add_hash(&mut self.contents, (self.len, block));
+                    self.len += block.len() as u64;
+                }
+            }
+            Value::Collection(all) => {
+                for it in all.alive(now) {
+                    // The sum makes 0 of -0, as some encodings do.
+                    let rank = if all.kind == Kind::List { self.len } else { (it.score + 0.0).to_bits() };
+                    add_hash(&mut self.contents, (rank, it.name, it.value));
+                    it.expires_at.inspect(|at| add_hash(&mut self.extras, (it.name, at)));
+                    self.len += 1;
+                }
+            }
+            Value::Stream(all) => {
+                all.entries().for_each(|(id, words)| add_hash(&mut self.contents, (id.ms, id.seq, words)));
+                self.len += all.len() as u64;
+                for (group, consumer) in
+                    all.groups.iter().flat_map(|it| it.consumers.iter().map(move |one| (it, one)))
+                {
+                    for (id, _, deliveries) in &consumer.pending {
+                        add_hash(&mut self.extras, (&group.name, &consumer.name, id.ms, id.seq, deliveries));
+                    }
+                }
+                if is_last {
+                    all.groups
+                        .iter()
+                        .for_each(|it| add_hash(&mut self.extras, (&it.name, it.last.ms, it.last.seq)));
+                    add_hash(&mut self.extras, (all.last.ms, all.last.seq));
+                }
+            }
+            Value::Library(_) | Value::Other(_) => {}
+        }
+    }
+
+    /// Whether all elements went while it was read.
+    pub(super) fn is_emptied(&self) -> bool {
+        matches!(self.kind, Type::Collection(_)) && self.len == 0
+    }
+}
+
+/// How the cluster's key differs from the source's. Deadlines may be `slack` apart.
+pub(super) fn difference(
+    source: Option<Fingerprint>,
+    cluster: Option<Fingerprint>,
+    slack: Millis,
+) -> Option<String> {
+    let (theirs, ours) = match (source, cluster) {
+        (None, None) => return None,
+        (Some(_), None) => return Some("is missing in the cluster".into()),
+        (None, Some(_)) => return Some("is surplus: only the cluster has it".into()),
+        (Some(theirs), Some(ours)) => (theirs, ours),
+    };
+    let other = |what, show: &dyn Fn(Fingerprint) -> String| {
+        format!("has {what}: {} in the source, {} in the cluster", show(theirs), show(ours))
+    };
+    let [their_end, our_end] = [theirs, ours].map(|it| it.expires_at.unwrap_or(Millis::MAX));
+    Some(match theirs.kind {
+        kind if kind != ours.kind || kind == Type::Torn => other("another type", &|it| it.kind.name().into()),
+        _ if theirs.len != ours.len => other("contents of another length", &|it| it.len.to_string()),
+        _ if theirs.contents != ours.contents => "has other contents".into(),
+        Type::Stream if theirs.extras != ours.extras => {
+            "has other pending entries, groups or last ids".into()
+        }
+        _ if theirs.extras != ours.extras => "has other deadlines of fields".into(),
+        _ if their_end.abs_diff(our_end) > slack => {
+            other("another deadline", &|it| it.expires_at.map_or("none".into(), |at| at.to_string()))
+        }
+        _ => return None,
+    })
+}
+
+/// The registers of a HyperLogLog. Its bytes also depend on a cache, and on when a server has made it dense.
+fn registers(string: &[u8]) -> Option<Vec<u8>> {
+    const COUNT: usize = 16_384;
+    let ([b'H', b'Y', b'L', b'L', is_sparse @ (0 | 1), ..], mut rest) = string.split_first_chunk::<16>()?
+    else {
+        return None;
+    };
+    let mut all = Vec::new();
+    while !rest.is_empty() && all.len() <= COUNT {
+        let mut next = || rest.split_off_first().map(|byte| usize::from(*byte));
+        let (value, run) = match next()? {
+            low if *is_sparse == 0 => {
+                let bits = low | next()? << 8 | next()? << 16;
+                all.extend([0, 6, 12, 18].map(|shift| (bits >> shift & 63) as u8));
+                continue;
+            }
+            code @ 128.. => ((code >> 2 & 31) + 1, code & 3),
+            code @ 64.. => (0, (code & 63) << 8 | next()?),
+            code => (0, code),
+        };
+        all.resize(all.len() + run + 1, value as u8);
+    }
+    (all.len() == COUNT).then_some(all)
+}
