@@ -11,6 +11,7 @@ mod sim;
 
 use std::ffi::OsString;
 
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use lexopt::Parser;
 use quorate::kv::KvStore;
 
@@ -35,7 +36,8 @@ usage: quorate COMMAND [FLAGS]
   upgrade   enable the features of a new build after all nodes have it
   config    show or set the limit of memory
   snapshot  save, check or restore a backup
-  import    write the keys of Redis's RDB or AOF, or of JSON, to the cluster
+  import    copy a running Redis, its RDB or AOF, or JSON into the cluster
+  verify    compare the cluster with a running Redis or a dump
   export    convert a backup to RDB or JSON
   recover   go on from one disk after a lost majority, or from an earlier moment
   sim       test whole clusters with faults, in simulated time
@@ -65,6 +67,7 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         "sim" => sim::run(parser),
         "bench" => bench::run(parser),
         "import" => import::run(parser),
+        "verify" => import::verify::run(parser),
         "export" => export::run(parser),
         "snapshot" => super::snapshot::run::<KvStore>(parser, dump::inspect),
         "completions" => manual::completions(parser),
@@ -79,4 +82,14 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         command => run_for::<KvStore>(command, parser),
     };
     exit_code(done)
+}
+
+/// A progress bar on standard error, if that is a terminal.
+fn bar(count: u64, what: &'static str) -> ProgressBar {
+    let template = format!("{{bar:32}} {{pos}}/{{len}} {what}, {{per_sec}}, {{eta}} left  {{msg}}");
+    let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr_with_hz(4));
+    match ProgressStyle::with_template(&template) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
 }

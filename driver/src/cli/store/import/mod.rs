@@ -1,41 +1,72 @@
-//! `quorate import`: reads a dump once to find what cannot come in, and again to write it.
+//! `quorate import`, and `quorate verify`, which proves it.
+//!
+//! ```text
+//!  a dump ─► census ──────────────────┐
+//!  source ─► follow (its writes) ─────┼─► sender ─► session ─► link ─► the cluster
+//!         └► pages ─► scan (SCAN) ────┘                                     │
+//!                  └► fingerprint ─► verify ◄─ fingerprint ◄─ pages ◄───────┘
+//! ```
+//!
+//! What decides reaches servers and the clock only through [`Server`], so `tests` runs it against simulated clusters.
 
 mod census;
+mod fingerprint;
 mod follow;
+mod functions;
 mod link;
+mod pages;
+mod scan;
 mod sender;
+mod server;
+mod session;
+mod source;
+#[cfg(test)]
+mod tests;
+pub(super) mod verify;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::time::Duration;
 
 use lexopt::Parser;
 
 use self::census::Census;
+use self::functions::{REPEATABLE, UNFINISHED};
 use self::link::Link;
 use self::sender::{Existing, Sender};
-use super::dump::Dump;
+use self::server::{Done, Server};
+use self::session::Session;
+use self::source::{Master, Source};
+use super::bar;
+use super::dump::{DATABASES, Dump, rdb};
 use crate::cli::arguments::Arguments;
 use crate::cli::connect_flags::{ConnectFlags, print_help};
-use crate::cli::{Failure, say};
+use crate::cli::{Failure, complain, printable, say};
 use crate::flags::{self, Choice, LOCAL_NODES, Usage};
 use crate::os::clock::unix_ms;
+use crate::os::process::random_u128;
 
 const HELP: &str = "\
 usage: quorate import FILE [FLAGS]
-       quorate import --follow redis://[USER:PASSWORD@]HOST:PORT [--partial] [FLAGS]
+       quorate import [--follow] redis://[USER:PASSWORD@]HOST:PORT [--partial] [--overwrite] [FLAGS]
 
-Writes the strings, lists, sets, sorted sets, hashes and streams of a dump to the cluster, with their
-databases and deadlines. FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file
-or directory, JSON as 'quorate export' writes it, a backup, or - for standard input. All of it is
-checked before anything is written. An import can be repeated.
+Writes strings, lists, sets, sorted sets, hashes and streams to the cluster, with their databases and
+deadlines, and functions. An import can be repeated, and 'quorate verify' checks its result.
 
-With --follow, it copies a running Redis or Valkey into an empty cluster, and then repeats its writes.
-When it has caught up, stop the writers and press Ctrl-C: it ends once the cluster has all. After any
-other end, the same command starts again. The password may also be in QUORATE_SOURCE_PASSWORD, and
-rediss:// takes --source-tls-ca-cert-file, --source-tls-cert-file and --source-tls-key-file.
+FILE is an RDB file (from a running Redis: redis-cli --rdb FILE), an AOF file or directory, JSON as
+'quorate export' writes it, a backup, or - for standard input. All of it is checked before anything is
+written.
 
-  --existing replace|keep  what happens to keys that the cluster has (replace)
-  --partial                leave out what cannot come in: arrays, modules, long values and the like
+A running Redis, Valkey or Redis Cluster is copied into an empty cluster. With --follow, its writes are
+then repeated: when that has caught up, stop the writers and press Ctrl-C. Without --follow it is read by
+SCAN, which managed services allow: stop the writers, and run it again to carry over what differs.
+The password may also be in QUORATE_SOURCE_PASSWORD. rediss:// takes --source-tls-ca-cert-file,
+--source-tls-cert-file, --source-tls-key-file and --source-tls-server-name.
+
+  --existing replace|keep  what happens to keys of the dump that the cluster has (replace)
+  --overwrite              take a cluster that is not empty, and delete what the running source lacks
+  --partial                leave out what cannot come in, such as values of modules, and allow evictions
   --strings-only           take only the strings of one database, and leave out all else
   --db N                   take only this database of the dump, into database 0 (all; 0 with --strings-only)
   --dry-run                only check the dump, and say what it contains
@@ -45,56 +76,168 @@ rediss:// takes --source-tls-ca-cert-file, --source-tls-cert-file and --source-t
 Exit codes: 0 done; 2 a flag or the dump cannot be used, and nothing was written; 3 not all was written.
 ";
 
-const FLAGS: &[&str] = &[
-    "existing=",
-    "partial",
-    "strings-only",
-    "db=",
-    "dry-run",
-    "follow=",
-    "source-tls-ca-cert-file=",
-    "source-tls-cert-file=",
-    "source-tls-key-file=",
-];
+/// The command line of an import or a verification.
+struct Line {
+    arguments: Arguments,
+    target: ConnectFlags,
+    words: Vec<OsString>,
+}
 
-pub(super) fn run(parser: Parser) -> Result<(), Failure> {
-    let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
-    let Some(arguments) = Arguments::parse("import", parser, FLAGS, Some(&mut target))? else {
-        print_help(HELP);
+impl Line {
+    /// `None` after `--help`.
+    fn parse(command: &'static str, mut parser: Parser, own: &[&str], help: &str) -> Done<Option<Self>> {
+        let words = parser.try_raw_args().map(|it| it.as_slice().to_vec()).unwrap_or_default();
+        let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
+        let known = [own, &["partial", "strings-only", "db="], source::FLAGS].concat();
+        let Some(arguments) = Arguments::parse(command, parser, &known, Some(&mut target))? else {
+            print_help(help);
+            return Ok(None);
+        };
+        Ok(Some(Self { arguments, target, words }))
+    }
+
+    fn has(&self, flag: &str) -> bool {
+        self.arguments.flag(flag).is_some()
+    }
+
+    fn source(&self, url: &OsStr) -> Done<Source> {
+        if let Some(flag) = ["existing", "strings-only", "db", "dry-run"].into_iter().find(|it| self.has(it))
+        {
+            return Err(Usage::flag(flag, "is for a FILE: a running source is taken as a whole").into());
+        }
+        Ok(Source::parse(&url.to_string_lossy(), &self.arguments, self.target.timeout)?)
+    }
+
+    /// Reads a dump once, to find what cannot come in.
+    fn dump(&self, file: &OsStr) -> Done<(Dump, Census)> {
+        let db = self
+            .arguments
+            .flag("db")
+            .map(|number| flags::number("db", number, 0..=u32::MAX.into()))
+            .transpose()?;
+        let mut census = Census::new(db, self.has("strings-only"), unix_ms());
+        let unusable = |error: io::Error| Usage(format!("{}: {error}; nothing was written", file.display()));
+        let mut dump = Dump::open(file.as_ref(), census.now).map_err(unusable)?;
+        dump.each(&mut |entry| census.count(entry)).map_err(unusable)?;
+        Ok((dump, census))
+    }
+
+    /// Only one import at a time has a session with a `name`.
+    fn sender<'a>(&self, link: &'a mut Link<'_>, name: Option<&str>) -> Done<Sender<'a>> {
+        link.watch_evictions(self.has("partial"))?;
+        let nonce = random_u128().map_err(Failure::not_done)?;
+        let session = Session::new(link, name.unwrap_or(&format!("import-{nonce:x}")));
+        let mut sender = Sender::new(session, self.target.timeout, nonce);
+        sender.left_out = self.has("partial").then(BTreeSet::new);
+        Ok(sender)
+    }
+
+    /// Names the command that compares the result with `source`, for a shell.
+    fn advise(&self, source: &[&str]) {
+        let is_passed = |flag: &str| {
+            ConnectFlags::takes(flag)
+                || flag.starts_with("source-")
+                || matches!(flag, "partial" | "strings-only" | "db")
+        };
+        let mut words: Vec<String> = source.iter().map(|&it| it.into()).collect();
+        let mut rest = self.words.iter().map(|it| it.to_string_lossy().into_owned());
+        while let Some(word) = rest.next() {
+            if word.strip_prefix("--").and_then(|it| it.split('=').next()).is_some_and(is_passed) {
+                let has_value =
+                    !word.contains('=') && !matches!(&*word, "--partial" | "--strings-only" | "--tls");
+                words.extend([word].into_iter().chain(rest.by_ref().take(has_value.into())));
+            }
+        }
+        for word in
+            words.iter_mut().filter(|it| !it.chars().all(|c| c.is_alphanumeric() || "-_=,.:/@".contains(c)))
+        {
+            *word = format!("'{}'", word.replace('\'', r"'\''"));
+        }
+        complain(printable(&format!("to compare the contents, run: quorate verify {}", words.join(" "))));
+    }
+}
+
+pub(super) fn run(parser: Parser) -> Done {
+    let Some(line) = Line::parse("import", parser, &["existing=", "dry-run", "overwrite", "follow="], HELP)?
+    else {
         return Ok(());
     };
-    if let Some(url) = arguments.flag("follow") {
-        if !arguments.operands.is_empty()
-            || ["existing", "strings-only", "db", "dry-run"].iter().any(|it| arguments.flag(it).is_some())
-        {
-            return Err(Usage::flag(
-                "follow",
-                "copies all: it takes no FILE, --existing, --strings-only, --db or --dry-run",
-            )
-            .into());
-        }
-        let [ca, certificate, key] = ["ca-cert", "cert", "key"]
-            .map(|it| arguments.flag(&format!("source-tls-{it}-file")).map(Into::into));
-        let source =
-            follow::Source::parse(&url.to_string_lossy(), &crate::TlsFiles { ca, certificate, key })?;
-        return follow::run(&source, &target, arguments.flag("partial").is_some());
-    }
-    let [file] = arguments.exactly(["FILE"])?;
-    let existing =
-        arguments.flag("existing").map_or(Ok(Existing::Replace), |word| Choice::parse("existing", word))?;
-    let db =
-        arguments.flag("db").map(|number| flags::number("db", number, 0..=u32::MAX.into())).transpose()?;
-    let (name, now, strings_only) = (file.display(), unix_ms(), arguments.flag("strings-only").is_some());
-    let mut census = Census::new(db, strings_only, now);
-    let unusable = |error: io::Error| Usage(format!("{name}: {error}; nothing was written"));
-    let mut dump = Dump::open(file.as_ref(), now).map_err(unusable)?;
-    let is_of_cluster = match &mut dump {
-        Dump::Rdb(source) => source.fill_buf().ok().and_then(quorate::kv::dump::rdb::is_of_cluster),
-        _ => None,
+    let operand = match line.arguments.flag("follow") {
+        Some(url) if line.arguments.operands.is_empty() => url,
+        Some(_) => return Err(Usage::flag("follow", "takes the source's URL, and no FILE").into()),
+        None => &line.arguments.exactly(["FILE"])?[0],
     };
-    dump.each(&mut |entry| census.count(entry)).map_err(unusable)?;
+    if !line.has("follow") && !Source::is_url(operand) {
+        return import_dump(operand, &line);
+    }
+    let (source, mut link) = (line.source(operand)?, Link::new(&line.target)?);
+    let mut masters = source.masters()?;
+    link.check_level()?;
+    if !line.has("overwrite") {
+        source
+            .mark(if line.has("follow") { UNFINISHED } else { REPEATABLE }, &mut masters)?
+            .claim(&mut link)?;
+    }
+    link.compare_modes(Some(masters.iter().any(Master::is_in_cluster)))?;
+    let sender = line.sender(&mut link, Some(UNFINISHED))?;
+    if line.has("follow") {
+        follow::run(&source, masters, sender, &line)
+    } else {
+        import_by_scan(&source, &mut masters, sender, &line)
+    }
+}
+
+/// The keys in each database of the source.
+fn sizes(masters: &mut [Master<'_>]) -> Done<BTreeMap<u64, u64>> {
+    let mut all = BTreeMap::new();
+    for master in masters {
+        master.databases()?.into_iter().for_each(|(db, keys)| *all.entry(db).or_default() += keys);
+    }
+    Ok(all)
+}
+
+fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sender<'_>, line: &Line) -> Done {
+    let (sizes, mut tally) = (sizes(masters)?, scan::Tally::default());
+    sizes.range(DATABASES..).try_for_each(|(db, _)| sender.leave_out(&format!("keys in database {db}")))?;
+    say(
+        "copying by SCAN. This is no single moment of the source: the copy is whole only if all writers have stopped",
+    );
+    let bar = bar(sizes.values().sum(), "keys");
+    let mut copy = || {
+        source.mark(REPEATABLE, masters)?.set(&functions::of_all(masters)?, &mut sender)?;
+        scan::delete_surplus(masters, &mut sender, &mut tally)?;
+        masters
+            .iter_mut()
+            .try_for_each(|it| scan::copy(it, &mut sender, &mut tally, &|keys| bar.inc(keys)))?;
+        masters.iter_mut().try_for_each(Server::check)
+    };
+    let done = copy();
+    bar.finish_and_clear();
+    sender.end(done)?;
+    let scan::Tally { equal, deleted, torn } = tally;
+    if torn > 0 {
+        say(format_args!("left out: {torn} keys that were replaced while they were read"));
+    }
+    say(format_args!(
+        "another run carries over what differs, deletions too. When programs use the cluster, prevent that by \
+         FUNCTION DELETE {REPEATABLE}"
+    ));
+    line.advise(&[&source.shown]);
+    say(format_args!("imported {} keys, deleted {deleted}, and found {equal} equal", sender.sent));
+    Ok(())
+}
+
+fn import_dump(file: &OsStr, line: &Line) -> Done {
+    if line.has("overwrite") {
+        return Err(Usage::flag("overwrite", "is for a running source: a dump deletes nothing").into());
+    }
+    let existing = line
+        .arguments
+        .flag("existing")
+        .map_or(Ok(Existing::Replace), |word| Choice::parse("existing", word))?;
+    let ((mut dump, census), name) = (line.dump(file)?, file.to_string_lossy());
     if let Some(left_out) = census.left_out() {
-        if !strings_only && arguments.flag("partial").is_none() {
+        if !line.has("strings-only") && !line.has("partial") {
             let why = "which cannot come in: --partial leaves them out, and --strings-only all but strings";
             return Err(Usage(format!("{name} has {left_out}, {why}; nothing was written")).into());
         }
@@ -106,7 +249,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     if census.expired > 0 {
         say(format_args!("left out: {} keys that have expired", census.expired));
     }
-    if arguments.flag("dry-run").is_some() {
+    if line.has("dry-run") {
         let bound = if census.has_collections { "at least " } else { "" };
         say(format_args!(
             "{} keys can come in, which count {bound}{} bytes for maxmemory",
@@ -114,20 +257,41 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
         ));
         return Ok(());
     }
-    let mut link =
-        Link::new(&target, census.has_collections || census.has_other_databases || census.libraries > 0)?;
-    if matches!(dump, Dump::Rdb(_) | Dump::Aof(_)) {
-        link = link.of_redis(is_of_cluster.or(census.has_other_databases.then_some(false)));
+
+    let mut link = Link::new(&line.target)?;
+    if census.has_collections || census.has_other_databases || census.libraries > 0 {
+        link.check_level()?;
     }
-    link.expect(census.bytes);
-    let mut sender = Sender::new(link, existing, target.timeout);
-    sender.send_all(&mut dump, &census).map_err(|failure| match failure {
-        Failure::Failed { text, .. } => Failure::not_done(format!(
-            "{text}; {} of {} keys were confirmed, and the import can be repeated",
-            sender.sent, census.keys
-        )),
-        usage @ Failure::Usage(_) => usage,
+    census.check_room(&mut link)?;
+    let is_of_cluster = match &mut dump {
+        Dump::Rdb(file) => {
+            Some(file.rewind().and_then(|()| file.fill_buf()).ok().and_then(rdb::is_of_cluster))
+        }
+        Dump::Aof(_) => Some(None),
+        Dump::Backup(_) | Dump::Json(_) => None,
+    };
+    is_of_cluster
+        .map_or(Ok(()), |it| link.compare_modes(it.or(census.has_other_databases.then_some(false))))?;
+    let was_empty = link.databases().is_ok_and(|all| all.values().all(|keys| *keys == 0));
+    let (mut sender, mut done, bar) = (line.sender(&mut link, None)?, Ok(()), bar(census.keys, "keys"));
+    sender.existing = existing;
+    let read = dump.each(&mut |entry| {
+        if let (Ok(()), Ok(Some(entry))) = (&done, census.judge(entry)) {
+            if bar.position() < sender.sent {
+                bar.set_position(sender.sent);
+            }
+            done = sender.add(entry);
+        }
+    });
+    bar.finish_and_clear();
+    sender.end(done.and(read.map_err(Failure::not_done))).map_err(|failure| {
+        let (text, sent) = (failure.into_parts().1, sender.sent);
+        Failure::not_done(format!(
+            "{text}; {sent} of {} keys were confirmed, and the import can be repeated",
+            census.keys
+        ))
     })?;
+    line.advise(&[&name, "--ignore-surplus"][..if was_empty { 1 } else { 2 }]);
     let kept = if existing == Existing::Keep {
         format!(", and kept {} that existed", sender.kept)
     } else {

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use quorate::sim::lab::{LabReport, LabTest, catalogue, summary, summary_head};
 
-use super::workers::{bar, work};
+use super::workers::work;
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
+use crate::cli::store::bar;
 use crate::flags::Usage;
 
 /// Seeds of each test.

@@ -2,9 +2,10 @@
 
 use quorate::sim::planted::{Bug, Hunt, all, grounds, hunt};
 
-use super::workers::{bar, work};
+use super::workers::work;
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
+use crate::cli::store::bar;
 use crate::flags::Usage;
 
 /// Most seeds for a bug.

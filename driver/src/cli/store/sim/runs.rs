@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use quorate::sim::{self, KvWorkload, Report, Tally, census};
 
-use super::workers::{bar, work};
+use super::workers::work;
 use super::{Failure, Options, story};
 use crate::cli::say;
+use crate::cli::store::bar;
 
 /// What all runs together have shown.
 #[derive(Debug, Default)]

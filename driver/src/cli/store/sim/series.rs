@@ -2,9 +2,10 @@
 
 use quorate::sim::Tally;
 
-use super::workers::{bar, work};
+use super::workers::work;
 use super::{FOUND, Failure, Options};
 use crate::cli::say;
+use crate::cli::store::bar;
 
 /// How many seeds are run.
 const SEEDS: u64 = 1000;

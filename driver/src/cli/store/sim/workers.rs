@@ -3,8 +3,6 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-
 /// Runs the jobs `0..count` on `threads` threads, and passes each result to `take` as it arrives. Once `take`
 /// returns false, no more jobs start.
 pub(super) fn work<T: Send>(
@@ -34,16 +32,6 @@ pub(super) fn work<T: Send>(
             }
         }
     });
-}
-
-/// A progress bar on standard error, if that is a terminal.
-pub(super) fn bar(count: u64, what: &'static str) -> ProgressBar {
-    let template = format!("{{bar:32}} {{pos}}/{{len}} {what}, {{per_sec}}, {{eta}} left  {{msg}}");
-    let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr_with_hz(4));
-    match ProgressStyle::with_template(&template) {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
-    }
 }
 
 #[cfg(test)]
