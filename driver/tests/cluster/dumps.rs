@@ -91,8 +91,8 @@ fn an_existing_key_is_kept_or_replaced_and_never_merged() {
     }
     let own = keys(&cluster);
     assert_eq!(
-        said(cluster.run(&["import", &file, "--existing=keep"]), 0),
-        "imported 1 keys, and kept 2 that existed\n"
+        said(cluster.run(&["import", &file, "--existing=keep"]), 0).lines().next().unwrap(),
+        "imported 1 keys, and kept 2 that existed"
     );
     assert_eq!(keys(&cluster), [&new[..1], &own].concat());
     for _ in 0..2 {

@@ -77,7 +77,7 @@ def send(client: Client, line: str, *more: object) -> None:
 
 
 def has_field_deadlines(client: Client) -> bool:
-    return isinstance(client("HPEXPIRETIME none FIELDS 1 none"), list)
+    return "unknown command" not in client("HPEXPIRETIME")
 
 
 def fill(client: Client) -> None:
@@ -124,7 +124,7 @@ def stream(client: Client, key: bytes) -> object:
     """Without when consumers were seen, which an import loses, and `entries-read`, which an AOF may lack."""
 
     def fields(flat: list, names: str) -> list:
-        return [dict(zip(flat[::2], flat[1::2], strict=True))[name.encode()] for name in names.split()]
+        return [dict(zip(flat[::2], flat[1::2], strict=True)).get(name.encode()) for name in names.split()]
 
     full = client("XINFO STREAM", key, "FULL", "COUNT", 0)
     *head, groups = fields(full, "last-generated-id max-deleted-entry-id entries-added entries groups")
@@ -144,8 +144,8 @@ def change(client: Client) -> None:
 
 
 def deadline(client: Client, key: bytes) -> int:
-    if client("PEXPIRETIME none") == -2:
-        return int(client("PEXPIRETIME", key))
+    if isinstance(date := client("PEXPIRETIME", key), int):
+        return date
     # Redis 6 tells only what is left.
     left = client("PTTL", key)
     return -1 if left < 0 else DATE + int(round(time.time() * 1000 + left - DATE, -3))
@@ -155,7 +155,9 @@ def state(client: Client) -> tuple[Keys, Fields]:
     keys: Keys = {}
     fields: Fields = {}
     for db in range(16):
-        send(client, "SELECT", db)
+        if "cluster mode" in (reply := client("SELECT", db)):
+            break
+        assert reply == "+OK"
         for key in client("KEYS *"):
             contents: object
             match kind := client("TYPE", key):
@@ -245,6 +247,7 @@ def main(paths: list[str]) -> None:
                 send(nodes.connect(), "FUNCTION FLUSH")
                 send(nodes.connect(), "FLUSHALL")
                 nodes.run("import", file)
+                nodes.run("verify", file)
                 compare(f"{what} -> Quorate", nodes.connect(), keys, fields)
                 nodes.run("snapshot", "save", work / "backup")
                 out.mkdir()

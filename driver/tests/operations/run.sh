@@ -24,6 +24,9 @@ if [ "${1:-}" = all ]; then
   command -v chromium >/dev/null || debian chromium fonts-dejavu-core
   [ -x "$target/valkey/bin/valkey-server" ] ||
     micromamba create --yes --quiet --prefix "$target/valkey" --override-channels --channel conda-forge valkey-server=9
+  [ -x "$target/redis/6.2/bin/redis-server" ] ||
+    micromamba create --yes --quiet --prefix "$target/redis/6.2" --override-channels --channel conda-forge redis-server=6.2
+  ln -sf "$target/redis/6.2/bin/redis-server" "$target/redis/redis-server-6.2"
   # Unpacked, because installing them would start services.
   if ! { command -v promtool && command -v prometheus-redis-exporter; } >/dev/null; then
     mkdir -p "$target/monitoring"

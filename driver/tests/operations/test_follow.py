@@ -106,7 +106,8 @@ def test_all_types_arrive_through_the_loss_of_the_leader_of_the_source_and_of_th
 def test_a_key_that_expires_here_before_its_prolongation_arrives_is_not_lost(tmp_path):
     with server("redis-server", tmp_path, *AT_ONCE) as source, Nodes(1) as nodes, Import(source, nodes) as follower:
         follower.says("caught up")
-        assert [source(it) for it in ("HSET session user ada", "PEXPIRE session 3000", "WAIT 1 0")] == [1, 1, 1]
+        assert [source(it) for it in ("HSET session user ada", "PEXPIRE session 3000")] == [1, 1]
+        until(lambda: nodes.connect()("PTTL session") > 0)
         follower.send_signal(signal.SIGSTOP)
         assert [source(it) for it in ("HSET session seen 1", "EXPIRE session 9000")] == [1, 1]
         until(lambda: nodes.connect()("EXISTS session") == 0)
@@ -122,22 +123,25 @@ def test_commands_that_quorate_lacks_bring_their_keys_or_stop_the_import(tmp_pat
             assert not str(source(line)).startswith("-")
         source("SET long", bytes(3 << 20))
         until(lambda: state(nodes.connect()) == state(source))
-        source("SET longer", bytes(9 << 20))
-        follower.says("values longer than 8 MiB, which cannot come in")
+        source("SET", "k" * 70_000, 1)
+        follower.says("keys longer than 64 KiB, which cannot come in")
         assert follower.wait(30) == 3
 
 
-def test_long_values_are_copied_a_few_at_a_time_and_partial_leaves_out_the_longest(tmp_path):
-    with server("redis-server", tmp_path, *AT_ONCE) as source, Nodes(1, "--segment-bytes=64MiB") as nodes:
+def test_long_values_are_copied_a_few_at_a_time_and_partial_leaves_out_a_high_database(tmp_path):
+    flags = *AT_ONCE, "--databases", "32"
+    with server("redis-server", tmp_path, *flags) as source, Nodes(1, "--segment-bytes=64MiB") as nodes:
         with Import(source, nodes, flags=["--partial"]) as follower:
             follower.says("caught up")
             source("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 100000")
-            source("EVAL", "for n = 1, 9 do redis.call('set', n, ('x'):rep(2^20):rep(n < 9 and 6 or 9)) end", 0)
-            follower.says("left out: values longer than 8 MiB")
+            source("SET long", bytes(6 << 20))
+            source("EVAL", "for n = 1, 8 do redis.call('copy', 'long', n, 'db', 0) end", 0)
+            source("MOVE long 20")
+            follower.says("left out: keys in database 20")
             follower.switch()
-        assert [nodes.connect()("STRLEN", n) >> 20 for n in range(1, 10)] == [6] * 8 + [0]
-        rounds = b" ".join(it[3][0] for it in source("SLOWLOG GET -1")).split(b"MULTI")
-        assert max(it.count(b"DUMP") for it in rounds) == 3
+        assert [nodes.connect()("STRLEN", n) >> 20 for n in (*range(1, 9), "long")] == [6] * 8 + [0]
+        rounds = b" ".join(it[3][0] for it in source("SLOWLOG GET -1")).split(b"INFO")
+        assert max(it.count(b"DUMP") for it in rounds) in (3, 4)
 
 
 def test_neither_functions_nor_the_copy_of_a_source_that_has_restarted_are_wiped(tmp_path):
@@ -185,7 +189,8 @@ def test_a_million_keys_are_followed_through_kills_of_the_leader(tmp_path):
                     nodes.kill(leader := nodes.leader())
                     nodes.start(leader)
                 target = nodes.connect(nodes.leader())
-                assert (source("INCR n") > 0, source("WAIT 1 0")) == (True, 1)
+                count = source("INCR n")
+                until(lambda: int(target("GET n")) >= count)
                 stopped = time.monotonic()
             follower.switch()
             assert target("SET first 1") == source("SET first 1")

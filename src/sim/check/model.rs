@@ -203,7 +203,7 @@ impl<S: StateMachine> Model for Itself<S> {
             | Request::Unblock
             | Request::Signed(_)
             | Request::Wrapped(_) => {}
-            _ => unreachable!(),
+            Request::Part { .. } | _ => unreachable!(),
         }
         out.into()
     }

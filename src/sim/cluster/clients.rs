@@ -128,23 +128,27 @@ impl<S: StateMachine> Cluster<S> {
     }
 
     /// Opens a connection to `node`, whose bytes the caller writes and reads.
-    pub(in crate::sim) fn open_socket(&mut self, node: NodeId, is_slow: bool) -> ClerkId {
+    #[doc(hidden)]
+    pub fn open_socket(&mut self, node: NodeId, is_slow: bool) -> ClerkId {
         self.clients.push(Client { is_slow, ..Client::new(Caller::Socket) });
         let socket = self.clients.len() - 1;
         self.accept(socket, 0, &addresses(node).client);
         socket
     }
 
-    pub(in crate::sim) fn write_socket(&mut self, socket: ClerkId, bytes: Bytes) {
+    #[doc(hidden)]
+    pub fn write_socket(&mut self, socket: ClerkId, bytes: Bytes) {
         self.ask_gateway(socket, 0, bytes);
     }
 
-    pub(in crate::sim) fn close_socket(&mut self, socket: ClerkId) {
+    #[doc(hidden)]
+    pub fn close_socket(&mut self, socket: ClerkId) {
         self.perform_for_clerk(socket, vec![client::Action::Close { link: 0 }]);
     }
 
     /// What has arrived at sockets since the last call. `None` is the end of a connection.
-    pub(in crate::sim) fn read_sockets(&mut self) -> Vec<(ClerkId, Option<Bytes>)> {
+    #[doc(hidden)]
+    pub fn read_sockets(&mut self) -> Vec<(ClerkId, Option<Bytes>)> {
         core::mem::take(&mut self.received)
     }
 

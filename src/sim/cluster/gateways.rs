@@ -51,7 +51,8 @@ pub(super) struct Gateway {
 impl<S: StateMachine> Cluster<S> {
     /// Makes whole servers of the nodes that are started from now on: their connections know users, take
     /// orders and get messages. `equip` is done to each node before its first step.
-    pub(in crate::sim) fn serve_all(&mut self, equip: fn(&mut Node<S>)) {
+    #[doc(hidden)]
+    pub fn serve_all(&mut self, equip: fn(&mut Node<S>)) {
         self.equip = Some(equip);
     }
 

@@ -157,7 +157,7 @@ fn request_in_words(request: &Request) -> Vec<Bytes> {
             ("transfer", words.as_bytes())
         }
         Request::Raise(_) => ("raise", b""),
-        _ => unreachable!(),
+        Request::Part { .. } | _ => unreachable!(),
     };
     vec![Bytes::from_static(kind.as_bytes()), Bytes::copy_from_slice(bytes)]
 }

@@ -150,7 +150,7 @@ impl Server {
             Request::Reconfigure(_) => return Outcome::Reconfigured(1),
             Request::Transfer(_) => return Outcome::Transferred,
             Request::Raise(_) => return Outcome::Raised(self.process.version),
-            _ => unreachable!(),
+            Request::Part { .. } | _ => unreachable!(),
         }
         Outcome::Reply(out.into())
     }

@@ -7,7 +7,7 @@ use crate::sim::planted::{find, with};
 fn the_whole_server_keeps_its_promises() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
-    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 46, "{tally:?}");
+    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 47, "{tally:?}");
 }
 
 /// Each bug is found by its checker, in a run that passes without it. The search begins at the first seed

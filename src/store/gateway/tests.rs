@@ -184,7 +184,7 @@ impl Harness {
             Request::Raise(version) => {
                 return Outcome::Raised(version.common(crate::raft::Version::new(2, 0)));
             }
-            _ => unreachable!(),
+            Request::Part { .. } | _ => unreachable!(),
         }
         Outcome::Reply(out.into())
     }

@@ -278,3 +278,12 @@ fn a_node_that_learns_the_level_during_a_watch_asks_again() {
     ["RPUSH q job", "LPOP q"].iter().for_each(|line| h.store_runs(line));
     assert_eq!(h.say("MULTI\r\nINCR n\r\nEXEC\r\n"), "+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n");
 }
+
+#[test]
+fn a_full_node_lets_the_session_answer_a_transaction_that_may_have_run() {
+    let mut h = Harness::new();
+    h.process.usage.is_full = true;
+    assert!(h.say("MULTI\r\nSET a 1\r\n").starts_with("+OK\r\n-OOM "));
+    h.feed(b"ONCE 100 7 6 EXEC\r\n");
+    assert_eq!(h.waiting(), "O");
+}

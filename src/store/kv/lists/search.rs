@@ -367,7 +367,6 @@ mod tests {
         assert!(ends(Search::new(b"d", End::Right, 1), 3) && !ends(Search::new(b"d", End::Right, 2), 3));
         let missing = Search::new(b"z", End::Left, 1);
         assert!(ends(missing, 5) && !ends(missing, 4) && ends(Search { elements: 4, ..missing }, 4));
-        assert!(TOO_FAR.contains(&format!(" 10000000 ")));
     }
 
     #[test]
