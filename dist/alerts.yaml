@@ -58,10 +58,12 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} could not save or install a snapshot"}
       - alert: QuorateMemoryHigh
-        expr: max by (job) (quorate_data_bytes / (quorate_maxmemory_bytes > 0)) > 0.9
+        expr: >-
+          max by (job) (quorate_data_bytes / (quorate_maxmemory_bytes > 0)) > 0.9
+          unless max by (job) (quorate_evictable_keys / quorate_keys) > 0.5
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.job }} uses more than 90 % of maxmemory"}
+        annotations: {summary: "{{ $labels.job }} uses more than 90 % of maxmemory, and most keys cannot be evicted"}
       - alert: QuorateNoMemoryLimit
         expr: max by (job) (quorate_maxmemory_bytes) == 0
         for: 1h

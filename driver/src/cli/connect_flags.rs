@@ -112,12 +112,7 @@ impl Credentials {
         };
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         let password = match &self.password_file {
-            Some(file) => Some(
-                text::read(file)
-                    .map_err(|why| Usage::flag("password-file", why))?
-                    .trim_end_matches('\n')
-                    .into(),
-            ),
+            Some(file) => Some(password_in(file)?.into()),
             None => variable("QUORATE_PASSWORD"),
         };
         match (self.user.clone().or_else(|| variable("QUORATE_USER")?.into_string().ok()), password) {
@@ -130,6 +125,21 @@ impl Credentials {
             (None, None) => Ok(connector),
         }
     }
+}
+
+/// An odd password is no error: a user with `nopass` takes any, and a space may belong to it.
+fn password_in(file: &std::path::Path) -> Result<String, Usage> {
+    let text = text::read(file).map_err(|why| Usage::flag("password-file", why))?;
+    let password = text.trim_end_matches('\n');
+    if password.is_empty() || password != password.trim() {
+        let flaw = if password.is_empty() {
+            "is empty"
+        } else {
+            "begins or ends with white space, which is sent too"
+        };
+        super::complain(format_args!("warning: the password in {} {flaw}", file.display()));
+    }
+    Ok(password.into())
 }
 
 /// Which nodes are asked, how, and for how long.

@@ -130,11 +130,15 @@ impl Clients {
             ready.push(key);
             // Its first step starts the time for the login, even if it stays silent.
             self.touched.push(key);
-            let mut connection = Connection::serving(key, &from.to_string(), now, settings, commands);
+            let shown = |address: std::net::SocketAddr| {
+                let path = self.listeners.iter().filter(|_| from == LOCAL).find_map(|it| it.unix_address());
+                path.unwrap_or_else(|| address.to_string())
+            };
+            let mut connection = Connection::serving(key, &shown(from), now, settings, commands);
             connection.set_idle_timeout(self.timeout);
             connection.write_in_pieces();
             let local = stream.socket.local_addr().unwrap_or(LOCAL);
-            connection.set_local_address(&local.to_string());
+            connection.set_local_address(&shown(local));
             if self.sentinel.is_some_and(|at| {
                 at.port() == local.port() && (at.ip().is_unspecified() || at.ip() == local.ip())
             }) {

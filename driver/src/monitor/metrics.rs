@@ -41,6 +41,11 @@ const NODE: &[Row<Facts>] = &[
     ("quorate_keys_with_deadline", "Keys that expire.", |it| it.node.size.mortal),
     ("quorate_data_bytes", "The size of the data that maxmemory limits.", |it| it.process.usage.bytes.unwrap_or(0)),
     ("quorate_maxmemory_bytes", "The limit of the data, or 0.", |it| it.process.access.catalog().memory_limit().bytes),
+    ("quorate_evictable_keys", "Keys that the policy may remove to make room.", |it| {
+        let (limit, size) = (it.process.access.catalog().memory_limit(), it.node.size);
+        let is_volatile = limit.choice.map(|choice| choice.is_volatile).or(limit.evicts.then_some(true));
+        is_volatile.map_or(0, |is_volatile| if is_volatile { size.mortal } else { size.keys })
+    }),
     ("quorate_evicted_keys_total", "Keys removed to make room.", |it| it.process.usage.evicted),
     ("quorate_expired_keys_total", "Keys removed after their deadline.", |it| it.process.usage.expired),
     ("quorate_clients", "Connected clients.", |it| it.process.clients),

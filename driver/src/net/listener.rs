@@ -61,6 +61,12 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
+    /// How the clients of a Unix socket are shown, as in Redis.
+    pub(crate) fn unix_address(&self) -> Option<String> {
+        let Socket::Unix(socket) = &self.socket else { return None };
+        Some(format!("{}:0", socket.path.to_string_lossy().replace(char::is_whitespace, "_")))
+    }
+
     pub(crate) fn new(mut socket: Socket, registry: &Registry, token: Token) -> io::Result<Self> {
         match &mut socket {
             Socket::Tcp(it) => registry.register(it, token, Interest::READABLE)?,

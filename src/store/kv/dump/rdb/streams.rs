@@ -82,7 +82,11 @@ impl Reader<'_> {
         }
         (all.added, all.last) = (self.number()?, self.id()?);
         if all.added != all.len() as u64 && all.flaw.is_none() {
-            return Err(self.damaged("a stream's length is wrong"));
+            // Old servers have miscounted, and Valkey loads their files. RESTORE, whose room is limited, refuses that.
+            if self.room.0.is_some() {
+                return Err(self.damaged("a stream's length is wrong"));
+            }
+            all.added = all.len() as u64;
         }
         if code >= STREAM {
             (_, all.max_deleted, all.added) = (self.id()?, self.id()?, self.number()?);
