@@ -68,8 +68,10 @@ impl BlockingConnection {
                 return Ok(value);
             }
             self.stream.socket.set_read_timeout(Some(left(until)?))?;
-            let needed = self.parser.needed();
-            match self.stream.read(self.input.space(1, needed)) {
+            // The parser knows only the end of the next element, so a long array would be copied for each.
+            let (filled, needed) = (self.input.filled().len(), self.parser.needed());
+            let room = (filled + 1).next_power_of_two() - filled;
+            match self.stream.read(self.input.space(room, needed)) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(n) => self.input.advance(n),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -147,17 +147,6 @@ impl Server for Link<'_> {
         Ok(replies)
     }
 
-    /// A node has few reads of collections under way for one connection, but a transaction counts as one.
-    fn read(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>> {
-        let mut whole = Batch::of(&[b"MULTI"]);
-        whole.append(batch);
-        whole.add(&[b"EXEC"]);
-        match self.exchange(db, &whole)?.pop() {
-            Some(Value::Array(replies)) if replies.len() == batch.commands => Ok(replies),
-            _ => self.exchange(db, batch),
-        }
-    }
-
     fn now(&self) -> Millis {
         unix_ms().saturating_add_signed(self.ahead)
     }

@@ -66,7 +66,7 @@ pub(super) fn read(
                 batch.commands - before
             })
             .collect();
-        let (mut replies, now) = (server.read(db, &batch)?.into_iter(), server.now());
+        let (mut replies, now) = (server.exchange(db, &batch)?.into_iter(), server.now());
         for ((at, it), count) in open.iter_mut().zip(asked) {
             let error = replies.as_slice()[..count].iter().find(|it| it.error_code().is_some()).cloned();
             let mut own = replies.by_ref().take(count);

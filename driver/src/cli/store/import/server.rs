@@ -78,11 +78,6 @@ pub(super) trait Server: Display {
     /// too, and at any later time.** So writes belong in a [session](super::session).
     fn exchange(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>>;
 
-    /// The same for a batch of short reads.
-    fn read(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>> {
-        self.exchange(db, batch)
-    }
-
     /// Unix time.
     fn now(&self) -> Millis;
 

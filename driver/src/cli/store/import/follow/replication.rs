@@ -72,10 +72,7 @@ impl Replication {
             (&["+FULLRESYNC", id, offset], _) => (id, offset.parse().map_err(io::Error::other)?, true),
             (&["+CONTINUE", id], Some(from)) => (id, from.offset, false),
             _ => {
-                return Err(io::Error::other(format!(
-                    "it refuses PSYNC ({}); {OTHER_WAY}",
-                    reply.escape_debug()
-                )));
+                return Err(io::Error::other(format!("it refuses PSYNC ({reply}); {OTHER_WAY}")));
             }
         };
         Ok(Self { wire, start: Position { id: id.into(), offset }, has_dump })
