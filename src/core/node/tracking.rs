@@ -104,7 +104,10 @@ impl Tracking {
             for connection in connections(&self.readers, key.clone()).filter(hears).collect::<Vec<_>>() {
                 work = work.checked_sub(WORK_OF_PUSH + copy)?;
                 self.unregister(&(key.clone(), connection));
-                told.push((connection, vec![key.clone()]));
+                // A connection that has switched to prefixes hears no more of its earlier reads.
+                if self.clients.get(&connection).is_some_and(|(prefixes, _)| prefixes.is_empty()) {
+                    told.push((connection, vec![key.clone()]));
+                }
             }
             for prefix in self.lengths.range(..=key.len()).map(|len| key.slice(..*len)) {
                 work = work.checked_sub(1)?;
