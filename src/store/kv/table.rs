@@ -291,10 +291,13 @@ pub(crate) fn for_old_cluster(call: Call) -> Result<Call, CommandError> {
     const TOO_NEW: &str =
         "ERR this option needs cluster version 7: upgrade every node, then run 'quorate upgrade'";
     let (Call::Write(packed) | Call::Read(packed)) = &call;
-    if split(packed).is_some_and(|(operation, _)| operation.level >= super::level::REDIS_7_4) {
-        return Err(CommandError::Limit(TOO_NEW));
+    match split(packed) {
+        Some((operation, _)) if operation.level >= super::level::REDIS_7_4 => {
+            Err(CommandError::Limit(TOO_NEW))
+        }
+        Some((operation, arguments)) => (operation.fits)(arguments, super::Ceilings::OLD).map(|()| call),
+        None => Ok(call),
     }
-    within_old_limits(call)
 }
 
 /// Refuses a command whose arguments are too long below level 2.

@@ -82,10 +82,12 @@ impl KvStore {
         self.databases.iter().map(|database| database.bytes).sum()
     }
 
-    /// Whether the data is within `maxmemory`. From level 2 on, not even an empty store is if no key would be.
+    /// Whether the data is within `maxmemory`. From level 2 on, not even an empty store is if no key would be,
+    /// unless it evicts.
     #[inline]
     pub(in crate::kv) fn is_within_limit(&self) -> bool {
-        let least = || if self.has(level::REDIS_7_4) { SMALLEST_KEY as u64 } else { 0 };
+        let least =
+            || if self.has(level::REDIS_7_4) && !self.limit.is_cache() { SMALLEST_KEY as u64 } else { 0 };
         self.limit.bytes == 0 || self.bytes().max(least()) <= self.limit.bytes
     }
 
