@@ -37,7 +37,7 @@ def fill(client: Client, count: int, call: str) -> None:
             raise SystemExit(str(error))
 
 
-def transaction(_: Client, count: int) -> Trial:
+def transaction(client: Client, count: int) -> Trial:
     sent = packed([("MULTI",), *(("INCR", f"key:{n}") for n in range(count)), ("EXEC",)])
     return sent, b"+OK\r\n" + b"+QUEUED\r\n" * count + b"*%d\r\n" % count + b":1\r\n" * count, ("GET", "key:0"), b"1"
 
@@ -58,7 +58,7 @@ def script(client: Client, count: int) -> Trial:
     return packed([("EVAL", CLEAR, 1, "done")]), b":%d\r\n" % count, ("EXISTS", "job:0", "done"), 0
 
 
-def set_value(_: Client, count: int) -> Trial:
+def set_value(client: Client, count: int) -> Trial:
     return packed([("SET", "page", b"x" * (100 * count), "NX")]), b"+OK\r\n", ("STRLEN", "page"), 100 * count
 
 

@@ -51,7 +51,7 @@ class Client:
         return self.reply()
 
     def reply(self) -> Any:
-        line = self.file.readline().decode().rstrip()
+        line = self.file.readline().decode(errors="replace").rstrip()
         match line[:1]:
             case "":
                 raise ConnectionResetError

@@ -131,7 +131,7 @@ class Pods:
         for secret in "peer", "client", "users":
             (directory / secret).mkdir()
         for secret, own in ("peer", "peer"), ("client", "server"):
-            for name, file in ("tls.crt", f"{own}.crt"), ("tls.key", f"{own}.key"), ("ca.crt", f"{secret}-ca.crt"):
+            for name, file in ("tls.crt", f"{own}.crt"), ("tls.key", f"{own}.key"), ("ca.crt", f"{own}-ca.crt"):
                 shutil.copy(directory / file, directory / secret / name)
         (directory / "users/backup-password").write_text("p")
         users = "user default off\nuser admin on >p ~* +@all\nuser backup on >p +snapshot +info +cluster|nodes"

@@ -25,9 +25,9 @@ RIGHTS = next(it for it in blocks("text", "moving") if "+psync" in it).split()
 WRITES = f"""INCR %n; APPEND %t #; SETBIT %b # 1; SET %e # PX 900; PERSIST %e; SET %t # PXAT {DATE}; RPUSH %l # #
 LPOP %l; LMOVE %l %m LEFT RIGHT; PEXPIREAT %l {DATE}; RENAME %m %r; SORT %l STORE %o; SADD %s # x?; SPOP %s; DEL %s %n
 SUNIONSTORE %u %s; ZINCRBY %z 0.1 m?; ZPOPMIN %z; ZUNIONSTORE %y 2 %z %s; ZDIFFSTORE %d 2 %y %z; GEOADD %g ? ? p?
-HINCRBY %h f? #; HSET %h f? #; HPEXPIRE %h 900 FIELDS 2 f? f?; HPEXPIREAT %h {DATE} FIELDS 1 f?; HDEL %h f?; PEXPIRE %z 900
+HINCRBY %h f? #; HSET %h f? #; HPEXPIRE %h 900 FIELDS 2 f? f?; HPEXPIREAT %h {DATE} FIELDS 1 f?; HDEL %h f?
 XADD %x MAXLEN ~ 5 LIMIT 200 * n #; XGROUP CREATE %x g 0; XREADGROUP GROUP g c? COUNT 2 STREAMS %x >; XTRIM %x MAXLEN 4
-XAUTOCLAIM %x g c? 0 0 COUNT 1; PFADD %p #"""
+XAUTOCLAIM %x g c? 0 0 COUNT 1; PFADD %p #; PEXPIRE %z 900"""
 
 
 def url(source, login=""):
@@ -211,7 +211,8 @@ def test_verify_names_each_difference_and_a_second_scan_carries_over_only_those(
     with server("redis-server-7.4", tmp_path) as source, Nodes(1, "--segment-bytes=64MiB") as nodes:
         fill(source)
         fill_streams(source)
-        add = "redis.call('rpush', 'list:huge', n) redis.call('zadd', 'zset:huge', 1, n) redis.call('hset', 'hash:huge', n, n)"
+        add = "redis.call('rpush', 'list:huge', n) redis.call('zadd', 'zset:huge', 1, n)"
+        add += " redis.call('hset', 'hash:huge', n, n)"
         source("EVAL", f"for n = 1, {elements} do {add} end redis.call('pfadd', 'seen', 1, 2)", 0)
         assert "quorate verify " + url(source) in nodes.run("import", url(source))
         assert (source("PFDEBUG TODENSE seen"), source("PFCOUNT seen"), source("SAVE")) == (1, 2, "+OK")
