@@ -176,7 +176,7 @@ def survive(case: Case, entries: int) -> float:
 
 
 def kill(options: argparse.Namespace) -> Result:
-    middle = {get_value: 0, set_value: 40}
+    middle: dict[Case, int] = {get_value: 0, set_value: 40}
     figures = {name: survive(case, middle.get(case, 1)) for name, case in chosen(options).items()}
     return measure.table(["ran once", "s"], [[name, f"{took:.2f}"] for name, took in figures.items()]), figures
 
