@@ -50,6 +50,7 @@ impl<'a> Nodes<'a> {
         })
     }
 
+    #[cfg(feature = "cli")]
     pub(super) fn addresses(&self) -> Vec<String> {
         self.known.borrow().clone()
     }
