@@ -3,10 +3,11 @@
 //! A leader forks its state to run scripts, so no part of that state may take time to clone. The persistent
 //! maps of other crates need `std`, or several allocations for each entry.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::borrow::Borrow;
 use core::{fmt, mem};
+
+use triomphe::Arc;
 
 /// The most entries or children of a node.
 const MAX: usize = 32;

@@ -39,6 +39,9 @@ pub struct Vitals {
     pub free_disk_bytes: u64,
     /// Whether its log has no space.
     pub is_disk_full: bool,
+    /// Whether its process is at its limit of memory.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub lacks_memory: bool,
     /// The version of the cluster, as far as it has applied the log.
     pub version: u16,
     /// Its term.

@@ -136,6 +136,7 @@ impl<S: StateMachine> Node<S> {
             Work::WritePromises(write) => self.promises_written(write.take(), out),
             Work::Form(formation) => self.formed(formation.take(), out),
             Work::Load(load) => self.loaded(load.take(), out),
+            Work::Reapply(job) => self.reapplied(job.take(), out),
             Work::Mend(mend) => self.repaired(mend.take(), out),
             Work::LoadWritten { reception, load } => self.written_loaded(reception, load, out),
             Work::Install { snapshot, load, raise } => match raise.take() {

@@ -7,7 +7,7 @@ use crate::raft::{NodeId, SnapshotId, SnapshotMeta, Term, Version};
 use crate::replica::{ReplicaRestorer, ReplicaView, StateMachine};
 use crate::storage::{
     CheckSnapshot, DiskJob, DiskOp, DiskResult, EarlyLoad, FileName, Formation, LoadSnapshot, Mend,
-    RaiseIdentity, ReadChunk, ReadPromises, Recovery, RemoveFile, SaveSnapshot, Upkeep, WriteChunk,
+    RaiseIdentity, ReadChunk, ReadPromises, Reapply, Recovery, RemoveFile, SaveSnapshot, Upkeep, WriteChunk,
     WritePromises,
 };
 
@@ -34,6 +34,8 @@ pub(super) enum Work<S: StateMachine> {
     Form(Formation),
     /// Loads the state of the snapshot that recovery found, if it was not loaded early.
     Load(LoadSnapshot<ReplicaRestorer<S>>),
+    /// Applies the entries that recovery has not kept.
+    Reapply(Reapply<S>),
     /// Repairs the directory after recovery accepted it.
     Mend(Mend),
     /// Loads the written part of a snapshot while the leader is still sending it.
@@ -68,6 +70,7 @@ impl<S: StateMachine> Job<S> {
             Work::WritePromises(_) => "write promises",
             Work::Form(_) => "formation",
             Work::Load(_) => "load snapshot",
+            Work::Reapply(_) => "apply log",
             Work::Mend(_) => "mending",
             Work::LoadWritten { .. } => "load on",
             Work::Install { .. } => "install snapshot",
@@ -92,6 +95,7 @@ impl<S: StateMachine> Job<S> {
             Work::Recover(_)
             | Work::Form(_)
             | Work::Load(_)
+            | Work::Reapply(_)
             | Work::Mend(_)
             | Work::LoadWritten { .. }
             | Work::Install { .. }
@@ -166,6 +170,7 @@ impl<S: StateMachine> DiskJob for Work<S> {
             Self::ReadPromises(job) => job.next(last),
             Self::WritePromises(job) => job.next(last),
             Self::Form(job) => job.next(last),
+            Self::Reapply(job) => job.next(last),
             Self::Load(job) => job.next(last),
             Self::Install { load, raise, .. } => {
                 let is_loaded = load.state().is_some();

@@ -22,7 +22,7 @@
 //! # Phases
 //!
 //! * [`Phase::Recovering`]: one job reads the directory, and another one loads the newest snapshot
-//!   at the same time. If both succeed, a third job repairs what a crash left.
+//!   at the same time. Further jobs apply the beginning of a long log, and repair what a crash left.
 //! * [`Phase::Forming`]: the directory belongs to no cluster yet, or some founders may not. The
 //!   founders exchange greetings. When all disks are known, each founder writes the founding entry.
 //!   When all have written it, the core may campaign. A node skips this phase if it finds a later
@@ -313,6 +313,8 @@ pub struct Node<S: StateMachine> {
     /// While any client caches values.
     tracking: Option<Box<tracking::Tracking>>,
     max_tracked_keys: usize,
+    gathering: crate::time::Micros,
+    allowance: crate::budget::Allowance,
     watch: vitals::Watch,
     /// The newest change of the catalog that the recovered log or a peer has named.
     awaited_amendment: Option<crate::raft::LogId>,
@@ -353,7 +355,10 @@ impl<S: StateMachine> Node<S> {
     pub fn new(config: Config, now: Now, out: &mut Actions<S>) -> Result<Self, crate::raft::ConfigError> {
         config.raft.validate()?;
         config.replica().validate()?;
-        out.push(Action::Job(Job::new(Work::Recover(Recovery::new(config.storage())))));
+        let kept =
+            config.snapshot_log_bytes.and_then(|it| usize::try_from(it / 4).ok()).unwrap_or(usize::MAX);
+        let recovery = Recovery::new(config.storage()).keeping(kept.max(config.raft.trailing_bytes));
+        out.push(Action::Job(Job::new(Work::Recover(recovery))));
         out.push(Action::Job(Job::new(Work::ReadPromises(ReadPromises::new()))));
         out.push(Action::Job(Job::new(Work::LoadEarly(EarlyLoad::new(ReplicaRestorer::new())))));
         let own = config.raft.id;
@@ -388,6 +393,8 @@ impl<S: StateMachine> Node<S> {
             subscriptions: Subscriptions::default(),
             tracking: None,
             max_tracked_keys: usize::MAX,
+            gathering: 0,
+            allowance: Default::default(),
             watch: vitals::Watch::default(),
             awaited_amendment: None,
             disk: DiskWork::default(),
@@ -405,6 +412,14 @@ impl<S: StateMachine> Node<S> {
     /// longer: see [`Replica::measure_log_by_restart`]. Call this before the first step.
     pub fn measure_log_by_restart(&mut self, entry_cost: u64) {
         self.startup.entry_cost = Some(entry_cost);
+    }
+
+    /// Fits the budgets to the memory of the process. Call it whenever that changes.
+    pub fn set_allowance(&mut self, allowance: crate::budget::Allowance) {
+        self.allowance = allowance;
+        if let Some(member) = &mut self.member {
+            member.replica.set_allowance(allowance);
+        }
     }
 
     /// Sends sequential writes to some peers in batches: see

@@ -9,11 +9,19 @@ use super::job::Work;
 use super::{Action, Actions, Fault, Job, Member, Node, Note, Phase};
 use crate::codec::peer::{Facts, PeerMessage};
 use crate::raft::{Configuration, HardState, LogIndex, NodeId, Recovered, Term};
-use crate::replica::{Replica, ReplicaRestorer, RestoreError, Restored, Runner, StateMachine};
+use crate::replica::{
+    Replay, Replayed, Replica, ReplicaRestorer, RestoreError, Restored, Runner, StateMachine,
+};
 use crate::storage::{
     ClusterId, DiskError, EarlyLoad, FileName, Formation, Identity, LoadError, LoadSnapshot, LogWriter, Mend,
-    OpenError, Opened,
+    OpenError, Opened, Reapply, ReapplyError,
 };
+
+/// The state before the recovered entries.
+enum State<S: StateMachine> {
+    Snapshot(Option<Restored<S>>),
+    Replayed(Replayed<S>),
+}
 
 /// What a node carries from one step of its start to the next.
 pub(super) struct Startup<S: StateMachine> {
@@ -22,7 +30,7 @@ pub(super) struct Startup<S: StateMachine> {
     /// The result of recovery, while the snapshot is being loaded.
     loading: Option<(Recovered, Mend)>,
     /// What the replica starts from, while the directory is being repaired.
-    repairing: Option<(Recovered, Option<Restored<S>>)>,
+    repairing: Option<(Recovered, State<S>)>,
     /// What the current formation job writes.
     forming: Option<Recovered>,
     /// The argument of [`Node::measure_log_by_restart`], for the replica.
@@ -60,14 +68,8 @@ impl<S: StateMachine> Startup<S> {
     }
 
     /// Starts the repair. The directory has passed every check, so it may be written to.
-    fn repair(
-        &mut self,
-        recovered: Recovered,
-        restored: Option<Restored<S>>,
-        mend: Mend,
-        out: &mut Actions<S>,
-    ) {
-        self.repairing = Some((recovered, restored));
+    fn repair(&mut self, recovered: Recovered, state: State<S>, mend: Mend, out: &mut Actions<S>) {
+        self.repairing = Some((recovered, state));
         out.push(Action::Job(Job::new(Work::Mend(mend))));
     }
 
@@ -132,10 +134,10 @@ impl<S: StateMachine> Node<S> {
         let Some((recovered, mend)) = loading.take_if(|_| early.is_some()) else { return };
         let (Some(early), Some(identity)) = (early.take(), self.identity) else { return };
         let Some(snapshot) = recovered.snapshot.clone() else {
-            return self.startup.repair(recovered, None, mend, out);
+            return self.apply_skipped(recovered, None, mend, out);
         };
         if let Some(restored) = early.take(&identity, &snapshot) {
-            return self.startup.repair(recovered, Some(restored), mend, out);
+            return self.apply_skipped(recovered, Some(restored), mend, out);
         }
         // Either the snapshot cannot be loaded, and this job reports why, or a crash came before
         // the log named the newest snapshot.
@@ -149,7 +151,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn loaded(&mut self, loaded: Result<Restored<S>, LoadError>, out: &mut Actions<S>) {
         let Some((recovered, mend)) = self.startup.loading.take() else { return };
         match loaded {
-            Ok(restored) => self.startup.repair(recovered, Some(restored), mend, out),
+            Ok(restored) => self.apply_skipped(recovered, Some(restored), mend, out),
             Err(LoadError::Disk(error @ DiskError::Io(..))) => self.fault = Some(Fault::Disk(error)),
             Err(LoadError::Restore(RestoreError::Version(_))) => {
                 self.fault = Some(Fault::Raft(crate::raft::Fault::Outdated { version: None }));
@@ -164,11 +166,42 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// The snapshot is loaded. Applies what recovery has skipped, or goes on with the repair.
+    fn apply_skipped(
+        &mut self,
+        recovered: Recovered,
+        restored: Option<Restored<S>>,
+        mut mend: Mend,
+        out: &mut Actions<S>,
+    ) {
+        let Some(skipped) = mend.skipped.take() else {
+            return self.startup.repair(recovered, State::Snapshot(restored), mend, out);
+        };
+        let snapshot = recovered.snapshot.as_ref();
+        let configuration = snapshot.map(|it| it.configuration.clone()).unwrap_or_default();
+        match Replay::new(snapshot, restored) {
+            Ok(replay) => {
+                out.push(Action::Job(Job::new(Work::Reapply(Reapply::new(skipped, replay, configuration)))))
+            }
+            Err(error) => self.fault = Some(Fault::Directory(error.to_string())),
+        }
+        self.startup.loading = Some((recovered, mend));
+    }
+
+    pub(super) fn reapplied(&mut self, replayed: Result<Replayed<S>, ReapplyError>, out: &mut Actions<S>) {
+        let Some((recovered, mend)) = self.startup.loading.take() else { return };
+        match replayed {
+            Ok(replayed) => self.startup.repair(recovered, State::Replayed(replayed), mend, out),
+            Err(ReapplyError::Log(error)) => self.recovered(Err(error), out),
+            Err(ReapplyError::Entry(fault)) => self.fault = Some(Fault::Raft(fault)),
+        }
+    }
+
     /// The repair has ended: the directory looks as it does after a clean stop.
     pub(super) fn repaired(&mut self, log: Result<LogWriter, DiskError>, out: &mut Actions<S>) {
-        let Some((recovered, restored)) = self.startup.repairing.take() else { return };
+        let Some((recovered, state)) = self.startup.repairing.take() else { return };
         match log {
-            Ok(log) => self.start_replica(recovered, restored, log, out),
+            Ok(log) => self.start_replica(recovered, state, log, out),
             Err(error) => self.fault = Some(Fault::Disk(error)),
         }
     }
@@ -254,7 +287,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(cluster) = identity.cluster {
             self.await_amendments_of(cluster);
         }
-        self.start_replica(recovered, None, log, out);
+        self.start_replica(recovered, State::Snapshot(None), log, out);
         if let Some(cluster) = identity.cluster {
             self.broadcast(&PeerMessage::Formed { cluster }, out);
         }
@@ -262,14 +295,8 @@ impl<S: StateMachine> Node<S> {
 
     /// Starts the replica. Its timers run only once every founder is known to be formed. Until then
     /// the core answers messages but does not campaign (trap 25).
-    fn start_replica(
-        &mut self,
-        recovered: Recovered,
-        restored: Option<Restored<S>>,
-        log: LogWriter,
-        out: &mut Actions<S>,
-    ) {
-        let last = recovered.entries.last_id().map_or(0, |last| last.index);
+    fn start_replica(&mut self, recovered: Recovered, state: State<S>, log: LogWriter, out: &mut Actions<S>) {
+        let last = recovered.entries.last_id().map_or(recovered.commit, |last| last.index);
         let is_past_formation =
             recovered.vote.term > 0 || recovered.snapshot.is_some() || last != 1 || !self.is_founder();
         self.await_amendment(crate::replica::last_amendment(&recovered.entries));
@@ -277,7 +304,13 @@ impl<S: StateMachine> Node<S> {
         self.term = vote.term;
         self.startup.applied_at_start =
             recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.id.last.index);
-        let mut replica = match Replica::new(self.config.replica(), recovered, restored, self.now) {
+        let replica = match state {
+            State::Snapshot(restored) => Replica::new(self.config.replica(), recovered, restored, self.now),
+            State::Replayed(replayed) => {
+                Replica::resume(self.config.replica(), recovered, replayed, self.now)
+            }
+        };
+        let mut replica = match replica {
             Ok(replica) => replica,
             Err(error) => {
                 self.fault = Some(Fault::Directory(error.to_string()));
@@ -290,6 +323,7 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         self.startup.configure(&mut replica);
+        replica.set_allowance(self.allowance);
         self.compare_addresses(replica.raft().configuration(), out);
         self.promises.begin(replica.raft(), self.config.raft.id, vote);
         self.member = Some(Member { replica, log });

@@ -1,4 +1,4 @@
-//! Nodes tell each other how they are, so that each can show the whole cluster. Nothing here decides anything.
+//! Nodes tell each other how they are, so that each can show the whole cluster. Safety rests on none of it.
 //!
 //! The driver reports what only it can measure. The node adds what it knows, sends the result to its peers, and pings
 //! them.
@@ -11,7 +11,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::{Actions, LinkId, Node};
+use super::{Action, Actions, Garbage, LinkId, Node};
 use crate::codec::peer::PeerMessage;
 use crate::codec::vitals::Vitals;
 use crate::raft::{LogIndex, NodeId, Term};
@@ -86,6 +86,7 @@ impl<S: StateMachine> Node<S> {
                 name.map_or("a command".into(), |it| it[..it.len().min(64)].escape_ascii().to_string());
             (name, self.now.mono - since)
         });
+        own.lacks_memory = self.allowance.pressure == crate::budget::Pressure::Critical;
         own.stall_us = mem::take(&mut self.watch.stall);
         own.round_trips_us =
             self.watch.pings.iter().map(|(id, it)| (*id, it.times[0].min(it.times[1]))).collect();
@@ -93,6 +94,12 @@ impl<S: StateMachine> Node<S> {
         own.lags = behind.map(|(id, at)| (*id, raft.last.index.saturating_sub(*at))).collect();
         self.broadcast(&PeerMessage::Vitals(own.clone()), out);
         self.take_vitals(status.id, *own);
+        let applied = |id| self.watch.reports.vitals.get(id).map_or(0, |it| it.applied);
+        if let Some((index, member)) = status.members.keys().map(applied).min().zip(self.member.as_mut())
+            && let Some(gone) = member.replica.release_log(index)
+        {
+            out.push(Action::Discard(Garbage::Entries(gone)));
+        }
     }
 
     fn ping_peers(&mut self, out: &mut Actions<S>) {

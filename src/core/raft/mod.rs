@@ -369,11 +369,23 @@ impl Raft {
     ///
     /// A setting cannot work, or `recovered` is not what a core wrote.
     pub fn new(config: Config, recovered: Recovered, now: Now) -> Result<Self, ConfigError> {
+        Self::with_base(config, recovered, None, now)
+    }
+
+    /// With a `base`, the recovered entries follow that instead of the snapshot, and all up to it is applied.
+    pub(crate) fn with_base(
+        config: Config,
+        recovered: Recovered,
+        base: Option<SnapshotPoint>,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         let Recovered { disk, vote, snapshot, entries, commit, life } = recovered;
-        let (base, stamp) =
-            snapshot.as_ref().map_or((LogId::ZERO, Stamp::default()), |s| (s.id.last, s.stamp));
-        let configuration = snapshot.as_ref().map(|s| s.configuration.clone()).unwrap_or_default();
+        let (base, stamp, configuration) = match (base, &snapshot) {
+            (Some(it), _) => (it.last, it.stamp, it.configuration),
+            (None, Some(it)) => (it.id.last, it.stamp, it.configuration.clone()),
+            (None, None) => (LogId::ZERO, Stamp::default(), Configuration::default()),
+        };
         let mut log = Log::new(base, stamp);
         let mut membership = Membership::new(base.index, configuration);
         let mut offsets = Offsets::default();
@@ -400,7 +412,8 @@ impl Raft {
         planted!("recovery-commits-the-whole-log" => commit = last);
         planted!("recovered-commit-lags-the-snapshot" => commit = hint.min(last));
         let was_member =
-            membership.since(base.index).any(|configuration| configuration.names(config.id, disk));
+            membership.since(base.index).any(|configuration| configuration.names(config.id, disk))
+                || snapshot.as_ref().is_some_and(|it| it.configuration.names(config.id, disk));
         let mut rng = Rng::stream(config.seed, config.id.0);
         let election_after = config.election_timeout.saturating_add(rng.below(config.election_timeout));
         let mut sticky_until = now.mono.saturating_add(config.election_timeout);

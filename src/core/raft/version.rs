@@ -129,6 +129,11 @@ impl Version {
         self.cluster >= 6 && self.machine >= 1
     }
 
+    /// Version 7: the replies that sessions keep follow `maxmemory`.
+    pub(crate) const fn has_scaled_sessions(self) -> bool {
+        self.cluster >= 7
+    }
+
     /// Version 7: a request may stand in the log in parts, and a leader reports its pauses.
     #[doc(hidden)]
     pub const fn has_parts(self) -> bool {

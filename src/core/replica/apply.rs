@@ -127,7 +127,7 @@ impl<S: StateMachine> Machine<S> {
             state_time: stamp.unix_ms,
             has_subscribers: false,
         };
-        machine.sessions.has_budget = version.has_session_budget();
+        machine.limit_sessions();
         machine.state.limit_memory(machine.catalog.memory_limit());
         // This only passes the time to the state. What is due expires at the next entry, as on the
         // other nodes.
@@ -136,6 +136,13 @@ impl<S: StateMachine> Machine<S> {
             machine.state.correct_unix_time(unix.offset);
         }
         machine
+    }
+
+    fn limit_sessions(&mut self) {
+        self.sessions.has_budget = self.version.has_session_budget();
+        if self.version.has_scaled_sessions() {
+            self.sessions.maxmemory = self.catalog.memory_limit().bytes;
+        }
     }
 
     /// What [`restored`](Self::restored) takes.
@@ -369,6 +376,7 @@ impl<S: StateMachine> Machine<S> {
             }
         }
         self.state.limit_memory(self.catalog.memory_limit());
+        self.limit_sessions();
         self.listen(self.has_subscribers);
         Effect::Written
     }
@@ -386,7 +394,7 @@ impl<S: StateMachine> Machine<S> {
         }
         let was_steady = self.version.has_steady_time();
         self.version = version;
-        self.sessions.has_budget = version.has_session_budget();
+        self.limit_sessions();
         if S::LOG_TIME && !was_steady && version.has_steady_time() {
             self.state.correct_unix_time(0);
         }

@@ -111,7 +111,11 @@ impl<S: StateMachine> Replica<S> {
         }
         self.machine.state.keep_changes(true);
         self.blocked.is_watching = true;
-        let (rank, len, room) = ((since, waiter.tag), command.len(), budget::BLOCKED - self.blocked.bytes());
+        let (rank, len, room) = (
+            (since, waiter.tag),
+            command.len(),
+            self.policy.allowance.hard(budget::BLOCKED).saturating_sub(self.blocked.bytes()),
+        );
         let is_added = if *is_query {
             let reader = self.reader(command);
             self.blocked.readers.lines.add(rank, reader, len, topics, room)

@@ -77,6 +77,7 @@ pub use parts::MAX_REQUEST;
 pub use owner::Owner;
 pub use policy::Saves;
 pub use replay::Replay;
+pub(crate) use replay::Replayed;
 pub(crate) use request::Origin;
 pub use request::{Outcome, RaiseRefused, Refused, Request, SessionError, SessionId, Signed, Wrapped};
 pub(crate) use scripts::LogSpace;
@@ -95,7 +96,7 @@ use alloc::vec::Vec;
 
 use bytes::BytesMut;
 
-use crate::budget::Work;
+use crate::budget::{Allowance, Work};
 use crate::raft::{
     self, ConfigError, LogId, LogIndex, NodeId, Raft, ReadId, ReadTime, Recovered, SnapshotId, Term, Version,
 };
@@ -282,12 +283,36 @@ impl<S: StateMachine> Replica<S> {
         restored: Option<Restored<S>>,
         now: Now,
     ) -> Result<Self, ConfigError> {
+        let machine = Machine::recovered(recovered.snapshot.as_ref(), restored)?;
+        Self::with_machine(config, recovered, machine, None, now)
+    }
+
+    /// Starts behind what was `replayed`, where the recovered entries begin.
+    pub(crate) fn resume(
+        config: Config,
+        recovered: Recovered,
+        replayed: Replayed<S>,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
+        let Replayed { replay: Replay { machine, .. }, configuration, bytes } = replayed;
+        let base = raft::SnapshotPoint { last: machine.applied, stamp: machine.stamp, configuration };
+        let mut replica = Self::with_machine(config, recovered, machine, Some(base), now)?;
+        replica.policy.applied(usize::try_from(bytes).unwrap_or(usize::MAX));
+        Ok(replica)
+    }
+
+    fn with_machine(
+        config: Config,
+        recovered: Recovered,
+        machine: Machine<S>,
+        base: Option<raft::SnapshotPoint>,
+        now: Now,
+    ) -> Result<Self, ConfigError> {
         config.validate()?;
         let snapshot_len = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.len);
         let recovered_commit = recovered.commit;
         let backlog = Backlog::of_recovered(recovered_commit);
-        let machine = Machine::recovered(recovered.snapshot.as_ref(), restored)?;
-        let mut raft = Raft::new(config.raft.clone(), recovered, now)?;
+        let mut raft = Raft::with_base(config.raft.clone(), recovered, base, now)?;
         raft.limit_machine(S::LEVEL);
         raft.set_prolongs(prolongs::<S>);
         let mut replica = Self {
@@ -336,6 +361,16 @@ impl<S: StateMachine> Replica<S> {
         replica.settle_offset();
         replica.follow_catalog();
         Ok(replica)
+    }
+
+    pub(crate) fn set_allowance(&mut self, allowance: Allowance) {
+        self.policy.allowance = allowance;
+    }
+
+    /// Drops the entries up to `index` from memory, because all members have them.
+    pub(crate) fn release_log(&mut self, index: LogIndex) -> Option<raft::Discarded> {
+        self.policy.held_bytes(false)?;
+        self.raft.shorten_log(index.min(self.machine.applied.index), self.config.raft.trailing_bytes / 8)
     }
 
     /// The state of saving snapshots.

@@ -1,6 +1,8 @@
 //! Decides when to save a snapshot: when the log has grown enough, and no other snapshot is being
 //! saved.
 
+use crate::budget::{self, Allowance, Pressure};
+
 /// The state of saving snapshots.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Saves {
@@ -38,6 +40,7 @@ pub(super) struct SnapshotPolicy {
     /// disk is not tried again at once.
     retry_at: u64,
     saving: Saving,
+    pub(super) allowance: Allowance,
 }
 
 /// A part of the log.
@@ -79,6 +82,7 @@ impl SnapshotPolicy {
             peak: 0,
             grown,
             retry_at: 0,
+            allowance: Allowance::default(),
             saving,
         }
     }
@@ -135,16 +139,25 @@ impl SnapshotPolicy {
     }
 
     /// Whether the log has grown by the threshold while the current snapshot is being saved. It cannot be
-    /// compacted until that ends.
+    /// compacted until that ends. A snapshot that takes too much memory is pressing too.
     pub(super) fn is_pressing(&self) -> bool {
-        self.excess().is_some()
+        self.excess().is_some() || self.keeps_much()
+    }
+
+    /// A view keeps the old values of the keys that are written meanwhile. They leave holes in the heap.
+    fn keeps_much(&self) -> bool {
+        let Saving::Since(covered) = self.saving else { return false };
+        self.allowance.pressure > Pressure::Low
+            || (self.log_bytes.is_some()
+                && self.grown.without(covered).bytes >= (self.peak / 32).max(2 << 20))
     }
 
     /// Whether a pressing snapshot does not keep pace: the log has grown by as much as the whole state since, and by
-    /// at least `least` bytes.
+    /// at least `least` bytes. Or memory has no room for further old values.
     #[inline]
     pub(super) fn is_behind(&self, least: u64) -> bool {
         self.excess().is_some_and(|bytes| bytes >= self.peak.max(self.last_len).max(least))
+            || (self.allowance.pressure == Pressure::Critical && !self.is_free())
     }
 
     /// The growth of the log since the snapshot became pressing.
@@ -218,10 +231,18 @@ impl SnapshotPolicy {
 
     /// The bytes of the log that memory keeps for lagging followers. `None` unless the log on disk
     /// may grow beyond that.
-    pub(super) fn held_bytes(&self) -> Option<usize> {
-        self.threshold()
-            .filter(|_| self.entry_cost.is_some())
-            .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+    ///
+    /// A snapshot that `is_awaited` by a follower is useless without the entries behind it.
+    #[inline]
+    pub(super) fn held_bytes(&self, is_awaited: bool) -> Option<usize> {
+        let (most, least) =
+            (self.entry_cost.and_then(|_| self.threshold())?, self.allowance.soft(budget::LOG) as u64);
+        let bytes = match self.allowance.pressure {
+            Pressure::Low | Pressure::High if is_awaited => most,
+            Pressure::Low => least.max(self.size() / 8),
+            Pressure::High | Pressure::Critical => least / 4,
+        };
+        Some(usize::try_from(bytes.min(most)).unwrap_or(usize::MAX))
     }
 
     fn threshold(&self) -> Option<u64> {
@@ -356,7 +377,7 @@ mod tests {
         assert!(!policy.is_due());
         policy.applied(1);
         assert!(policy.is_due());
-        assert_eq!(policy.held_bytes(), Some(5_000));
+        assert_eq!(policy.held_bytes(false), Some(5_000));
         policy.taken();
         policy.applied(5_000);
         assert!(policy.is_pressing());

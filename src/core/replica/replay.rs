@@ -1,20 +1,29 @@
-//! Applies a log without a core, for reading the disk of a node that does not run.
+//! Applies a log without a core, for a node that does not run, or not yet.
 
 use alloc::vec::Vec;
 
 use super::StateMachine;
 use super::apply::Machine;
 use super::snapshot::{ReplicaView, Restored};
-use crate::raft::{ConfigError, Entries, Fault, LogId, SnapshotMeta, Stamp, Version};
+use crate::raft::{ConfigError, Configuration, Entries, Fault, LogId, SnapshotMeta, Stamp, Version};
 
 /// A state machine with sessions and clocks that follows a log.
 ///
 /// It does not know what is committed, and applies everything that it is given.
 #[derive(Debug)]
 pub struct Replay<S: StateMachine> {
-    machine: Machine<S>,
+    pub(super) machine: Machine<S>,
     /// Replies, which are discarded.
     replies: Vec<u8>,
+}
+
+/// A state that has applied committed entries behind its snapshot.
+pub(crate) struct Replayed<S: StateMachine> {
+    pub(crate) replay: Replay<S>,
+    /// As of the last of them.
+    pub(crate) configuration: Configuration,
+    /// Their packed bytes.
+    pub(crate) bytes: u64,
 }
 
 impl<S: StateMachine> Replay<S> {

@@ -46,6 +46,7 @@ use super::envelope::join;
 use super::fork::Ahead;
 use super::parts::{is_long, part_len};
 use super::pending::Waiter;
+use super::work::AHEAD;
 use super::{Actions, Context, ENTRY_OVERHEAD, Outcome, Phase, Refused, Replica, Request, StateMachine};
 use crate::pubsub::{Audience, Message};
 use crate::raft::{self, LogId, LogIndex, Stamp};
@@ -293,10 +294,16 @@ impl<S: StateMachine> Replica<S> {
         }
         self.tend_long_write();
         self.send_parts(now, core);
-        let mut served = None;
+        let (mut served, mut taken) = (None, 0);
         while !self.is_first_held()
             && let Some((waiter, mut request)) = self.scripts.queue.pop_front()
         {
+            if taken % AHEAD == 0 {
+                self.machine
+                    .state
+                    .prefetch(self.scripts.queue.iter().take(AHEAD).map(|(_, it)| command_of(it)));
+            }
+            taken += 1;
             let bytes = counted(&request, &self.config.raft);
             let as_sent = request.clone();
             let mut prepared = self.prepare(&waiter, &mut request, &mut served, out);

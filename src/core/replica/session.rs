@@ -17,7 +17,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{Owner, SessionError, SessionId};
-use crate::budget;
 use crate::cow_map::CowMap;
 use crate::raft::LogIndex;
 use crate::time::Millis;
@@ -99,6 +98,8 @@ pub(super) struct Sessions {
     kept: Kept,
     /// Whether the rules of [`sharing`] apply.
     pub(super) has_budget: bool,
+    /// The `maxmemory` that the budget follows, or 0.
+    pub(super) maxmemory: u64,
 }
 
 impl Sessions {
@@ -225,7 +226,7 @@ impl Sessions {
         session.kept_bytes = session.kept_bytes.saturating_add(reply.len() as u64);
         self.kept = (self.kept.0 + reply.len() as u64, self.kept.1 + 1);
         session.raise_floor(ack, &mut self.kept);
-        if self.has_budget && self.bytes() > budget::SESSION_BYTES && !planted!("sessions-keep-all-replies") {
+        if self.has_budget && self.bytes() > self.budget() && !planted!("sessions-keep-all-replies") {
             self.drop_replies();
         }
     }

@@ -470,7 +470,7 @@ impl<S: StateMachine> Replica<S> {
 
     /// Drops old entries from memory. They stay on the disk.
     fn shorten_log(&mut self, out: &mut Actions<S>) {
-        if let Some(keep) = self.policy.held_bytes()
+        if let Some(keep) = self.policy.held_bytes(self.raft.is_snapshot_awaited())
             && let Some(gone) = self.raft.shorten_log(self.machine.applied.index, keep)
         {
             out.push(Action::Discard(Garbage::Entries(gone)));

@@ -13,7 +13,7 @@ use crate::raft::{Entries, Entry, EntryKind, Fault, Refusal};
 use crate::time::Micros;
 
 /// The number of commands or queries that the state machine may prefetch at once.
-const AHEAD: usize = 32;
+pub(super) const AHEAD: usize = 32;
 
 /// A thrifty follower postpones a run of this many bytes. Shorter runs are not worth another step.
 const LONG_RUN: usize = 32 << 10;

@@ -11,7 +11,7 @@ use super::record::{self, RECORD_MAGIC, RecordHeader, SegmentHeader};
 use super::replay::Replay;
 use super::segments::{Segment, Segments};
 use super::{DiskError, DiskOp, FileName, OpenError};
-use crate::raft::Entries;
+use crate::raft::{Entries, Entry};
 
 /// Bytes that are read at once, unless a record is longer.
 const PIECE: u64 = 256 << 10;
@@ -143,6 +143,11 @@ impl LogReader {
                 return Ok(Some(op));
             }
         }
+    }
+
+    /// Removes committed entries from what was read, until `kept` bytes are left.
+    pub(super) fn take_committed(&mut self, kept: usize) -> impl Iterator<Item = Entry> {
+        core::iter::from_fn(move || self.replay.take_committed(kept))
     }
 
     fn file(&self, at: usize) -> (u64, u64) {

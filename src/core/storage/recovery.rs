@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::block::{self, Owner};
 use super::identity::{CopyOf, IDENTITY_LEN, Stored};
 use super::log_reader::{LogReader, ReadLog};
+use super::reapply::Skipped;
 use super::repair::Repair;
 use super::segments::Spare;
 use super::steps::Steps;
@@ -64,6 +65,8 @@ pub struct Recovery {
     settings: Settings,
     /// It only looks, at whoever's directory this is.
     inspects: bool,
+    /// The most bytes of entries that it keeps, unless they are not committed.
+    kept: usize,
     phase: Phase,
     files: Vec<(FileName, u64)>,
     stored: Option<Stored>,
@@ -76,7 +79,12 @@ impl Recovery {
     /// Reads the directory of the node in `settings`.
     pub fn new(settings: Settings) -> Self {
         let (files, notes) = (Vec::new(), Vec::new());
-        Self { settings, inspects: false, phase: Phase::Start, files, stored: None, notes }
+        Self { settings, inspects: false, kept: usize::MAX, phase: Phase::Start, files, stored: None, notes }
+    }
+
+    /// Keeps only the last `bytes` of the log. The caller has to apply what [was skipped](Mend::skipped).
+    pub(crate) fn keeping(self, bytes: usize) -> Self {
+        Self { kept: bytes, ..self }
     }
 
     /// Reads the directory of any node, without running it. Nothing is written. A directory that
@@ -198,13 +206,16 @@ impl Recovery {
             return Ok(read_vote(owner, reader, offset, len));
         }
         let (vote, slot) = reader.finish(&mut self.notes)?;
+        self.log(owner, vote, slot, self.log_reader(owner, vote), None)
+    }
+
+    fn log_reader(&self, owner: Owner, vote: VoteRecord) -> Box<LogReader> {
         let segments = self.files.iter().filter_map(|&(file, len)| match file {
             FileName::Segment(number) => Some((number, len)),
             _ => None,
         });
         let boots = self.stored.map_or(0, |s| s.identity.boots);
-        let reader = LogReader::new(owner, boots, vote.generation, vote.synced, segments.collect());
-        self.log(owner, vote, slot, Box::new(reader), None)
+        Box::new(LogReader::new(owner, boots, vote.generation, vote.synced, segments.collect()))
     }
 
     fn log(
@@ -215,7 +226,9 @@ impl Recovery {
         mut reader: Box<LogReader>,
         read: Option<Bytes>,
     ) -> Next {
-        match reader.next(read)? {
+        let next = reader.next(read)?;
+        reader.take_committed(self.kept).for_each(drop);
+        match next {
             Some(op) => Ok((Phase::Log { owner, vote, slot, reader }, Some(op))),
             None => self.judged(owner, vote, slot, reader.finish()?),
         }
@@ -224,6 +237,7 @@ impl Recovery {
     /// The directory is sound: plans its mending and what it yields.
     fn judged(&mut self, owner: Owner, vote: VoteRecord, slot: u64, log: ReadLog) -> Next {
         let Some(mut stored) = self.stored else { return Err(OpenError::IdentityLost) };
+        let skipped = log.replay.skipped().map(|last| Skipped { reader: self.log_reader(owner, vote), last });
         let snapshot = log.replay.snapshot().map(|s| self.check_snapshot(s)).transpose()?;
         let mut repair = Repair::default();
         repair.count_boot(&mut stored);
@@ -256,7 +270,7 @@ impl Recovery {
             votes,
         };
         let log = LogWriter::new(&self.settings, owner, stored.identity.boots, end);
-        let mend = Mend { repair, log: Box::new(log), outcome: None };
+        let mend = Mend { skipped, repair, log: Box::new(log), outcome: None };
         let (disk, life) = (stored.identity.disk, stored.identity.boots);
         let recovered = Recovered { disk, vote: vote.state, snapshot, entries, commit, life };
         let notes = mem::take(&mut self.notes);
@@ -323,6 +337,8 @@ impl DiskJob for Recovery {
 /// a crash left behind. It can be interrupted at any point. The next recovery then starts again.
 #[derive(Debug)]
 pub struct Mend {
+    /// What lies between the snapshot and the recovered entries.
+    pub(crate) skipped: Option<Skipped>,
     repair: Repair,
     log: Box<LogWriter>,
     outcome: Option<Result<(), DiskError>>,

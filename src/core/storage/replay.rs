@@ -1,6 +1,6 @@
 //! Combines the records of a log, in order, into a snapshot and the entries after it.
 
-use alloc::vec::Vec;
+use alloc::collections::VecDeque;
 
 use crate::raft::{Entries, Entry, LogIndex, SnapshotMeta, SnapshotSwitch};
 
@@ -8,7 +8,11 @@ use crate::raft::{Entries, Entry, LogIndex, SnapshotMeta, SnapshotSwitch};
 #[derive(Debug)]
 pub(super) struct Replay {
     snapshot: Option<SnapshotMeta>,
-    entries: Vec<Entry>,
+    entries: VecDeque<Entry>,
+    /// Their packed bytes.
+    bytes: usize,
+    /// The first and the last of the entries that were [taken](Self::take_committed).
+    taken: Option<(LogIndex, LogIndex)>,
     commit: LogIndex,
     /// The index that follows.
     next: LogIndex,
@@ -26,7 +30,15 @@ pub(super) struct Gap {
 impl Replay {
     /// The empty log.
     pub(super) fn new() -> Self {
-        Self { snapshot: None, entries: Vec::new(), commit: 0, next: 1, begun: false }
+        Self {
+            snapshot: None,
+            entries: VecDeque::new(),
+            bytes: 0,
+            taken: None,
+            commit: 0,
+            next: 1,
+            begun: false,
+        }
     }
 
     /// The index that follows the last one.
@@ -39,8 +51,32 @@ impl Replay {
         self.snapshot.as_ref()
     }
 
-    fn base(&self) -> LogIndex {
+    fn covered(&self) -> LogIndex {
         self.snapshot.as_ref().map_or(0, |s| s.id.last.index)
+    }
+
+    /// The index before the entries.
+    fn base(&self) -> LogIndex {
+        self.skipped().unwrap_or(self.covered())
+    }
+
+    /// The last entry that was taken, unless the snapshot covers it.
+    pub(super) fn skipped(&self) -> Option<LogIndex> {
+        self.taken.map(|(_, last)| last).filter(|last| *last > self.covered())
+    }
+
+    /// Removes the first entry, if it is committed and there are more than `kept` bytes. No later record changes it.
+    pub(super) fn take_committed(&mut self, kept: usize) -> Option<Entry> {
+        let index = self.entries.front()?.id.index;
+        let is_committed = index <= self.commit || planted!("restart-applies-what-is-not-committed");
+        let entry = (is_committed && self.bytes > kept).then(|| self.entries.pop_front())??;
+        self.bytes -= entry.packed_len();
+        self.taken = Some((self.taken.map_or(index, |(first, _)| first), index));
+        Some(entry)
+    }
+
+    fn remove(&mut self, range: impl core::ops::RangeBounds<usize>) {
+        self.bytes -= self.entries.drain(range).map(|it| it.packed_len()).sum::<usize>();
     }
 
     /// Takes a record's snapshot switch. Entries at or below the snapshot go (`storage_rows` 13).
@@ -49,15 +85,15 @@ impl Replay {
         if switch.keeps_suffix || planted!("recovery-keeps-the-suffix") {
             let held = last.saturating_sub(u64::from(planted!("snapshot-covers-one-less")));
             let covered = self.entries.partition_point(|e| e.id.index <= held);
-            self.entries.drain(..covered);
+            self.remove(..covered);
         } else {
-            self.entries.clear();
-        }
-        if self.entries.is_empty() {
-            self.next = last.saturating_add(1);
+            self.remove(..);
         }
         self.commit = self.commit.max(last);
         self.snapshot = Some(switch.snapshot);
+        if self.entries.is_empty() {
+            self.next = self.base().saturating_add(1);
+        }
     }
 
     /// Takes a record's entries; where the log has the first one's index already, it is cut there.
@@ -70,10 +106,12 @@ impl Replay {
         let kept = self.entries.partition_point(|e| e.id.index < first);
         let is_cut = kept < self.entries.len();
         if is_cut && !planted!("recovery-keeps-what-was-cut") {
-            self.entries.truncate(kept);
+            self.remove(kept..);
         }
-        let end = self.entries.last().map_or(self.base(), |e| e.id.index);
-        self.entries.extend(entries.iter().filter(|e| e.id.index > end).cloned());
+        let end = self.entries.back().map_or(self.base(), |e| e.id.index);
+        self.entries.extend(
+            entries.iter().filter(|e| e.id.index > end).inspect(|e| self.bytes += e.packed_len()).cloned(),
+        );
         let after = first.saturating_add(entries.len() as u64);
         self.next = after.max(end.saturating_add(1));
         Ok(())
@@ -86,13 +124,17 @@ impl Replay {
 
     /// The snapshot, the entries after it, the commit index within them.
     pub(super) fn finish(self) -> Result<(Option<SnapshotMeta>, Entries, LogIndex), Gap> {
+        let expected = self.covered().saturating_add(1);
+        if let Some((found, _)) = self.taken.filter(|(first, _)| *first > expected) {
+            return Err(Gap { expected, found });
+        }
         let expected = self.base().saturating_add(1);
-        match self.entries.first().map(|e| e.id.index) {
+        match self.entries.front().map(|e| e.id.index) {
             Some(found) if found != expected => Err(Gap { expected, found }),
             None if self.next != expected => Err(Gap { expected, found: self.next }),
             Some(_) | None => {
                 let commit = self.commit.min(self.next.saturating_sub(1));
-                Ok((self.snapshot, self.entries.into(), commit))
+                Ok((self.snapshot, self.entries.into_iter().collect(), commit))
             }
         }
     }

@@ -130,7 +130,7 @@ pub(super) fn failovers(
     timeout: Micros,
     tally: &mut Tally,
 ) -> Verdict {
-    let mut has_failed = false;
+    let (mut has_failed, mut last_error) = (false, None);
     for call in &conversation.calls {
         let Some((reply, answered)) = &call.answer else { continue };
         let is_spared = |it: &Spared| {
@@ -153,11 +153,12 @@ pub(super) fn failovers(
         if !is_right {
             let Call { ask, sent, .. } = call;
             return Err(format!(
-                "failovers: {ask:?} of {sent:?} got {reply:?} at {answered:?}, at {:?}",
+                "failovers: {ask:?} of {sent:?} got {reply:?} at {answered:?}, at {:?}, after {last_error:?}",
                 conversation.node
             ));
         }
         has_failed |= is_refusal(reply);
+        last_error = reply.error_code().map(|_| (&call.ask, &call.answer)).or(last_error);
         if !met.is_empty() {
             tally.add(met);
         }

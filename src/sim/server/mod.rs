@@ -204,7 +204,10 @@ impl Run {
     fn with(seed: u64, settings: impl FnOnce(&mut Rng) -> Settings) -> Checked<Self> {
         let mut rng = Rng::stream(seed, 500);
         let mut cluster = Cluster::new(settings(&mut rng));
-        cluster.serve_all(|node| node.run_scripts(Box::new(Engine::new(ops::Toy, Default::default()))));
+        cluster.serve_all(|node| {
+            node.run_scripts(Box::new(Engine::new(ops::Toy, Default::default())));
+            node.gather_writes(1_000);
+        });
         cluster.start_all()?;
         // Collections make a run slower, and need other limits of memory. So every fifth seed has them.
         let (has_collections, begins_at_level_0) = (seed % 5 == 4, seed % 10 == 9);

@@ -15,7 +15,7 @@ fn the_whole_server_keeps_its_promises() {
 fn is_found<T>(run: fn(u64) -> Checked<T>, name: &str, checker: &str, first: u64) {
     let (found, _) = with(find(name).unwrap(), || (first..first + 500).find_map(|seed| run(seed).err()));
     let found = found.unwrap_or_else(|| panic!("{name} is not found"));
-    println!("{name}: {found}");
+    println!("{name}: from seed {first} to {}: {found}", found.seed);
     assert_eq!((found.checker(), run(found.seed).err()), (checker, None), "{name}: {found}");
 }
 
@@ -34,7 +34,7 @@ fn each_rule_of_scripts_is_needed() {
         ("fork-outlives-its-log", "model", 33),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 54),
+        ("effects-need-no-space", "space", 66),
         ("only-requests-count-as-uncommitted", "order", 240),
     ]);
 }
@@ -42,20 +42,20 @@ fn each_rule_of_scripts_is_needed() {
 #[test]
 fn each_rule_of_failovers_is_needed() {
     are_found(&[
-        ("forward-of-an-earlier-term-is-taken", "exactly once", 12),
+        ("forward-of-an-earlier-term-is-taken", "exactly once", 26),
         ("waiting-write-outlives-its-term", "exactly once", 8),
-        ("write-is-sent-again-before-the-new-term", "exactly once", 0),
+        ("write-is-sent-again-before-the-new-term", "exactly once", 1),
         ("write-is-sent-again-without-a-marker", "exactly once", 19),
-        ("overtaken-write-is-taken", "exactly once", 394),
+        ("overtaken-write-is-taken", "exactly once", 428),
         ("later-writes-do-not-wait", "order", 0),
-        ("covered-write-is-sent-again", "exactly once", 56),
+        ("covered-write-is-sent-again", "exactly once", 74),
     ]);
 }
 
 #[test]
 fn each_rule_of_blocking_commands_is_needed() {
     for (name, checker, first) in [
-        ("timeout-does-not-await-the-leader", "jobs", 0),
+        ("timeout-does-not-await-the-leader", "jobs", 1),
         ("blocked-command-outlives-its-term", "jobs", 2),
         ("closed-link-is-served", "jobs", 0),
         ("silent-node-is-served", "jobs", 1),
@@ -103,9 +103,9 @@ fn each_rule_of_pauses_is_needed() {
 #[test]
 fn each_rule_of_large_commands_under_faults_is_needed() {
     for (name, checker, first) in [
-        ("snapshot-of-a-lent-state", "state digest", 1),
+        ("snapshot-of-a-lent-state", "state digest", 2),
         ("snapshot-without-parts", "liveness", 0),
-        ("joined-request-loses-its-origin", "exactly once", 0),
+        ("joined-request-loses-its-origin", "exactly once", 1),
     ] {
         is_found(play_large, name, checker, first);
     }
@@ -125,12 +125,12 @@ fn each_rule_of_users_and_subscribers_is_needed() {
 #[test]
 fn each_rule_of_pauses_and_second_lives_is_needed() {
     are_found(&[
-        ("latest-heartbeat-tells-the-time", "lifetimes", 16),
+        ("latest-heartbeat-tells-the-time", "lifetimes", 28),
         ("amendment-of-another-cluster-is-awaited", "liveness", 24),
-        ("idle-mark-lacks-the-commit", "backup", 8),
-        ("refused-witness-is-not-heard", "set back", 15),
-        ("outgrown-promise-is-kept", "set back", 17),
-        ("sole-voter-stops-its-witnesses", "halted", 23),
+        ("idle-mark-lacks-the-commit", "backup", 15),
+        ("refused-witness-is-not-heard", "set back", 19),
+        ("outgrown-promise-is-kept", "set back", 23),
+        ("sole-voter-stops-its-witnesses", "halted", 34),
     ]);
 }
 

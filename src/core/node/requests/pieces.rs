@@ -113,17 +113,17 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let size = self.replica().and_then(|it| it.usage().bytes).unwrap_or(0);
-        let long = &mut self.requests.long;
-        long.checked_at = turnover.saturating_add(LONG_REPLIES / 16);
+        let (long, least) = (&mut self.requests.long, self.allowance.hard(LONG_REPLIES as usize) as u64);
+        long.checked_at = turnover.saturating_add(least / 16);
         let aged = long
             .views
             .iter()
             .map(|(it, (view, at))| (turnover.saturating_sub(*at), *it, view.retained_bytes()));
-        let mut old: Vec<_> = aged.filter(|(age, ..)| *age > LONG_REPLIES.max(size / 4)).collect();
+        let mut old: Vec<_> = aged.filter(|(age, ..)| *age > least.max(size / 4)).collect();
         old.sort_unstable();
         let (mut kept, count) = (0, long.views.len());
         for (_, reader, bytes) in old {
-            if kept == 0 || bytes.saturating_add(kept) <= LONG_REPLIES.max(size) {
+            if kept == 0 || bytes.saturating_add(kept) <= least.max(size) {
                 kept += bytes;
             } else {
                 // Its connection closes when it asks for the next piece.

@@ -91,8 +91,8 @@ impl Queue {
     }
 
     /// Removes the newest request if the queue is over a limit, so that no pipeline loses one from its middle.
-    fn pop_excess(&mut self) -> Option<Asked> {
-        if self.len() <= MAX_QUEUED && self.bytes <= budget::QUEUED {
+    fn pop_excess(&mut self, most_bytes: usize) -> Option<Asked> {
+        if self.len() <= MAX_QUEUED && self.bytes <= most_bytes {
             return None;
         }
         let asked = self.requests.pop_back()?;
@@ -105,7 +105,7 @@ impl<S: StateMachine> Node<S> {
     /// Whether so many bytes of requests wait for their turn that the driver should leave long commands in their
     /// sockets for now. They would only use up their time here, and above 256 MiB they are refused.
     pub fn is_congested(&self) -> bool {
-        self.queued_bytes() > budget::CONGESTED
+        self.queued_bytes() > self.allowance.soft(budget::CONGESTED)
     }
 
     pub(in crate::node) fn queued_bytes(&self) -> usize {
@@ -126,7 +126,8 @@ impl<S: StateMachine> Node<S> {
         let soonest = self.queues().map(|queue| queue.soonest.take().filter(|_| !queue.is_empty()));
         if let Some(deadline) = soonest.into_iter().flatten().min() {
             self.requests.wake_by(deadline.min(self.now.mono.saturating_add(self.patience())));
-            while let Some(asked) = self.take_queued(Queue::pop_excess) {
+            let most = self.allowance.hard(budget::QUEUED);
+            while let Some(asked) = self.take_queued(|it| it.pop_excess(most)) {
                 self.refuse(&asked, Refused::Busy, out);
             }
         }

@@ -190,6 +190,20 @@ impl Writes {
 }
 
 impl<S: StateMachine> Node<S> {
+    /// Lets a leader's new writes wait up to `time` while its disk syncs earlier ones that are not committed. No disk
+    /// could take them sooner, and they then share their messages. Microseconds; 0, the default, for never.
+    pub fn gather_writes(&mut self, time: crate::time::Micros) {
+        self.gathering = time;
+    }
+
+    /// It needs no timer: the end of the sync is an event, and so is the commit.
+    fn is_gathering(&self) -> bool {
+        let writes = &self.requests.writes;
+        writes.queue.front().is_some_and(|it| self.now.mono.saturating_sub(it.since) < self.gathering)
+            && writes.running() > 0
+            && self.replica().is_some_and(|it| it.raft().unwritten_bytes() > 0)
+    }
+
     /// Sends as many queued writes as this node's share of the leader allows.
     pub(super) fn dispatch_writes(&mut self, to: Destination, out: &mut Actions<S>) {
         let is_traced = matches!(to, Destination::Link(_)) && self.version().has_origins();
@@ -198,7 +212,10 @@ impl<S: StateMachine> Node<S> {
         if (writes.route != Some(route) || !writes.undone.is_empty()) && !self.begin_round(route, out) {
             return;
         }
-        let share = self.config.raft.max_uncommitted_bytes
+        if to == Destination::Here && self.is_gathering() {
+            return;
+        }
+        let share = self.allowance.soft(self.config.raft.max_uncommitted_bytes)
             / if to == Destination::Here { SHARES.0 } else { SHARES.1 };
         let mut forwards = Vec::new();
         while let writes = &mut self.requests.writes

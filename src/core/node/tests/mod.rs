@@ -6,6 +6,7 @@ mod chaos;
 mod disks;
 mod failovers;
 mod membership;
+mod memory;
 mod pieces;
 mod priorities;
 mod promises;
@@ -401,7 +402,7 @@ fn the_snapshot_of_a_restart_is_loaded_once_whether_before_the_verdict_or_after_
         run_until_alike(&mut world, again, leader);
         let mut done = world.machine(again).jobs_done[..3].to_vec();
         done[..2].sort_unstable();
-        assert_eq!(done, ["early load", "recovery", "mending"], "from the end: {from_the_end}");
+        assert_eq!(done, ["early load", "recovery", "apply log"], "from the end: {from_the_end}");
     }
 }
 
@@ -419,7 +420,7 @@ fn a_newest_snapshot_that_the_log_does_not_name_delays_a_restart_and_no_more() {
     world.start(again);
     run_until_alike(&mut world, again, leader);
     let machine = world.machine(again);
-    assert_eq!(machine.jobs_done[..4], ["recovery", "early load", "load snapshot", "mending"]);
+    assert_eq!(machine.jobs_done[..5], ["recovery", "early load", "load snapshot", "apply log", "mending"]);
     assert!(machine.disk.has(named) && !machine.disk.has(unnamed));
 }
 

@@ -26,6 +26,15 @@ impl Sessions {
         self.kept.0
     }
 
+    /// The most bytes of all kept replies.
+    pub(super) fn budget(&self) -> u64 {
+        if self.maxmemory == 0 {
+            SESSION_BYTES
+        } else {
+            (self.maxmemory / 4).clamp(SESSION_BYTES / 4, SESSION_BYTES)
+        }
+    }
+
     /// The most replies that a session may have before its next command.
     pub(super) fn most_replies(&self) -> usize {
         if self.has_budget && self.kept.1 >= SESSION_REPLIES { FEW } else { usize::MAX }
@@ -42,9 +51,9 @@ impl Sessions {
     /// Frees a quarter of the budget, beginning with the sessions that would expire first.
     #[cold]
     pub(super) fn drop_replies(&mut self) {
-        let modest = SESSION_BYTES / 4 / self.len().max(1) as u64;
+        let modest = self.budget() / 4 / self.len().max(1) as u64;
         for ((_, id), ()) in self.by_due.clone().iter() {
-            if self.bytes() <= SESSION_BYTES / 4 * 3 {
+            if self.bytes() <= self.budget() / 4 * 3 {
                 return;
             }
             let Some(session) = self.live.get_mut(id).filter(|it| it.kept_bytes > modest) else { continue };

@@ -1,0 +1,98 @@
+//! What a node keeps of its log, at a restart and at rest, and what it does near its limit of memory.
+
+use super::*;
+use crate::budget::{Allowance, Pressure};
+
+fn log_bytes(world: &World, id: u64) -> usize {
+    world.node(id).status().raft.unwrap().log_bytes
+}
+
+/// A cluster that keeps 4 KiB at a restart, has 10 KiB of log, and no snapshot.
+fn with_a_long_log() -> World {
+    let mut world = World::new(3);
+    for id in 1..=3 {
+        let config = &mut world.machine(id).config;
+        (config.snapshot_log_bytes, config.raft.trailing_bytes) = (Some(16 << 10), 0);
+        world.start(id);
+        world.machine(id).node.as_mut().unwrap().measure_log_by_restart(0);
+    }
+    world.settle();
+    (0..10).for_each(|_| _ = world.write_through(world.leader(), &[b'a'; 1000]));
+    world.run_for(1_000_000);
+    world
+}
+
+#[test]
+fn a_restart_keeps_only_the_end_of_the_log() {
+    let mut world = with_a_long_log();
+    let digest = world.node(1).status().digest;
+    (1..=3).for_each(|id| world.crash(id));
+    (1..=3).for_each(|id| world.start(id));
+    world.settle();
+    world.run_for(100_000);
+    assert_eq!((count_of(&mut world, 1, "apply log"), world.node(1).status().digest), (1, digest));
+    assert!(log_bytes(&world, 1) < 5 << 10);
+}
+
+#[test]
+fn a_restart_keeps_all_that_is_not_committed() {
+    holds_only_without("restart-applies-what-is-not-committed", || {
+        let mut world = with_a_long_log();
+        let (old, other) = (world.leader(), world.follower());
+        world.isolate(old, true);
+        (0..10).for_each(|_| _ = world.write(old, &[b'b'; 1000]));
+        world.run_for(100_000);
+        world.crash(old);
+        world.run_for(2_000_000);
+        world.write_through(other, b"c");
+        world.isolate(old, false);
+        world.start(old);
+        run_until_alike(&mut world, old, other);
+    });
+}
+
+#[test]
+fn memory_drops_the_log_once_all_members_report_it() {
+    let mut world = with_a_long_log();
+    let held = [1..=2, 1..=3].map(|reporters| {
+        for _ in 0..3 {
+            reporters.clone().for_each(|id| world.tell(id, Event::Vitals(Default::default())));
+            world.run_for(100_000);
+        }
+        log_bytes(&world, 1) / 1000
+    });
+    assert_eq!(held, [10, 0]);
+}
+
+#[test]
+fn at_the_limit_writes_wait_for_the_snapshot() {
+    let mut world = compacting();
+    let leader = world.leader();
+    world.machine(leader).jobs_stall = true;
+    world.write_through(leader, &[b'a'; 5000]);
+    let mut allowance = Allowance::default();
+    allowance.pressure = Pressure::Critical;
+    world.machine(leader).node.as_mut().unwrap().set_allowance(allowance);
+    let write = world.write(leader, b"b");
+    world.run_for(500_000);
+    assert!(world.node(leader).is_snapshot_pressing() && !world.machine(leader).replies.contains_key(&write));
+    world.machine(leader).jobs_stall = false;
+    assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
+}
+
+#[test]
+fn writes_gather_during_a_sync_but_do_not_wait_for_a_stalled_disk() {
+    let mut world = World::running(3);
+    let leader = world.leader();
+    world.write_through(leader, b"a");
+    world.machine(leader).node.as_mut().unwrap().gather_writes(60_000_000);
+    (1..=3).for_each(|id| world.machine(id).disk_stalls = true);
+    let [(_, first), (write, second)] = [b"b", b"c"].map(|command| {
+        let write = world.write(leader, command);
+        world.run_for(10_000);
+        (write, log_bytes(&world, leader))
+    });
+    assert_eq!(first, second);
+    (1..=3).for_each(|id| world.machine(id).disk_stalls = id == leader);
+    assert!(matches!(world.answer(leader, write), Outcome::Reply(_)));
+}

@@ -1,0 +1,78 @@
+//! Applies the beginning of a long log while it is read, so that a restart never holds all of it.
+//!
+//! Recovery learns only at the end of the log which snapshot counts. So it checks all entries and keeps the
+//! last ones, and this job reads the others again.
+
+use alloc::boxed::Box;
+
+use super::log_reader::LogReader;
+use super::{DiskError, DiskJob, DiskOp, DiskReply, DiskResult, OpenError};
+use crate::raft::{Configuration, EntryKind, Fault, LogIndex};
+use crate::replica::{Replay, Replayed, StateMachine};
+
+/// The committed entries behind the snapshot that recovery has not kept.
+#[derive(Debug)]
+pub(crate) struct Skipped {
+    /// A reader at the beginning of the log.
+    pub(super) reader: Box<LogReader>,
+    pub(super) last: LogIndex,
+}
+
+/// Why the entries could not be applied.
+#[derive(Debug)]
+pub(crate) enum ReapplyError {
+    Log(OpenError),
+    Entry(Fault),
+}
+
+/// Job: applies the [`Skipped`] entries. It writes nothing.
+pub(crate) struct Reapply<S: StateMachine> {
+    skipped: Skipped,
+    replayed: Replayed<S>,
+    error: Option<ReapplyError>,
+}
+
+impl<S: StateMachine> Reapply<S> {
+    /// Starts from the state and the configuration of the snapshot.
+    pub(crate) fn new(skipped: Skipped, replay: Replay<S>, configuration: Configuration) -> Self {
+        Self { skipped, replayed: Replayed { replay, configuration, bytes: 0 }, error: None }
+    }
+
+    pub(crate) fn take(self) -> Result<Replayed<S>, ReapplyError> {
+        match self.error {
+            None if self.is_done() => Ok(self.replayed),
+            error => Err(error.unwrap_or(ReapplyError::Log(OpenError::Unfinished))),
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.replayed.replay.applied().index == self.skipped.last
+    }
+
+    fn advance(&mut self, last: Option<DiskResult>) -> Result<Option<DiskOp>, ReapplyError> {
+        let read = match last {
+            None => None,
+            Some(Ok(DiskReply::Bytes(bytes))) => Some(bytes),
+            Some(other) => {
+                return Err(ReapplyError::Log(other.err().unwrap_or(DiskError::Io(None, 0)).into()));
+            }
+        };
+        let (Skipped { reader, last }, to) = (&mut self.skipped, &mut self.replayed);
+        let next = reader.next(read).map_err(ReapplyError::Log)?;
+        let wanted = to.replay.applied().index + 1..=*last;
+        let entries = reader.take_committed(0).filter(|it| wanted.contains(&it.id.index)).collect();
+        to.replay.apply(&entries).map_err(ReapplyError::Entry)?;
+        to.bytes += entries.packed_len() as u64;
+        if let Some(entry) = entries.iter().rfind(|it| it.kind == EntryKind::Configuration) {
+            let fault = Fault::Invariant("the log holds a configuration that cannot be read");
+            to.configuration = Configuration::from_cbor(&entry.data).or(Err(ReapplyError::Entry(fault)))?;
+        }
+        Ok(next.filter(|_| !self.is_done()))
+    }
+}
+
+impl<S: StateMachine> DiskJob for Reapply<S> {
+    fn next(&mut self, last: Option<DiskResult>) -> Option<DiskOp> {
+        self.advance(last).map_err(|error| self.error = Some(error)).ok()?
+    }
+}
