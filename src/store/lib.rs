@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 
 extern crate alloc;
+#[cfg(feature = "simd")]
+extern crate std;
 #[macro_use(planted, test_assert)]
 extern crate quorate_core;
 

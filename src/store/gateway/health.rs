@@ -10,7 +10,7 @@ use crate::raft::NodeId;
 use crate::time::Micros;
 
 /// A connected node is silent after it has missed two reports.
-const SILENT: Micros = 1_900_000;
+pub(super) const SILENT: Micros = 1_900_000;
 
 const SLOW_SYNC: Micros = 50_000;
 
@@ -120,6 +120,11 @@ impl Health {
             ))
         } else if full_voters > 0 && 2 * (heard - full_voters) <= all {
             Some((disk_full, "too many disks are full for a majority; free some space there".into()))
+        } else if let Some(id) = process.lacks_memory {
+            Some((
+                maxmemory,
+                format!("node {id} is at its limit of memory; delete keys, lower maxmemory, or give it more"),
+            ))
         } else if process.usage.is_full {
             let limit = process.access.catalog().memory_limit().bytes;
             Some((maxmemory, format!("the data is above maxmemory, {limit} bytes; delete keys, or raise it")))

@@ -23,13 +23,15 @@ pub(crate) struct Terms {
     pub(super) reports_denials: bool,
     pub(super) reports_calls: bool,
     pub(crate) lacks_replicas: bool,
+    pub(crate) lacks_memory: bool,
 }
 
 impl Terms {
     pub(super) fn encode(self, user: &[u8], rules: &[u8]) -> Vec<u8> {
         let flags = u8::from(self.reports_denials)
             | u8::from(self.reports_calls) << 1
-            | u8::from(self.lacks_replicas) << 2;
+            | u8::from(self.lacks_replicas) << 2
+            | u8::from(self.lacks_memory) << 3;
         [&[0, flags], user, b" ", rules].concat()
     }
 
@@ -42,6 +44,7 @@ impl Terms {
                 reports_denials: flags & 1 != 0,
                 reports_calls: flags & 2 != 0,
                 lacks_replicas: flags & 4 != 0,
+                lacks_memory: flags & 8 != 0,
             },
             user,
             rules,

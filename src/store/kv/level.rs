@@ -18,3 +18,6 @@ pub(crate) const CEILINGS: u64 = 2;
 
 /// Commands answer as those of Redis 7.4, and no longer as those of 7.0. Some have options of later releases.
 pub(crate) const REDIS_7_4: u64 = 2;
+
+/// `maxmemory` counts the fixed part of large collections.
+pub(crate) const COUNTED_TREES: u64 = 2;

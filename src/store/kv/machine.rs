@@ -8,12 +8,13 @@ use core::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::encoding::{Operation, READ_BIT, Refused, Words, fields, whole};
+use super::encoding::{Operation, READ_BIT, Refused, Unpacker, Words, fields, whole};
+use super::keys::expiry::Expire;
 use super::limits::MAX_VALUE;
 use super::pipeline::Asker;
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
-use super::strings::get::Get;
+use super::strings::get::{Get, GetEx};
 use super::{blocking, effects, level, pipeline, scripted, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
@@ -159,7 +160,7 @@ impl StateMachine for KvStore {
     fn prefetch<'a>(&self, mut commands: impl Iterator<Item = &'a [u8]>) {
         // A single command has no other search to overlap with.
         if let (Some(first), Some(second)) = (commands.next(), commands.next()) {
-            let keys = [first, second].into_iter().chain(commands).filter_map(table::first_key);
+            let keys = [first, second].into_iter().chain(commands).filter_map(likely_key);
             Prefix::strip(first).0.db(self).prefetch(keys);
         }
     }
@@ -273,6 +274,17 @@ impl StateMachine for KvStore {
     fn size(&self) -> StateSize {
         StateSize { keys: self.len() as u64, mortal: self.expiring() as u64 }
     }
+}
+
+/// The key that a command will probably need first.
+#[inline]
+fn likely_key(command: &[u8]) -> Option<&[u8]> {
+    table::first_key(command).or_else(|| match Prefix::strip(command).1.split_first()? {
+        (&Expire::OPCODE, arguments) => whole::<Expire>(arguments).ok().map(|(.., key)| key.0),
+        (&GetEx::OPCODE, arguments) => whole::<GetEx>(arguments).ok().map(|(_, key)| key.0),
+        (&effects::OPCODE, all) => table::first_key(Unpacker::new(all).field()?),
+        _ => scripted::first_key(command),
+    })
 }
 
 /// Applies the command of an entry.

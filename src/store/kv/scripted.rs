@@ -75,6 +75,12 @@ pub(crate) fn first_words(packed: &Bytes) -> Vec<Bytes> {
     words.take(32).map(|word| Bytes::copy_from_slice(&word[..word.len().min(256)])).collect()
 }
 
+/// The word in the place of the first key of EVAL and FCALL.
+pub(super) fn first_key(packed: &[u8]) -> Option<&[u8]> {
+    let mut from = Unpacker::new(behind(WORDS, Prefix::strip(packed).1)?);
+    core::iter::from_fn(|| from.field()).nth(3)
+}
+
 /// For the slow log.
 pub(super) fn shown(packed: &[u8]) -> Vec<Bytes> {
     words(&unrestrict(&Bytes::copy_from_slice(packed)).1, u64::MAX)

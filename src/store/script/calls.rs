@@ -88,6 +88,13 @@ impl<'a> Calls<'a> {
         if self.draft.effects.len() > self.most_bytes { Err(Abort::Size) } else { Ok(()) }
     }
 
+    pub(super) fn check_room(&mut self) -> Result<(), &'static str> {
+        if self.caller.terms.lacks_memory {
+            return Err(super::NO_MEMORY);
+        }
+        self.draft.has_room().then_some(()).ok_or(OOM)
+    }
+
     fn select(&mut self, words: &[Bytes]) -> Result<(), CommandError> {
         let database = Prefix::select(words)?;
         if database.level() > self.draft.level() {
@@ -117,8 +124,11 @@ impl<'a> Calls<'a> {
                 write::error(out, super::NO_REPLICAS);
                 return Ok(());
             }
-            if !self.may_grow && info.has(Flag::DenyOom) && !self.draft.has_room() {
-                write::error(out, OOM);
+            if !self.may_grow
+                && info.has(Flag::DenyOom)
+                && let Err(text) = self.check_room()
+            {
+                write::error(out, text);
                 return Ok(());
             }
             self.may_grow = true;

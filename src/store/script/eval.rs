@@ -10,7 +10,7 @@ use super::calls::Calls;
 use super::{Abort, Interpreter, MAX_TEXT, Script, flags, functions, messages};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::CommandError;
-use crate::kv::{Draft, OOM, Prefix, Sha, Shelf, Sources, level, sha_of};
+use crate::kv::{Draft, Prefix, Sha, Shelf, Sources, level, sha_of};
 use crate::pubsub::MAX_NAME;
 
 /// The replica answers SCRIPT KILL itself while a long script runs.
@@ -125,8 +125,8 @@ pub(super) fn permit(calls: &mut Calls<'_>, flags: flags::Flags, only_reads: boo
         if calls.caller.terms.lacks_replicas {
             return Err(super::NO_REPLICAS.into());
         }
-        if !flags.allow_oom && !calls.draft.has_room() {
-            return Err(OOM.into());
+        if !flags.allow_oom {
+            calls.check_room()?;
         }
     }
     (calls.may_write, calls.may_grow) = (!only_reads && !flags.no_writes, flags.are_declared);

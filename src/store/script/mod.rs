@@ -44,6 +44,8 @@ pub const MAX_EFFECTS: usize = 15 << 20;
 /// What any script takes besides its interpreter, in nanoseconds.
 const LEAST_WORK: u64 = 1_000;
 
+pub(crate) const NO_MEMORY: &str =
+    "OOM command not allowed when a node is at its limit of memory: see 'quorate status'";
 pub(crate) const NO_REPLICAS: &str = "NOREPLICAS Not enough good replicas to write.";
 
 const KILLED: &[u8] = b"-ERR Script killed by user with SCRIPT KILL, and nothing of it was done\r\n";

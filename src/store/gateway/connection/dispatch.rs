@@ -357,6 +357,7 @@ impl Connection {
                     reports_denials: reports,
                     reports_calls: reports
                         && (self.tracking.is_some() || !process.watchers.monitors().is_empty()),
+                    lacks_memory: process.lacks_memory.is_some(),
                     lacks_replicas: process.lacks_replicas(step.context.node, step.now.mono),
                 };
                 rules = terms.encode(self.login.name(), &rules);

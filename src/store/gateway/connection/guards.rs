@@ -73,7 +73,8 @@ impl Connection {
         }
     }
 
-    /// Applies `busy-reply-threshold` and `min-replicas-to-write`. A script learns the latter with its terms.
+    /// Applies `busy-reply-threshold`, the limit of memory and `min-replicas-to-write`. A script learns the last two
+    /// with its terms.
     pub(super) fn check_guards(&self, row: Row, step: &Step<'_>) -> Result<(), String> {
         let (process, now) = (step.context.process, step.now.mono);
         // The client of the script itself has a pending request, and its later commands just wait.
@@ -92,6 +93,9 @@ impl Connection {
                     "BUSY Redis is busy running a script. You can only call {kind} KILL or SHUTDOWN NOSAVE."
                 ));
             }
+        }
+        if process.lacks_memory.is_some() && row.has(Flag::DenyOom) {
+            return Err(script::NO_MEMORY.into());
         }
         let writes = row.has(Flag::Write)
             || (row.pause == Pause::AsTransaction

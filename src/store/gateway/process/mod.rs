@@ -17,6 +17,7 @@ pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use waits::{Cause, Clocks};
 
 use super::acl::Access;
+use crate::budget::{Allowance, Pressure};
 use crate::kv::Ceilings;
 use crate::node::Node;
 use crate::raft::Version;
@@ -100,6 +101,9 @@ pub struct Process {
     pub(super) scripts: scripts::Scripts,
     /// Whether an option may refuse any command.
     pub(super) is_guarded: bool,
+    pub(super) allowance: Allowance,
+    /// A node that is at its limit of memory. Commands that add data are refused meanwhile.
+    pub(super) lacks_memory: Option<crate::raft::NodeId>,
     /// Each connection that watches keys holds a clone.
     pub(super) watching: alloc::sync::Arc<()>,
     /// The connections with subscriptions, and the keys for which commands wait at this leader.
@@ -186,10 +190,27 @@ impl Process {
 
     /// Changes the options. Then step [`Event::Wake`](super::Event::Wake) on all connections, as after a change of users.
     pub fn set_options(&mut self, options: Options) {
-        self.is_guarded = options.busy_after > 0 || options.min_replicas > 0;
         if core::mem::replace(&mut self.options, options) != self.options {
             self.access.changed();
         }
+        self.update_guard();
+    }
+
+    /// Takes the memory of the node `own`. While that or another one has none left, commands that add data get `OOM`.
+    pub fn set_allowance(&mut self, own: crate::raft::NodeId, allowance: Allowance) {
+        let reports = &self.reports;
+        let is_heard =
+            |id| reports.heard_at.get(id).is_some_and(|at| reports.made_at < at + super::health::SILENT);
+        let other = reports.vitals.iter().find(|(id, it)| it.lacks_memory && **id != own && is_heard(*id));
+        self.lacks_memory =
+            if allowance.pressure == Pressure::Critical { Some(own) } else { other.map(|it| *it.0) };
+        self.allowance = allowance;
+        self.update_guard();
+    }
+
+    fn update_guard(&mut self) {
+        self.is_guarded =
+            self.options.busy_after > 0 || self.options.min_replicas > 0 || self.lacks_memory.is_some();
     }
 
     /// Whether `min-replicas-to-write` refuses writes. Nodes report once a second.

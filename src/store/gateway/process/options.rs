@@ -88,6 +88,15 @@ const CHANNELS: [&str; 2] = ["resetchannels", "allchannels"];
 const SWITCH: [&str; 2] = ["no", "yes"];
 
 impl Options {
+    /// Lowers `client-query-buffer-limit` to `bytes`, unless it was changed.
+    #[must_use]
+    pub fn within(mut self, bytes: usize) -> Self {
+        if self.max_request == Self::default().max_request {
+            self.max_request = self.max_request.min(bytes);
+        }
+        self
+    }
+
     /// Whether `redis-mode` is `standalone`.
     pub fn is_standalone(&self) -> bool {
         self.is_standalone

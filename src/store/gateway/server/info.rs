@@ -171,6 +171,7 @@ fn memory(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result {
         ("used_memory_peak", process.memory_peak),
         ("total_system_memory", process.system_memory),
         ("maxmemory", limit.bytes),
+        ("memory_limit", process.allowance.limit.unwrap_or(0)),
     ] {
         write!(to, "{name}:{bytes}\r\n{name}_human:")?;
         match bytes {

@@ -166,3 +166,15 @@ fn an_exempt_connection_is_no_victim() {
     });
     assert_eq!(victims, [1, 0, 1]);
 }
+
+#[test]
+fn at_the_limit_of_memory_only_commands_that_add_data_are_refused() {
+    let (mut h, mut allowance) = (Harness::new(), crate::budget::Allowance::default());
+    allowance.limit = Some(1 << 30);
+    for (used, reply) in [(1 << 30, "-OOM"), (0, "+OK")] {
+        allowance.measure(used, 0);
+        h.process.set_allowance(crate::raft::NodeId(1), allowance);
+        assert_eq!(h.say("DEL k\r\nEXISTS k\r\n"), ":0\r\n:0\r\n");
+        assert!(h.say("SET k v\r\n").starts_with(reply));
+    }
+}

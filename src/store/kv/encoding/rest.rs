@@ -13,6 +13,7 @@ impl<'a> Rest<'a> {
     }
 
     /// Takes the next word if it is `name`, and at least `values` words follow.
+    #[inline]
     pub(crate) fn option(&mut self, name: &str, values: usize) -> bool {
         let mut ahead = *self;
         let is_next = ahead.next().is_some_and(|Blob(word)| is(word, name)) && ahead.len() >= values;
@@ -43,6 +44,7 @@ pub(crate) fn until_nul(word: &[u8]) -> &[u8] {
 }
 
 /// Whether `word` is the option `name`, in any case.
+#[inline]
 pub(crate) fn is(word: &[u8], name: &str) -> bool {
     word.split_at_checked(name.len()).is_some_and(|(front, rest)| {
         front.eq_ignore_ascii_case(name.as_bytes()) && matches!(rest, [] | [0, ..])

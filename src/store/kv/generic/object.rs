@@ -136,7 +136,7 @@ impl Read for Inspect {
             Fact::Encoding => reply::bulk(out, encoding(entry.value()).as_bytes()),
             Fact::IdleTime => return Err(CommandError::Text(NO_IDLE_TIME)),
             Fact::References => reply::count(out, 1),
-            Fact::Usage => reply::integer(out, entry.counted().try_into().unwrap_or(i64::MAX)),
+            Fact::Usage => reply::integer(out, db.counted(entry).try_into().unwrap_or(i64::MAX)),
         }
         Ok(())
     }

@@ -131,7 +131,13 @@ impl Operation for Count {
 impl Read for Count {
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
         let count = match keys.last() {
-            Some(Key(key)) if keys.len() == 1 => Sketch::of(db.string(key)?)?.count()?,
+            Some(Key(key)) if keys.len() == 1 => match db.get(key) {
+                Some(entry) => {
+                    let sketch = Sketch::of(Some(entry.string()?))?;
+                    db.remembered(entry, || sketch.count())?
+                }
+                None => 0,
+            },
             _ => union(db.ceilings(), keys, |key| db.string(key))?.0.estimate(),
         };
         reply::integer(out, count);

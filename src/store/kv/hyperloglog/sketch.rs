@@ -39,6 +39,25 @@ impl Registers {
     }
 }
 
+/// Three halvings give each of eight packed registers a byte: the mask of the lower halves, and their bits.
+const HALVES: [(u64, u32); 3] = [(0xff_ffff, 24), (0xfff_0000_0fff, 12), (0x3f_003f_003f_003f, 6)];
+
+/// Raises `all` to the registers of a dense sketch.
+#[cfg_attr(feature = "simd", multiversion::multiversion(targets("x86_64+avx2+popcnt")))]
+fn merge_dense(all: &mut Registers, packed: &[u8]) {
+    // Short loops of a fixed length become vector instructions.
+    for (to, from) in all.0.as_chunks_mut::<128>().0.iter_mut().zip(packed.as_chunks::<96>().0) {
+        let mut words = [[0; 8]; 16];
+        words.iter_mut().zip(from.as_chunks::<6>().0).for_each(|(word, six)| word[..6].copy_from_slice(six));
+        for word in &mut words {
+            let spread =
+                |bits: u64, &(low, width): &(u64, u32)| bits & low | (bits & low << width) << (width / 3);
+            *word = HALVES.iter().fold(u64::from_le_bytes(*word), spread).to_le_bytes();
+        }
+        to.iter_mut().zip(words.as_flattened()).for_each(|(old, own)| *old = (*old).max(*own));
+    }
+}
+
 /// How many registers have each value.
 type Histogram = [u16; 64];
 
@@ -187,12 +206,7 @@ impl<'a> Sketch<'a> {
     /// Raises `all` to its own registers.
     pub(super) fn merge_into(&self, all: &mut Registers) -> Result<(), CommandError> {
         if self.is_dense() {
-            for (four, &[a, b, c]) in
-                all.0.as_chunks_mut::<4>().0.iter_mut().zip(self.0[HEAD..].as_chunks().0)
-            {
-                let own = [a, a >> 6 | b << 2, b >> 4 | c << 4, c >> 2];
-                *four = core::array::from_fn(|at| four[at].max(own[at] & 63));
-            }
+            merge_dense(all, &self.0[HEAD..]);
             return Ok(());
         }
         self.each_run(|first, run| {
@@ -220,8 +234,10 @@ impl<'a> Sketch<'a> {
         let bytes = self.0.to_mut();
         bytes.resize(DENSE, 0);
         bytes[4] = 0;
-        for (three, &[a, b, c, d]) in bytes[HEAD..].as_chunks_mut().0.iter_mut().zip(all.0.as_chunks().0) {
-            *three = [a | b << 6, b >> 2 | c << 4, c >> 4 | d << 2];
+        for (six, eight) in bytes[HEAD..].as_chunks_mut::<6>().0.iter_mut().zip(all.0.as_chunks().0) {
+            let join =
+                |bits: u64, &(low, width): &(u64, u32)| bits & low | bits >> (width / 3) & low << width;
+            six.copy_from_slice(&HALVES.iter().rfold(u64::from_le_bytes(*eight), join).to_le_bytes()[..6]);
         }
     }
 

@@ -56,7 +56,7 @@ pub(crate) const FAMILY: Family = Family {
 
 /// The options of EXPIRE, which say which deadlines it replaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Condition(u8);
+pub(in crate::kv) struct Condition(u8);
 
 impl Condition {
     const NX: u8 = 1;
@@ -110,7 +110,7 @@ impl Byte for Condition {
     }
 }
 
-struct Expire;
+pub(in crate::kv) struct Expire;
 
 impl Operation for Expire {
     const OPCODE: u8 = 0x0a;

@@ -91,6 +91,7 @@ impl Operation for Exists {
 
 impl Read for Exists {
     fn run(db: Db<'_>, keys: Keys<'_>, out: &mut Vec<u8>) -> Replied {
+        db.prefetch(keys.map(|Key(key)| key));
         reply::count(out, keys.filter(|Key(key)| db.get(key).is_some()).count());
         Ok(())
     }

@@ -17,6 +17,7 @@ impl KvStore {
             database.digest = digests.fold(0, u128::wrapping_add);
             let sizes = records().map(|(_, record)| record.value().counted(record.key()));
             assert_eq!(database.bytes, sizes.sum::<u64>());
+            assert_eq!(database.trees, records().filter(|(_, it)| it.large().is_some()).count() as u64);
             let expected = self.index_of(number, Record::field_deadlines);
             assert_eq!(database.field_deadlines, expected);
         }

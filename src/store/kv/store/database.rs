@@ -17,6 +17,9 @@ use crate::time::Millis;
 /// The number of databases.
 pub(crate) const DATABASES: usize = 16;
 
+/// The processor's cache would not keep more keys.
+const PREFETCHED: usize = 1024;
+
 /// The number of an existing database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct DbIndex(u8);
@@ -54,6 +57,8 @@ pub(super) struct Database {
     /// The sum of the digests of its keys, and their size as `maxmemory` counts it.
     pub(super) digest: u128,
     pub(super) bytes: u64,
+    /// The number of its large collections.
+    pub(super) trees: u64,
     /// The log index of the last SWAPDB. For WATCH, that has changed every key.
     pub(super) swapped_at: u64,
 }
@@ -105,7 +110,7 @@ impl Database {
     }
 
     pub(super) fn at(&self, place: u64) -> impl Iterator<Item = &Record> {
-        self.tree.range(place).take_while(move |(hash, _)| *hash == place).map(|(_, record)| record)
+        self.tree.at(place)
     }
 }
 
@@ -173,6 +178,11 @@ impl<'a> Db<'a> {
         self.database().map_or(0, |it| it.tree.len())
     }
 
+    /// What `maxmemory` counts for a key.
+    pub(crate) fn counted(self, entry: Entry<'_>) -> u64 {
+        self.store.counted(entry.0)
+    }
+
     /// The number of keys that have a deadline.
     pub(crate) fn expiring(self) -> usize {
         self.database().map_or(0, |it| it.deadlines.len())
@@ -195,7 +205,7 @@ impl<'a> Db<'a> {
     /// Finds a key that has not expired, and counts a hit or a miss.
     #[inline]
     pub(crate) fn get(self, key: &[u8]) -> Option<Entry<'a>> {
-        let place = self.store.hasher.place(key);
+        let place = self.store.place(key);
         let entry = self.count(self.store.find_at(self.index, place, key))?;
         self.store.idle.note_read(place, self.now_ms);
         if self.store.recency.is_on() {
@@ -280,7 +290,11 @@ impl<'a> Db<'a> {
     pub(crate) fn prefetch<'k>(self, mut keys: impl Iterator<Item = &'k [u8]>) {
         // A single key has no other search to overlap with, so it is not worth its hash.
         if let (Some(first), Some(second), Some(database)) = (keys.next(), keys.next(), self.database()) {
-            let places = [first, second].into_iter().chain(keys).map(|key| self.store.hasher.place(key));
+            let places = [first, second]
+                .into_iter()
+                .chain(keys)
+                .take(PREFETCHED)
+                .map(|key| self.store.hasher.place(key));
             database.tree.prefetch(places);
         }
     }
@@ -302,7 +316,7 @@ impl<'a> Db<'a> {
 impl KvStore {
     /// The one lookup behind both handles.
     pub(super) fn find(&self, index: DbIndex, key: &[u8]) -> Option<Entry<'_>> {
-        self.find_at(index, self.hasher.place(key), key)
+        self.find_at(index, self.place(key), key)
     }
 
     #[inline(always)]
@@ -311,7 +325,7 @@ impl KvStore {
         record.is_live(self.time).then_some(Entry(record))
     }
 
-    /// The place of a key that is written. A pipeline has computed it already.
+    /// The place of a key. A pipeline of writes has computed it already.
     #[inline]
     pub(super) fn place(&self, key: &[u8]) -> u64 {
         if self.placed.is_for(key) { self.placed.place } else { self.hasher.place(key) }

@@ -58,6 +58,8 @@ impl Time {
 pub(crate) struct Deadlines {
     lifetimes: CowMap<u128, ()>,
     dates: CowMap<u128, ()>,
+    /// The first lifetime and the first date. Each write asks for them.
+    first: [Option<(Millis, u64)>; 2],
 }
 
 /// One number compares without a branch.
@@ -83,10 +85,18 @@ impl Deadlines {
         if deadline & DATE == 0 { &mut self.lifetimes } else { &mut self.dates }
     }
 
+    fn find_first(&mut self, changed: Millis) {
+        let kind = usize::from(changed & DATE != 0);
+        if self.first[kind].is_none_or(|(first, _)| changed <= first) {
+            self.first[kind] = self.map_of(changed).first().map(split);
+        }
+    }
+
     /// Adds a key at `place` that expires at `deadline`, or never if that is 0.
     pub(crate) fn insert(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
             self.map_of(deadline).insert(joined(deadline, place), ());
+            self.find_first(deadline);
         }
     }
 
@@ -94,13 +104,15 @@ impl Deadlines {
     pub(crate) fn remove(&mut self, deadline: Millis, place: u64) {
         if deadline != 0 {
             self.map_of(deadline).remove(&joined(deadline, place));
+            self.find_first(deadline);
         }
     }
 
     /// The deadline that comes first, with its place.
+    #[inline]
     pub(crate) fn first(&self, time: Time) -> Option<(Millis, u64)> {
-        let lifetime = self.lifetimes.first().map(split);
-        let Some(date) = self.dates.first().map(split) else { return lifetime };
+        let lifetime = self.first[0];
+        let Some(date) = self.first[1] else { return lifetime };
         lifetime.into_iter().chain(Some(date)).min_by_key(|(deadline, _)| time.end(*deadline))
     }
 

@@ -16,6 +16,7 @@ mod eviction;
 mod hasher;
 mod idle;
 mod libraries;
+mod memo;
 mod record;
 mod removal;
 mod snapshot;
@@ -91,6 +92,7 @@ pub struct KvStore {
     flushes: Vec<(u64, &'static str)>,
     eviction_tries: u64,
     recency: Recency,
+    memo: memo::Memo,
     pub(super) idle: idle::IdleTimes,
     /// The fields that were removed after their deadline.
     pub(crate) expired_fields: u64,
@@ -122,6 +124,7 @@ impl KvStore {
             is_all_or_nothing: false,
             eviction_tries: 0,
             recency: Recency::default(),
+            memo: memo::Memo::default(),
             idle: idle::IdleTimes::default(),
             expired_fields: 0,
             hits: AtomicUsize::new(0),
@@ -156,6 +159,8 @@ impl KvStore {
             tombstones: self.tombstones.clone(),
             eviction_tries: 0,
             recency: self.recency.fork(),
+            memo: self.memo.clone(),
+            placed: Placed::default(),
             idle: self.idle.fork(),
             flushes: Vec::new(),
             events: Events::default(),

@@ -12,11 +12,11 @@ mod long;
 mod pages;
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use bytes::Bytes;
+use triomphe::Arc;
 
 use self::long::LongRecord;
 pub(super) use self::pages::Pages;
@@ -216,7 +216,7 @@ impl Record {
     /// The value as a bulk string, if sharing it is cheaper than copying it.
     pub(super) fn shared_reply(&self) -> Option<Bytes> {
         match self {
-            Self::Long(long) if long.value().len() >= LARGE => Some(long.reply()),
+            Self::Long(long) if long.value().len() >= LARGE => Some(LongRecord::reply(long)),
             Self::Long(_) | Self::Exact(_) => None,
         }
     }
@@ -226,6 +226,14 @@ impl Record {
         Meta {
             version: u64::from_le_bytes(word(0).unwrap_or_default()),
             deadline: u64::from_le_bytes(word(8).unwrap_or_default()),
+        }
+    }
+
+    /// How many trees and replies share it.
+    pub(super) fn owners(&self) -> usize {
+        match self {
+            Self::Exact(bytes) => Arc::count(bytes),
+            Self::Long(long) => Arc::count(long),
         }
     }
 
@@ -369,7 +377,12 @@ impl Record {
     /// Like [`unshared`](Self::unshared), but copies a shared record first.
     fn owned(&mut self) -> (&mut [u8], &mut [u8]) {
         match self {
-            Self::Exact(bytes) => parts_mut(Arc::make_mut(bytes)),
+            Self::Exact(bytes) => {
+                if !bytes.is_unique() {
+                    *bytes = bytes[..].into();
+                }
+                Arc::get_mut(bytes).map(parts_mut).unwrap_or_default()
+            }
             Self::Long(long) => Arc::make_mut(long).parts_mut(),
         }
     }

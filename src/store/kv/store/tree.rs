@@ -8,12 +8,12 @@
 //! its children by hashes alone. Such a group nearly always contains one record, because clients do
 //! not know the key of the hash. A leaf with a larger group can exceed its limit.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::black_box;
 use core::mem;
 
 use smallvec::SmallVec;
+use triomphe::Arc;
 
 pub(super) use self::build::Builder;
 pub(super) use self::walk::Remaining;
@@ -24,7 +24,8 @@ mod build;
 mod walk;
 
 /// Most slots of a leaf (but for a run of one hash), and most children of an inner node.
-const MAX: usize = 64;
+/// A leaf then fills 1,536 bytes of the allocator.
+const MAX: usize = 63;
 
 /// A node with fewer is merged with its neighbour.
 const MIN: usize = 16;
@@ -70,6 +71,42 @@ struct Inner {
     records: usize,
 }
 
+/// A node whose copy counts a reference to each of its children.
+trait Parent: Clone {
+    /// Reads those counts.
+    fn owners(&self) -> usize;
+}
+
+impl Parent for Leaf {
+    fn owners(&self) -> usize {
+        self.iter().map(|slot| slot.record.owners()).sum()
+    }
+}
+
+impl Parent for Inner {
+    fn owners(&self) -> usize {
+        let of = |child: &Node| match child {
+            Node::Leaf(it) => Arc::count(it),
+            Node::Inner(it) => Arc::count(it),
+        };
+        self.children.iter().map(of).sum()
+    }
+}
+
+/// Copies a node if it is shared. Atomic increments wait for one cache miss after the other, so plain loads come first.
+#[inline]
+fn unshare<T: Parent>(node: &mut Arc<T>) -> &mut T {
+    #[cold]
+    fn copy<T: Parent>(node: &T) -> Arc<T> {
+        black_box(node.owners());
+        Arc::new(node.clone())
+    }
+    if !node.is_unique() {
+        *node = copy(&**node);
+    }
+    Arc::get_mut(node).expect("it has one owner")
+}
+
 /// What a write did to a node.
 struct Upserted {
     /// There is one record more.
@@ -97,20 +134,26 @@ impl Tree {
 
     /// The record of `key`, whose hash is `hash`.
     pub(super) fn get(&self, hash: u64, key: &[u8]) -> Option<&Record> {
+        self.at(hash).find(|record| record.key() == key)
+    }
+
+    /// The records with this hash.
+    #[inline]
+    pub(super) fn at(&self, hash: u64) -> impl Iterator<Item = &Record> {
         let (mut node, mut span) = (&self.root, Span::ALL);
-        loop {
+        let slots = loop {
             match node {
                 Node::Inner(inner) => {
                     let at = inner.child_of(hash);
-                    span = span.of_child(inner, at);
-                    node = inner.children.get(at)?;
+                    (node, span) = (&inner.children[at], span.of_child(inner, at));
                 }
-                Node::Leaf(slots) => {
-                    let at = position(slots, span, hash, key).ok()?;
-                    return slots.get(at).map(|slot| &slot.record);
-                }
+                Node::Leaf(slots) => break &slots[..],
             }
-        }
+        };
+        slots[first_at(slots, span, hash)..]
+            .iter()
+            .take_while(move |slot| slot.hash == hash)
+            .map(|slot| &slot.record)
     }
 
     /// The record of `key`, to be changed; neither its key nor its hash may change.
@@ -121,18 +164,20 @@ impl Tree {
                 Node::Inner(inner) => {
                     let at = inner.child_of(hash);
                     span = span.of_child(inner, at);
-                    node = Arc::make_mut(inner).children.get_mut(at)?;
+                    node = unshare(inner).children.get_mut(at)?;
                 }
                 Node::Leaf(slots) => {
                     let at = position(slots, span, hash, key).ok()?;
-                    return Arc::make_mut(slots).get_mut(at).map(|slot| &mut slot.record);
+                    return unshare(slots).get_mut(at).map(|slot| &mut slot.record);
                 }
             }
         }
     }
 
     /// Loads the records of these hashes into the processor's cache, `WAVE` of them at a time.
-    pub(super) fn prefetch(&self, mut hashes: impl Iterator<Item = u64>) {
+    pub(super) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
+        let mut last = 0;
+        let mut hashes = hashes.filter(|hash| mem::replace(&mut last, *hash) != *hash);
         let start = Search { hash: 0, span: Span::ALL, node: &self.root, place: &[] };
         let mut searches = [start; WAVE];
         loop {
@@ -236,19 +281,19 @@ impl Node {
         match self {
             Self::Leaf(slots) => match position(slots, span, hash, key) {
                 Ok(at) => {
-                    write(Arc::make_mut(slots).get_mut(at).map(|slot| &mut slot.record));
+                    write(unshare(slots).get_mut(at).map(|slot| &mut slot.record));
                     Upserted { is_new: false, split: None }
                 }
                 Err(at) => {
                     let Some(record) = write(None) else { return Upserted { is_new: false, split: None } };
-                    let split = insert_at(Arc::make_mut(slots), at, Slot { hash, record });
+                    let split = insert_at(unshare(slots), at, Slot { hash, record });
                     Upserted { is_new: true, split }
                 }
             },
             Self::Inner(inner) => {
                 let at = inner.child_of(hash);
                 let span = span.of_child(inner, at);
-                let inner = Arc::make_mut(inner);
+                let inner = unshare(inner);
                 let Some(child) = inner.children.get_mut(at) else {
                     return Upserted { is_new: false, split: None };
                 };
@@ -264,7 +309,7 @@ impl Node {
         match self {
             Self::Leaf(slots) => {
                 let at = position(slots, span, hash, key).ok()?;
-                let slots = Arc::make_mut(slots);
+                let slots = unshare(slots);
                 let record = slots.remove(at).record;
                 if slots.spilled() && slots.len() <= MAX {
                     slots.shrink_to_fit();
@@ -274,7 +319,7 @@ impl Node {
             Self::Inner(inner) => {
                 let at = inner.child_of(hash);
                 let span = span.of_child(inner, at);
-                let inner = Arc::make_mut(inner);
+                let inner = unshare(inner);
                 let child = inner.children.get_mut(at)?;
                 let record = child.remove(span, hash, key);
                 inner.records -= usize::from(record.is_some());
@@ -309,10 +354,10 @@ impl Node {
     fn split(&mut self) -> Option<(u64, Self)> {
         match self {
             Self::Leaf(slots) => {
-                let (bound, right) = split_leaf(Arc::make_mut(slots))?;
+                let (bound, right) = split_leaf(unshare(slots))?;
                 Some((bound, Self::Leaf(Arc::new(right))))
             }
-            Self::Inner(inner) => Arc::make_mut(inner).split(),
+            Self::Inner(inner) => unshare(inner).split(),
         }
     }
 }
@@ -401,7 +446,7 @@ fn follow(searches: &mut [Search<'_>]) {
         }
     }
     // First loads both ends of each leaf, which hold its reference count and its length.
-    let ends = |leaf: &Arc<Leaf>| Arc::strong_count(leaf) ^ leaf.len();
+    let ends = |leaf: &Arc<Leaf>| Arc::count(leaf) ^ leaf.len();
     black_box(searches.iter().filter_map(Search::leaf).fold(0, |sum, leaf| sum ^ ends(leaf)));
     let guess = |search: &Search<'_>| {
         let slots = search.leaf()?;

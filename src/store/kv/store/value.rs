@@ -208,11 +208,6 @@ impl<'a> Entry<'a> {
         self.0.value()
     }
 
-    /// The bytes that it counts for `maxmemory`.
-    pub(crate) fn counted(self) -> u64 {
-        self.0.counted()
-    }
-
     /// The bytes that a copy of it does not share.
     pub(crate) fn payload_len(self) -> usize {
         self.0.payload_len()

@@ -125,6 +125,7 @@ impl DbMut<'_> {
         });
         database.move_deadline(place, old_deadline, deadline);
         if let Value::Collection(collection) = value {
+            database.trees += u64::from(!collection.is_small());
             database.move_field_deadlines(place, [0; 2], collection.field_deadlines());
         }
         if let Some(old) = old_large {
@@ -135,7 +136,9 @@ impl DbMut<'_> {
     /// Finishes the removal of a large collection.
     #[cold]
     fn release(&mut self, place: u64, record: &Record) {
-        self.store.databases[self.index.get()].move_field_deadlines(place, record.field_deadlines(), [0; 2]);
+        let database = &mut self.store.databases[self.index.get()];
+        database.trees -= 1;
+        database.move_field_deadlines(place, record.field_deadlines(), [0; 2]);
         self.store.garbage.defer_drop(record);
     }
 
@@ -177,8 +180,9 @@ impl DbMut<'_> {
     #[inline]
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         let has_tombstones = self.store.has_tombstones();
+        let place = self.store.place(key);
         let KvStore { hasher, databases, tombstones, .. } = &mut *self.store;
-        let (database, place) = (&mut databases[self.index.get()], hasher.place(key));
+        let database = &mut databases[self.index.get()];
         let record = database.tree.remove(place, key)?;
         if has_tombstones {
             tombstones.add(self.index, place, database.version_of(&record));
@@ -239,8 +243,9 @@ impl DbMut<'_> {
         changed: impl FnOnce(&Record) -> Range<usize>,
         change: impl FnOnce(&mut Record, Meta, &mut Vec<u8>),
     ) {
+        let place = self.store.place(key);
         let KvStore { hasher, databases, scratch, .. } = &mut *self.store;
-        let (database, place) = (&mut databases[self.index.get()], hasher.place(key));
+        let database = &mut databases[self.index.get()];
         let Database { tree, digest, bytes, .. } = database;
         let Some(record) = tree.get_mut(place, key) else { return };
         let (changed, old) = (changed(record), record.meta());

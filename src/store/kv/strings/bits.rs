@@ -331,16 +331,25 @@ fn bytes_in(meter: &Meter<'_>, key: &[u8], range: Option<BitRange>) -> usize {
     })
 }
 
+#[cfg_attr(feature = "simd", multiversion::multiversion(targets("x86_64+avx2+popcnt")))]
+fn count_ones(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks();
+    words.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
+        + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+}
+
 /// How many bits from `first` to `last` are set.
 fn ones(value: Text<'_>, first: u64, last: u64) -> u64 {
-    let count = |bytes: &[u8]| {
-        let (words, rest) = bytes.as_chunks();
-        words.iter().map(|word| u64::from(u64::from_le_bytes(*word).count_ones())).sum::<u64>()
-            + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
-    };
     let (Some(head), Some(tail)) = (byte_of(value, first), byte_of(value, last)) else { return 0 };
     let outside = [head & !(0xff >> (first % 8)), tail & (0x7f >> (last % 8))];
-    value.chunks(bytes_of(first, last)).map(count).sum::<u64>().saturating_sub(count(&outside))
+    value.chunks(bytes_of(first, last)).map(count_ones).sum::<u64>().saturating_sub(count_ones(&outside))
+}
+
+/// How many bytes at the beginning equal `byte`.
+fn leading(bytes: &[u8], byte: u8) -> usize {
+    let is_equal = |block: &&[u8; 128]| block.iter().fold(0, |sum, it| sum | (it ^ byte)) == 0;
+    let blocks = 128 * bytes.as_chunks().0.iter().take_while(is_equal).count();
+    blocks + bytes[blocks..].iter().take_while(|it| **it == byte).count()
 }
 
 /// The first bit from `first` to `last` that is `bit`.
@@ -350,9 +359,12 @@ fn position(value: Text<'_>, bit: bool, first: u64, last: u64) -> Option<u64> {
     let (at, byte) = if head != 0 {
         (first / 8, head)
     } else {
-        let at = first / 8
-            + 1
-            + value.chunks(bytes_of(first + 8, last)).flatten().position(|&byte| byte != none)? as u64;
+        let mut at = first / 8 + 1;
+        value.chunks(bytes_of(first + 8, last)).find(|chunk| {
+            let equal = leading(chunk, none);
+            at += equal as u64;
+            equal < chunk.len()
+        })?;
         (at, byte_of(value, 8 * at)? ^ none)
     };
     Some(at * 8 + u64::from(byte.leading_zeros())).filter(|&found| found <= last)

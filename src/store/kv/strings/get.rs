@@ -115,7 +115,7 @@ impl Write for GetDel {
 }
 
 /// GETEX with an option.
-struct GetEx;
+pub(in crate::kv) struct GetEx;
 
 impl Operation for GetEx {
     const OPCODE: u8 = 0x09;

@@ -79,6 +79,7 @@ impl Read for MGet {
         let ceilings = db.ceilings();
         let start = out.len();
         reply::array(out, keys.len());
+        db.prefetch(keys.map(|Key(key)| key));
         for Key(key) in keys {
             let text = db.get(key).and_then(|entry| entry.value().as_text());
             ceilings.check_reply(text.map_or(0, Text::len))?;
@@ -115,6 +116,7 @@ impl Write for MSet {
     const PROLONGS: bool = false;
 
     fn run(db: &mut DbMut<'_>, pairs: Pairs<'_>, out: &mut Vec<u8>) -> Replied {
+        db.as_read().prefetch(pairs.map(|(Key(key), _)| key));
         assign_all(db, pairs);
         reply::ok(out);
         Ok(())

@@ -45,3 +45,31 @@ fn level_1_keeps_its_results() {
         }
     }
 }
+
+#[test]
+fn a_small_stream_counts_its_trees_from_level_2_on() {
+    let [old, new] = [1, 2].map(|level| {
+        let mut client = Client::at_level(level);
+        client.say("xadd s 1 f v");
+        let bytes = client.store.bytes();
+        assert_eq!(client.say("memory usage s"), format!(":{bytes}|"));
+        client.say("del s");
+        assert_eq!(client.store.bytes(), 0);
+        bytes
+    });
+    assert_eq!(new - old, 352);
+}
+
+#[test]
+fn a_remembered_count_follows_each_change() {
+    let mut client = Client::at_level(2);
+    for round in 0..40 {
+        let elements: Vec<_> = (0..100).map(|n| format!("{round}:{n}")).collect();
+        client.say(&format!("pfadd p {}", elements.join(" ")));
+        if round == 35 {
+            client.say("setrange p 5000 aaaaaaaa");
+        }
+        let computed = client.say("pfcount p none");
+        client.check(&[("pfcount p", &computed), ("pfcount p", &computed)]);
+    }
+}

@@ -206,7 +206,9 @@ impl DbMut<'_> {
         if let Stored::Small(old) = old.stored {
             payload.extend_from_slice(old);
         }
-        let old_digest = record.as_deref().map_or(0, |record| record.digest(seed, place));
+        // A small collection stays in its record during the edit, and is hashed only if it has changed.
+        let mut old_digest =
+            record.as_deref().filter(|it| it.large().is_some()).map_or(0, |it| it.digest(seed, place));
         let body = record.as_deref_mut().and_then(Record::take_large);
         let body = body.map_or_else(|| Body::Small(mem::take(payload)), Body::Large);
         let was_large = matches!(body, Body::Large(_));
@@ -228,6 +230,9 @@ impl DbMut<'_> {
             self.finish_edit(key, kind, &events, false);
             return Ok(());
         };
+        if is_changed && !was_large {
+            old_digest = record.digest(seed, place);
+        }
         // The removal of expired fields has no version, and changes nothing that clients see.
         let mut meta = record.meta();
         meta.version = meta.version.max(if is_changed && !keeps_version { self.version } else { 0 });
@@ -242,6 +247,7 @@ impl DbMut<'_> {
                 }
             }
         }
+        database.trees = database.trees + u64::from(record.large().is_some()) - u64::from(was_large);
         if is_changed {
             database.digest =
                 database.digest.wrapping_sub(old_digest).wrapping_add(record.digest(seed, place));

@@ -53,6 +53,9 @@ pub(super) fn score_bound(score: f64) -> u64 {
 
 /// A number that sorts as the first eight bytes of the name do.
 pub(super) fn key_bound(name: &[u8]) -> u64 {
+    if let Some(first) = name.first_chunk() {
+        return u64::from_be_bytes(*first);
+    }
     (0..8).fold(0, |bound, at| bound << 8 | name.get(at).map_or(0, |byte| u64::from(*byte)))
 }
 

@@ -4,13 +4,13 @@
 //! the rank of an element, and a run of leaves is removed, in logarithmic time. The leaves are state,
 //! and equal on all nodes of a cluster. The inner nodes are not: they differ after a restore.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hint::black_box;
 use core::mem;
 use core::ops::Range;
 
 use smallvec::SmallVec;
+use triomphe::Arc;
 
 use crate::kv::store::hasher::KeyHasher;
 

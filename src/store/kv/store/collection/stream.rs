@@ -23,15 +23,20 @@ const HEAD: &[u8] = &[0];
 
 pub(super) type Packed = SmallVec<[u8; 64]>;
 
-/// Packs numbers, and a `tail` behind them.
+/// Packs up to seven numbers, and a `tail` behind them.
 pub(super) fn pack(numbers: &[u64], tail: &[u8]) -> Packed {
-    let mut out = Packed::new();
+    // Copies of a fixed length need no call.
+    let (mut bytes, mut len) = ([0; 64], 0);
     for number in numbers {
-        let zeros = number.leading_zeros() as usize / 8;
-        out.push(8 - zeros as u8);
-        out.extend_from_slice(&number.to_be_bytes()[zeros..]);
+        let zeros = number.leading_zeros() / 8;
+        bytes[len] = 8 - zeros as u8;
+        bytes[len + 1..len + 9].copy_from_slice(&number.wrapping_shl(8 * zeros).to_be_bytes());
+        len += 9 - zeros as usize;
     }
-    out.extend_from_slice(tail);
+    let mut out = Packed::from_buf_and_len(bytes, len);
+    if !tail.is_empty() {
+        out.extend_from_slice(tail);
+    }
     out
 }
 

@@ -225,7 +225,7 @@ fn with_list(len: u64) -> KvStore {
     store
 }
 
-fn leaves(store: &KvStore) -> Vec<(u64, alloc::sync::Arc<[u8]>)> {
+fn leaves(store: &KvStore) -> Vec<(u64, triomphe::Arc<[u8]>)> {
     store
         .db(DbIndex::DEFAULT)
         .list(KEY)
@@ -279,12 +279,12 @@ fn what_is_slow_to_drop_leaves_the_step_as_garbage() {
     ];
     for remove in removals {
         let mut store = with_list(20_000);
-        let leaf = alloc::sync::Arc::downgrade(&leaves(&store).swap_remove(90).1);
+        let leaf = leaves(&store).swap_remove(90).1;
         remove(&mut store);
         let garbage = store.take_garbage();
-        assert_eq!(leaf.strong_count(), 1);
+        assert_eq!(triomphe::Arc::count(&leaf), 2);
         drop(garbage);
-        assert_eq!(leaf.strong_count(), 0);
+        assert!(leaf.is_unique());
     }
 }
 
@@ -294,7 +294,7 @@ fn a_view_releases_the_leaves_that_it_has_written() {
     let (mut view, leaves) = (store.view(), leaves(&store));
     drop((db(&mut store).delete(KEY), store.take_garbage()));
     view.read(100_000, &mut Vec::new());
-    assert_eq!([0, 150].map(|at| alloc::sync::Arc::strong_count(&leaves[at].1)), [1, 2]);
+    assert_eq!([0, 150].map(|at| triomphe::Arc::strong_count(&leaves[at].1)), [1, 2]);
 }
 
 #[test]

@@ -56,7 +56,7 @@ impl KvStore {
         }
         let victims = drawn.into_iter().take(SAMPLE.1).map(|(_, hash, database, record)| {
             let (place, bytes) =
-                (self.hasher.place(record.key()), record.counted().try_into().unwrap_or(u32::MAX));
+                (self.hasher.place(record.key()), self.counted(record).try_into().unwrap_or(u32::MAX));
             (Victim { database, place, version: record.meta().version, bytes }, hash)
         });
         victims.collect()

@@ -79,7 +79,16 @@ impl Eviction {
 impl KvStore {
     /// The size of all keys, as `maxmemory` counts it.
     pub(in crate::kv) fn bytes(&self) -> u64 {
-        self.databases.iter().map(|database| database.bytes).sum()
+        self.databases.iter().map(|it| it.bytes + it.trees * self.per_tree()).sum()
+    }
+
+    pub(super) fn counted(&self, record: &super::record::Record) -> u64 {
+        record.counted() + record.large().map_or(0, |_| self.per_tree())
+    }
+
+    /// What a large collection takes besides its leaves. Streams and hashes with lifetimes are large from the start.
+    const fn per_tree(&self) -> u64 {
+        if self.has(level::COUNTED_TREES) { 352 } else { 0 }
     }
 
     /// Whether the data is within `maxmemory`. From level 2 on, not even an empty store is if no key would be,

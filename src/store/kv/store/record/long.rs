@@ -10,10 +10,10 @@
 //! rate. Snapshots and the digest contain neither the gap nor the last two bytes.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use triomphe::Arc;
 
 use crate::kv::number::Decimal;
 use crate::kv::store::collection::Large;
@@ -89,8 +89,8 @@ impl LongRecord {
     }
 
     /// The value as a bulk string. It shares the record, so a write meanwhile changes a copy.
-    pub(super) fn reply(self: &Arc<Self>) -> Bytes {
-        Bytes::from_owner(Reply(Arc::clone(self)))
+    pub(super) fn reply(this: &Arc<Self>) -> Bytes {
+        Bytes::from_owner(Reply(Arc::clone(this)))
     }
 }
 

@@ -246,6 +246,7 @@ impl KvRestorer {
             deadlines.push((deadline, place));
         }
         if record.large().is_some() {
+            database.trees += 1;
             database.move_field_deadlines(place, [0; 2], record.field_deadlines());
         }
         if !builder.push(place, record) {

@@ -1,8 +1,9 @@
 //! Builds a tree from ordered records, as a snapshot contains them.
 
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
+
+use triomphe::Arc;
 
 use super::{Inner, Leaf, MERGED, MIN, Node, Slot, Tree};
 use crate::kv::store::record::Record;

@@ -265,9 +265,9 @@ fn a_prefetch_takes_any_hashes_of_any_tree_and_changes_nothing() {
 /// How many leaves somebody else holds, too, by themselves or with what is above them.
 fn shared(node: &Node, above: bool) -> usize {
     match node {
-        Node::Leaf(slots) => usize::from(above || Arc::strong_count(slots) > 1),
+        Node::Leaf(slots) => usize::from(above || Arc::count(slots) > 1),
         Node::Inner(inner) => {
-            let is_shared = above || Arc::strong_count(inner) > 1;
+            let is_shared = above || Arc::count(inner) > 1;
             inner.children.iter().map(|child| shared(child, is_shared)).sum()
         }
     }

@@ -1,11 +1,11 @@
 //! Iterates over the records of a tree, or of a clone that is freed on the way.
 
 use alloc::boxed::Box;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::slice;
 
 use smallvec::SmallVec;
+use triomphe::Arc;
 
 use super::{Leaf, Node, Slot, Tree};
 use crate::kv::store::collection::Large;
