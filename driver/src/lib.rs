@@ -105,6 +105,7 @@ pub use self::{
 };
 pub use cli::main;
 pub use handle::{CallError, Facts, Handle, Pending};
+pub use os::memory::await_memory_shortage;
 pub use os::stderr::{LogFormat, LogLevel};
 pub use quorate;
 pub use quorate::app::{Answer, App, Call, Command, Refusal, Timer, packed};

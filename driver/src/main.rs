@@ -32,8 +32,9 @@ fn main() -> std::process::ExitCode {
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, KEEP_FREED.as_millis() as _);
     let _ = thread::Builder::new().name("allocator".into()).spawn(|| {
         loop {
-            thread::sleep(KEEP_FREED);
+            quorate_driver::await_memory_shortage(KEEP_FREED);
             mimalloc::collect(true);
+            thread::sleep(Duration::from_millis(10));
         }
     });
     quorate_driver::cli::run(std::env::args_os().skip(1)).into()

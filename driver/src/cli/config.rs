@@ -14,7 +14,7 @@ const HELP: &str = "\
 usage: quorate config [maxmemory=SIZE] [maxmemory-policy=POLICY] [FLAGS]
 
 Sets the limit of the data on all nodes, and prints it. It can be repeated. Each node needs memory for
-up to four times SIZE, and 2 GiB more. Write a SIZE such as 4gb; 0 removes the limit. POLICY is one
+up to 2.5 times SIZE, and 352 MiB more. Write a SIZE such as 4gb; 0 removes the limit. POLICY is one
 of Redis, such as noeviction or allkeys-lru.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)

@@ -64,6 +64,7 @@ mod alarm;
 pub(crate) mod backups;
 mod busy_poll;
 pub(crate) mod mailbox;
+mod memory;
 mod orders;
 mod pulse;
 mod scripts;
@@ -189,6 +190,7 @@ pub struct EventLoop<S: StateMachine> {
     // Reports.
     stderr: Stderr,
     pulse: pulse::Pulse,
+    memory: memory::Memory,
     /// What clients see of the process.
     process: Process,
     /// When its memory and processor time were read.
@@ -217,7 +219,6 @@ struct Seen {
     stalled_log: bool,
     /// The user `default` needs no password.
     open_default: bool,
-    memory_limit: bool,
 }
 
 impl<S> EventLoop<Timed<S>>
@@ -380,7 +381,10 @@ where
             self.events.push(Event::Wake);
             self.check_lanes();
             self.backups.expire(now.mono);
-            self.check_memory_limit();
+        }
+        if now.mono >= self.memory.due {
+            self.measure_memory();
+            self.log_memory();
         }
         if self.is_pulse_due() {
             self.take_pulse();
@@ -462,7 +466,8 @@ where
                 Action::Job(job) => self.jobs.submit(job),
                 Action::RunScript(script) => {
                     self.process.note_long_script(&script, self.now.mono);
-                    self.scripts.start(*script, self.settings.script_timeout, &self.process, &self.mailbox)
+                    let limits = (self.settings.script_timeout, self.memory.allowance.request());
+                    self.scripts.start(*script, limits, &self.process, &self.mailbox)
                 }
                 Action::RunTask(task) => tasks::start("task", &self.mailbox, || Message::Task(task.run())),
                 Action::Dial { peer, address } => self.peers.dial(now.mono, peer, address, events),

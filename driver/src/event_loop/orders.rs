@@ -200,8 +200,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             ));
         }
         self.clients.configure(max_clients, settings.timeout, settings.tcp_keepalive);
-        self.clients.limit_memory(settings.maxmemory_clients);
-        self.process.set_options(settings.options.clone());
+
         self.node.limit_tracked_keys(if settings.max_tracked_keys == 0 {
             usize::MAX
         } else {
@@ -214,6 +213,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         self.process.slow_log.set_max_len(settings.slowlog_max_len);
         self.process.settings = settings.shown().into();
         self.settings = settings;
+        self.configure_memory();
         self.retain_history();
     }
 
@@ -228,17 +228,5 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
         self.seen.open_default = default_is_open;
         self.notify_clients(|| quorate::gateway::Event::Wake);
-    }
-
-    /// Warns once, when the cluster's settings are known, if nothing limits its data.
-    pub(super) fn check_memory_limit(&mut self) {
-        let is_known =
-            || !self.process.loading && self.node.replica().is_some_and(|it| it.status().leader.is_some());
-        if !self.seen.memory_limit && is_known() {
-            self.seen.memory_limit = true;
-            if self.process.usage.bytes.is_some() && self.process.access.catalog().memory_limit().bytes == 0 {
-                self.stderr.warn(crate::settings::NO_MAXMEMORY);
-            }
-        }
     }
 }

@@ -34,6 +34,7 @@ pub(super) struct Pulse {
     sync: Option<(Micros, Micros)>,
     refusal: Option<&'static str>,
     was_disk_full: bool,
+    lacked_memory: bool,
     /// Flushes up to this index were logged, or were in the log at the start.
     flushed: Option<LogIndex>,
     pub(super) past: VecDeque<Arc<Reports>>,
@@ -53,11 +54,18 @@ struct Counters {
 impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline]
     pub(super) fn is_pulse_due(&self) -> bool {
-        self.now.mono.saturating_sub(self.pulse.at) >= PERIOD
+        // The other nodes have to stop their writers soon.
+        let has_news = self.pulse.lacked_memory != self.lacks_memory();
+        self.now.mono.saturating_sub(self.pulse.at) >= if has_news { PERIOD / 50 } else { PERIOD }
+    }
+
+    fn lacks_memory(&self) -> bool {
+        self.memory.allowance.pressure == quorate::budget::Pressure::Critical
     }
 
     #[cold]
     pub(super) fn take_pulse(&mut self) {
+        self.pulse.lacked_memory = self.lacks_memory();
         let (now, pulse, syncs) = (self.now.mono, &mut self.pulse, self.log.times());
         self.measured = None;
         super::count(now, &mut self.process, &mut self.measured, &self.clients, syncs);

@@ -64,7 +64,7 @@ impl Scripts {
     pub(super) fn start<S: StateMachine>(
         &self,
         script: LongScript<Timed<S>>,
-        timeout: Duration,
+        (timeout, most_memory): (Duration, usize),
         process: &Process,
         mailbox: &Mailbox,
     ) {
@@ -72,7 +72,7 @@ impl Scripts {
             Some(ceilings) => (timeout, u64::MAX, usize::try_from(ceilings.growth).unwrap_or(usize::MAX)),
             None => (timeout.min(self.longest), self.most_work, OLD_MEMORY),
         };
-        let lua = Lua::new(timeout, Some((script.stop_flag(), memory)));
+        let lua = Lua::new(timeout, Some((script.stop_flag(), memory.min(most_memory))));
         let engine = Engine::new(lua, self.gateway.clone()).with_options(&self.options).for_long_script(
             script.stop_flag(),
             most_work,

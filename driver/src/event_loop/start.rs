@@ -36,6 +36,9 @@ use crate::tls::{Handshakes, Loaded, Side, TlsReloader};
 /// The fixed cost of an entry in a restart, about a microsecond, expressed in bytes of short entries.
 const ENTRY_COST: u64 = 128;
 
+/// A disk that takes longer for a sync delays no writes: the disks of the followers may be faster. Microseconds.
+const GATHERING: u64 = 1_000;
+
 /// What a server is made of.
 #[derive(Debug)]
 pub struct Setup {
@@ -126,6 +129,7 @@ where
         let heavy = setup.node.step_work.saturating_mul(super::tasks::HEAVY_STEPS);
         let mut node = Node::new(setup.node, now, &mut actions).map_err(StartError::Config)?;
         node.reply_in_pieces();
+        node.gather_writes(GATHERING);
         node.defer_heavy_work(heavy);
         if let Some(runner) = scripts.runner() {
             node.run_scripts(runner);
@@ -199,6 +203,7 @@ where
             },
             backups: Backups::default(),
             pulse: Default::default(),
+            memory: super::memory::Memory::new(),
             history: setup.disk.history(),
             http: None,
             notifier: Notifier::default(),

@@ -27,6 +27,7 @@ thread_local! {
     static PROCESSOR: Cell<Option<Duration>> = const { Cell::new(None) };
     /// That of a long script.
     static STOP: RefCell<Option<StopFlag>> = const { RefCell::new(None) };
+    static VALUES: Cell<u8> = const { Cell::new(0) };
     static IS_LONG: Cell<bool> = const { Cell::new(false) };
     static MEMORY: Cell<usize> = const { Cell::new(MEMORY_IN_STEP) };
     static ABORT: Cell<Option<Abort>> = const { Cell::new(None) };
@@ -106,7 +107,30 @@ pub(super) fn check_with(bytes: usize) -> mlua::Result<()> {
     if bytes > memory() { abort(Abort::Memory) } else { check() }
 }
 
-/// The same, before a function of C that may take longer than a step has.
+/// The same for each of many small values. It reads the clock only now and then.
+pub(super) fn check_value(bytes: usize) -> mlua::Result<()> {
+    if VALUES.replace(VALUES.get().wrapping_add(1)).is_multiple_of(32) || bytes > LONG {
+        check_with(bytes)
+    } else {
+        Ok(())
+    }
+}
+
+/// Lets `build` make values of `len` bytes of input. It must not use nil or NaN as a key.
+///
+/// Under a limit of memory, mlua wraps each operation in a protected call, which takes longer than the operation. So the
+/// limit is off if the input cannot reach it.
+pub(super) fn building<T>(lua: &Lua, len: usize, build: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
+    const MOST_FOR_BYTE: usize = 128;
+    let limit = lua.set_memory_limit(0)?;
+    if len > limit.saturating_sub(lua.used_memory()) / MOST_FOR_BYTE {
+        lua.set_memory_limit(limit)?;
+    }
+    let built = build();
+    lua.set_memory_limit(limit).and(built)
+}
+
+/// Like [`check`], before a function of C that may take longer than a step has.
 pub(super) fn check_long() -> mlua::Result<()> {
     if IS_LONG.get() { check() } else { abort(Abort::Time) }
 }

@@ -4,7 +4,7 @@ use mlua::{Lua, MultiValue, Result, String, Table, Value};
 use quorate::script::Abort;
 use rmp::{Marker, decode, encode};
 
-use super::values::MAX_DEPTH;
+use super::values::{MAX_DEPTH, key};
 use super::{budget, cjson, fail};
 
 /// As in Redis, deeper tables are packed as nil.
@@ -15,13 +15,13 @@ pub(super) const MAX_RESULTS: usize = 1000;
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let pack_all = |lua: &Lua, values: MultiValue| {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(256);
         values.iter().try_for_each(|value| pack(value, 0, &mut out)).and_then(|()| lua.create_string(out))
     };
     let unpack_all = |lua: &Lua, bytes: String| {
         let (mut rest, mut values) = (&bytes.as_bytes()[..], MultiValue::new());
         while !rest.is_empty() && values.len() < MAX_RESULTS {
-            values.push_back(unpack(lua, &mut rest, 0)?);
+            values.push_back(budget::building(lua, rest.len(), || unpack(lua, &mut rest, 0))?);
         }
         if rest.is_empty() { Ok(values) } else { budget::abort(Abort::Limit) }
     };
@@ -47,7 +47,7 @@ fn unpack_some(lua: &Lua, (bytes, most, from): (String, usize, Option<usize>)) -
 }
 
 fn pack(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    budget::check_with(out.len())?;
+    budget::check_value(out.len())?;
     match value {
         Value::Boolean(value) => encode::write_bool(out, *value).or_else(fail),
         Value::Integer(whole) => encode::write_sint(out, *whole as _).map(drop).or_else(fail),
@@ -78,7 +78,7 @@ fn missing<T, E>(_: E) -> Result<T> {
 }
 
 fn unpack(lua: &Lua, rest: &mut &[u8], depth: usize) -> Result<Value> {
-    budget::check()?;
+    budget::check_value(0)?;
     let text = |len: u32, rest: &mut &[u8]| {
         lua.create_string(rest.split_off(..len as usize).ok_or(()).or_else(missing)?)
     };
@@ -102,7 +102,7 @@ fn unpack(lua: &Lua, rest: &mut &[u8], depth: usize) -> Result<Value> {
         Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
             let (map, len) = (lua.create_table()?, decode::read_map_len(rest).or_else(missing)?);
             (0..len).try_for_each(|_| {
-                map.raw_set(unpack(lua, rest, depth + 1)?, unpack(lua, rest, depth + 1)?)
+                map.raw_set(key(unpack(lua, rest, depth + 1)?)?, unpack(lua, rest, depth + 1)?)
             })?;
             Value::Table(map)
         }

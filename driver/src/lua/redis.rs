@@ -81,7 +81,8 @@ impl Space {
             }
         }
         budget::note_string(lua, self.reply.len())?;
-        Ok((values::of_reply(lua, &mut &self.reply[..])?, self.reply.starts_with(b"-")))
+        let value = budget::building(lua, self.reply.len(), || values::of_reply(lua, &mut &self.reply[..]))?;
+        Ok((value, self.reply.starts_with(b"-")))
     }
 }
 

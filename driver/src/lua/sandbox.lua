@@ -121,7 +121,9 @@ function string.format(pattern, ...)
 end
 
 function table.insert(t, ...)
-  if select('#', ...) == 2 then
+  local count = select('#', ...)
+  if count == 1 and not frozen[t] then return insert(t, ...) end
+  if count == 2 then
     local at = tonumber((...))
     if at and not (at >= -MAX_LENGTH and at < 2 ^ 31) then error('position out of bounds', 2) end
   end

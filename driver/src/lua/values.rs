@@ -44,6 +44,15 @@ pub(super) fn digits(number: f64, precision: usize) -> String {
     }
 }
 
+/// Fails where Lua would.
+pub(super) fn key(value: Value) -> Result<Value> {
+    match value {
+        Value::Nil => fail("table index is nil"),
+        Value::Number(it) if it.is_nan() => fail("table index is NaN"),
+        _ => Ok(value),
+    }
+}
+
 /// Takes one reply of the store from the start of `rest`.
 pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
     let head = rest.iter().position(|byte| *byte == b'\n').and_then(|end| rest.split_off(..=end));
@@ -79,18 +88,18 @@ pub(super) fn of_reply(lua: &Lua, rest: &mut &[u8]) -> Result<Value> {
         }
         (b'~', true) => {
             let set = lua.create_table()?;
-            (0..len()).try_for_each(|_| set.raw_set(of_reply(lua, rest)?, true))?;
+            (0..len()).try_for_each(|_| set.raw_set(key(of_reply(lua, rest)?)?, true))?;
             named("set", Value::Table(set))
         }
         (b'%', true) => {
             let map = lua.create_table()?;
-            (0..len()).try_for_each(|_| map.raw_set(of_reply(lua, rest)?, of_reply(lua, rest)?))?;
+            (0..len()).try_for_each(|_| map.raw_set(key(of_reply(lua, rest)?)?, of_reply(lua, rest)?))?;
             named("map", Value::Table(map))
         }
         (b'*' | b'%' | b'~', _) => {
-            let list = lua.create_table_with_capacity(len(), 0)?;
-            (1..=if kind == b'%' { 2 * len() } else { len() })
-                .try_for_each(|at| list.raw_set(at, of_reply(lua, rest)?))?;
+            let len = if kind == b'%' { 2 * len() } else { len() };
+            let list = lua.create_table_with_capacity(len, 0)?;
+            (1..=len).try_for_each(|at| list.raw_set(at, of_reply(lua, rest)?))?;
             Ok(Value::Table(list))
         }
         _ => fail("a reply has a type that scripts do not know"),
@@ -200,6 +209,6 @@ impl Writer<'_> {
         head(self.out, count);
         let len = self.out.len() - end;
         self.out[start..].rotate_right(len);
-        budget::check()
+        if end - start > 4096 { budget::check() } else { Ok(()) }
     }
 }

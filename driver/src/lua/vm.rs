@@ -162,7 +162,7 @@ impl Vm {
                     budget::check()?;
                 }
                 budget::note_string(&self.lua, word.len())?;
-                table.raw_push(self.lua.create_string(word)?)?;
+                table.raw_set(at + 1, self.lua.create_string(word)?)?;
             }
             Result::Ok(table)
         };

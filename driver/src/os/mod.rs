@@ -4,6 +4,7 @@
 pub(crate) mod clock;
 pub(crate) mod interrupt;
 pub(crate) mod json;
+pub(crate) mod memory;
 pub(crate) mod process;
 pub mod signals;
 pub mod stderr;

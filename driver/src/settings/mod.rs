@@ -65,8 +65,12 @@ pub struct Settings {
     pub direct_io: bool,
     /// The most client connections.
     pub max_clients: usize,
-    /// The bytes that they may hold together, or 0 for no limit. Beyond that the largest are closed.
+    /// The bytes that they may hold together, or 0 for no limit. Beyond that the largest are closed. The default
+    /// shrinks with a small `memory_limit`.
     pub maxmemory_clients: u64,
+    pub(crate) is_maxmemory_clients_set: bool,
+    /// The bytes that the process may use, or 0 for any number. `None` for the limit of its cgroup.
+    pub memory_limit: Option<u64>,
     /// Certificates, and who needs one.
     pub tls: TlsSettings,
     /// A file with the users of this node, in the form of Redis.
@@ -132,6 +136,8 @@ impl Default for Settings {
             direct_io: true,
             max_clients: 10_000,
             maxmemory_clients: quorate::budget::CLIENTS as u64,
+            is_maxmemory_clients_set: false,
+            memory_limit: None,
             tls: TlsSettings::default(),
             aclfile: None,
             listen_http: None,

@@ -336,9 +336,23 @@ pub(crate) const ROWS: &[Row] = &[
     setting(
         "maxmemory-clients",
         "N",
-        |to, flag, value| set(&mut to.settings.maxmemory_clients, flags::bytes(flag, &value, 0..=1 << 40)),
+        |to, flag, value| {
+            to.settings.is_maxmemory_clients_set = true;
+            set(&mut to.settings.maxmemory_clients, flags::bytes(flag, &value, 0..=1 << 40))
+        },
         |of| Shown::Bytes(of.maxmemory_clients),
         "memory of all client connections together, beyond which the largest are closed; 0 for no limit",
+    )
+    .by(Changes::Set),
+    setting(
+        "memory-limit",
+        "N|cgroup",
+        |to, flag, value| {
+            let bytes = (value != "cgroup").then(|| flags::bytes(flag, &value, 0..=1 << 50));
+            set(&mut to.settings.memory_limit, bytes.transpose())
+        },
+        |of| of.memory_limit.map_or(Shown::Text("cgroup"), Shown::Bytes),
+        "memory of the process; budgets follow it, and near it writes wait or get OOM; 0 for no limit",
     )
     .by(Changes::Set),
     setting("history-seconds", "N",

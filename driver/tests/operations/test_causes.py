@@ -156,6 +156,15 @@ def test_maxmemory(nodes):
     nodes.are_well()
 
 
+def test_a_follower_at_its_limit_of_memory(nodes):
+    client, follower = nodes.connect(), nodes.connect(2)
+    assert client("SET k v") == follower("CONFIG SET memory-limit 1mb") == "+OK"
+    nodes.named("writes are refused: node 2 is at its limit of memory")
+    assert client("SET k v").startswith("-OOM") and client("EVAL redis.call('set','k','v') 0").startswith("-OOM")
+    assert client("DEL k") == 1 and follower("CONFIG SET memory-limit cgroup") == "+OK"
+    nodes.are_well()
+
+
 def test_a_slow_link(nodes):
     for relay in nodes.relays.values():
         relay.delay = 0.075

@@ -12,10 +12,13 @@ use super::{budget, fail};
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     let to_text = |lua: &Lua, value: Value| {
-        let mut out = Vec::new();
+        let mut out = Vec::with_capacity(256);
         encode(&value, 0, &mut out).and_then(|()| lua.create_string(out))
     };
-    let of_text = |lua: &Lua, text: String| decode::whole(lua, &text.as_bytes());
+    let of_text = |lua: &Lua, text: String| {
+        let text = text.as_bytes();
+        budget::building(lua, text.len(), || decode::whole(lua, &text))
+    };
     let library = lua.create_table_from([
         ("encode", lua.create_function(to_text)?),
         ("decode", lua.create_function(of_text)?),
@@ -31,13 +34,13 @@ pub(super) fn shape(table: &Table) -> Result<(usize, Option<usize>)> {
     table.for_each(|key: Value, _: Value| {
         (count, highest) =
             (count + 1, highest.zip(key.as_usize().filter(|at| *at > 0)).map(|(old, new)| new.max(old)));
-        budget::check()
+        budget::check_value(0)
     })?;
     Ok((count, highest))
 }
 
 fn encode(value: &Value, depth: usize, out: &mut Vec<u8>) -> Result<()> {
-    budget::check_with(out.len())?;
+    budget::check_value(out.len())?;
     match (value, number(value)) {
         (_, Some(number)) => match if number.is_finite() { ON } else { Setting::EncodesInvalid.get() } {
             OFF => return fail("Cannot serialise number: must not be NaN or Inf"),
@@ -97,7 +100,7 @@ fn encode_table(table: &Table, depth: usize, out: &mut Vec<u8>) -> Result<()> {
 fn quote(text: &[u8], out: &mut Vec<u8>) -> Result<()> {
     out.push(b'"');
     for piece in text.chunks(4096) {
-        budget::check_with(out.len())?;
+        budget::check_value(out.len())?;
         for &byte in piece {
             match byte {
                 b'"' | b'\\' | b'/' => out.extend([b'\\', byte]),

@@ -1,0 +1,97 @@
+//! Keeps the process within its limit of memory: measures it, and passes on what [`Allowance`] derives.
+
+use quorate::budget::{Allowance, CLIENTS, Pressure};
+use quorate::replica::StateMachine;
+use quorate::time::Micros;
+
+use super::EventLoop;
+use crate::os::memory::{self, Gauge};
+use crate::timed::Timed;
+
+/// How often a busy loop measures. It allocates a few MiB in this time at most.
+const PERIOD: Micros = 5_000;
+
+#[derive(Debug)]
+pub(super) struct Memory {
+    pub(super) allowance: Allowance,
+    pub(super) due: Micros,
+    gauge: Option<Gauge>,
+    /// The `maxmemory` and the limit that were last logged.
+    logged: Option<(u64, Option<u64>)>,
+}
+
+impl Memory {
+    pub(super) fn new() -> Self {
+        Self { allowance: Allowance::default(), due: 0, gauge: Gauge::open(), logged: None }
+    }
+}
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    /// Applies the settings that depend on the limit.
+    pub(super) fn configure_memory(&mut self) {
+        self.memory.allowance.limit =
+            self.settings.memory_limit.or_else(memory::cgroup_limit).filter(|it| *it > 0);
+        self.process.set_options(self.settings.options.clone().within(self.memory.allowance.request()));
+        self.measure_memory();
+    }
+
+    #[inline(never)]
+    pub(super) fn measure_memory(&mut self) {
+        let Memory { allowance, due, gauge, .. } = &mut self.memory;
+        *due = self.now.mono + PERIOD;
+        allowance.maxmemory = self.process.access.catalog().memory_limit().bytes;
+        let used = gauge
+            .as_ref()
+            .filter(|_| allowance.limit.is_some() || allowance.maxmemory > 0)
+            .and_then(Gauge::bytes);
+        allowance.measure(used.unwrap_or(0), self.process.usage.bytes.unwrap_or(0));
+        if allowance.pressure > Pressure::Low {
+            memory::report_shortage();
+        }
+        self.node.set_allowance(*allowance);
+        self.process.set_allowance(self.id, *allowance);
+        self.clients.limit_memory(self.memory_of_clients());
+    }
+
+    fn memory_of_clients(&self) -> u64 {
+        match (self.settings.maxmemory_clients, &self.memory.allowance) {
+            (set, _) if self.settings.is_maxmemory_clients_set || set != CLIENTS as u64 => set,
+            (_, it) if it.pressure == Pressure::Critical => it.clients() / 4,
+            (_, it) => it.clients(),
+        }
+    }
+
+    /// Logs what was derived, once the cluster's settings are known and after each change.
+    pub(super) fn log_memory(&mut self) {
+        let it = self.memory.allowance;
+        let (inputs, is_first) = (Some((it.maxmemory, it.limit)), self.memory.logged.is_none());
+        if self.memory.logged == inputs || self.process.loading || self.node.leader().is_none() {
+            return;
+        }
+        self.memory.logged = inputs;
+        if is_first && it.maxmemory == 0 && self.process.usage.bytes.is_some() {
+            self.stderr.warn(crate::settings::NO_MAXMEMORY);
+        }
+        let (needed, clients) = (it.needed() >> 20, self.memory_of_clients() >> 20);
+        let Some((limit, fitting)) = it.limit.zip(it.fitting_maxmemory()) else {
+            if it.maxmemory > 0 {
+                self.stderr.note(format_args!(
+                    "memory: maxmemory needs {needed} MiB, and clients may hold {clients} MiB more"
+                ));
+            }
+            return;
+        };
+        let [limit, most, request] = [limit, fitting, it.request() as u64].map(|bytes| bytes >> 20);
+        self.stderr.note(format_args!(
+            "memory: the limit of {limit} MiB fits a maxmemory of {most} MiB; clients may hold {clients} MiB, and a \
+             request {request} MiB"
+        ));
+        if needed + clients > limit {
+            self.stderr.warn(format_args!(
+                "this node may need {} MiB and has {limit}, so writes may get OOM: give it more, or lower maxmemory \
+                 or maxmemory-clients",
+                needed + clients
+            ));
+        }
+    }
+}
