@@ -8,6 +8,8 @@ from collections.abc import Iterable
 from typing import Any
 
 MIB = 1 << 20
+# The keys that fill the cache.
+FILL = 300_000
 Command = tuple[object, ...]
 
 
@@ -121,7 +123,7 @@ def guess_passwords(port: int) -> None:
 
 def fill_and_delete(port: int) -> None:
     with Client(port) as client:
-        for first in range(0, 300_000, 1000):
+        for first in range(0, FILL, 1000):
             client.all(("SET", f"cache:{n}", bytes(1000), "EX", 3600) for n in range(first, first + 1000))
         client("FLUSHALL")
 

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Whether nodes keep to the page on limits.
 
-  soak     Three nodes bear all clients of greedy.py at once, beside 16 that behave. Each node's RLIMIT_DATA is what the
-           manual's rule gives. Fails if a node ends, an election is held, a directory exceeds its rule, or a client
-           that behaves gets an error other than OOM.
+  soak     Three nodes bear all clients of greedy.py at once, beside 16 that behave. Each node is in a cgroup, with the
+           maxmemory that the manual's rule gives. A follower is killed once a minute, and all restart at the end. Fails
+           if the kernel ends a node, an election is held, no snapshot is sent, a directory exceeds its rule, or a
+           client that behaves gets an error other than OOM.
   disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
   scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
   cache    The share of hits beside Valkey's with as many keys held. Keys are drawn by Zipf's law from 200,000, read
@@ -20,7 +21,9 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
+import greedy
 import measure
 from allocators import resident
 from data_types import Result, run_parts, valkey
@@ -28,10 +31,30 @@ from greedy import GREEDY, MIB, Client, behave
 from measure import Bench, Cluster, load, port_of, wait
 from servers import settle
 
-MAXMEMORY = 256 * MIB
-# The rules of the manual, with the defaults of maxmemory-clients and max-clients.
-MEMORY = 4 * MAXMEMORY + 256 * MIB + 10_000 * (20 << 10) + 1536 * MIB
-DISK = 6 * MAXMEMORY + 1536 * MIB
+
+class Confined(Cluster):
+    """Three nodes, each in a new cgroup below `parent`."""
+
+    def __init__(self, parent: Path, memory: int) -> None:
+        super().__init__(3)
+        self.groups = {i: parent / f"quorate-{os.getpid()}-{i}" for i in self.ids}
+        for group in self.groups.values():
+            group.mkdir()
+            file = "memory.max" if (group / "memory.max").exists() else "memory.limit_in_bytes"
+            (group / file).write_text(str(memory))
+
+    def host(self, i: int) -> tuple[str, list[str]]:
+        return "127.0.0.1", ["sh", "-c", 'echo $$ >"$0/cgroup.procs" && exec "$@"', str(self.groups[i])]
+
+    def __exit__(self, *error: object) -> None:
+        super().__exit__(*error)
+        for group in self.groups.values():
+            group.rmdir()
+
+
+def own_cgroup() -> Path:
+    paths = dict(line.split(":", 2)[1:] for line in Path("/proc/self/cgroup").read_text().splitlines())
+    return Path("/sys/fs/cgroup" + ("/memory" + paths["memory"] if "memory" in paths else paths[""]))
 
 
 def largest_directory(cluster: Cluster, goes_on: Callable[[], bool]) -> int:
@@ -45,41 +68,62 @@ def largest_directory(cluster: Cluster, goes_on: Callable[[], bool]) -> int:
 
 
 def soak(options: argparse.Namespace) -> Result:
-    with Cluster(3) as cluster, ThreadPoolExecutor(len(GREEDY) + 16) as pool:
+    memory = options.memory_mib * MIB
+    maxmemory = (memory - min(memory // 8, 256 * MIB) - 96 * MIB) * 2 // 5
+    most_disk, greedy.FILL = 6 * maxmemory + 1536 * MIB, max(greedy.FILL, maxmemory // 800)
+    with Confined(options.cgroup or own_cgroup(), memory) as cluster, ThreadPoolExecutor(len(GREEDY) + 17) as pool:
         settle(cluster)
-        for process in cluster.processes.values():
-            resource.prlimit(process.pid, resource.RLIMIT_DATA, (MEMORY, MEMORY))
-        for setting in (f"maxmemory {MAXMEMORY}", "maxmemory-policy allkeys-lru", "notify-keyspace-events KEA"):
+        for setting in (f"maxmemory {maxmemory}", "maxmemory-policy allkeys-lru", "notify-keyspace-events KEA"):
             measure.command(port_of(cluster), "CONFIG", "SET", *setting.split())
         term, end = int(cluster.info(1)["term"]), time.monotonic() + options.seconds
-        visits, errors = Counter[str](), Counter[str]()
+        visits, errors, infos = Counter[str](), Counter[str](), list[dict[str, str]]()
+        restarted = cluster.leader() % 3 + 1
 
         def repeat(client: Callable[[int], list[str] | None]) -> None:
+            ports = [port for i, port in cluster.client.items() if i != restarted or client is not behave]
             while time.monotonic() < end:
                 try:
-                    errors.update(client(random.choice(list(cluster.client.values()))) or [])
+                    errors.update(client(random.choice(ports)) or [])
                 except OSError as error:
                     errors.update([repr(error)] * (client is behave))
                 visits[client.__name__] += 1
                 time.sleep(0.1 if client is behave else 2)
 
-        running = [pool.submit(repeat, client) for client in [*GREEDY, *[behave] * 16]]
+        def restart(nodes: list[int], pause: int) -> None:
+            for i in nodes:
+                if i in cluster.alive():
+                    infos.append(cluster.info(i))
+                    cluster.kill(i)
+                else:
+                    errors[f"node {i} has ended"] += 1
+            time.sleep(pause)
+            for i in nodes:
+                cluster.start(i)
+
+        def restart_follower() -> None:
+            while time.monotonic() + 60 < end:
+                time.sleep(35)
+                restart([restarted], 20)
+
+        running = [pool.submit(restart_follower), *(pool.submit(repeat, it) for it in [*GREEDY, *[behave] * 16])]
         disk = largest_directory(cluster, lambda: not all(it.done() for it in running))
         for each in running:
             each.result()
-        infos = [cluster.info(i) for i in cluster.alive()]
+        restart(cluster.ids, 0)
         figures = {
-            "nodes ended": 3 - len(infos),
             "elections": max(int(it["term"]) for it in infos) - term,
             "errors but OOM": sum(count for text, count in errors.items() if not text.startswith("OOM")),
         }
-        has_failed = any(figures.values()) or disk > DISK
-        figures[f"most memory of {MEMORY >> 20} MiB"] = max(int(it["used_memory_peak"]) for it in infos) >> 20
-        figures[f"largest directory of {DISK >> 20} MiB"] = disk >> 20
-        for name in ("evicted_clients", "evicted_keys", "process_stalls"):
+        has_failed = any(figures.values()) or disk > most_disk
+        cluster.leader()
+        wait(60, "equal replicas", lambda: len({cluster.info(i)["digest"] for i in cluster.ids}) == 1)
+        infos += map(cluster.info, cluster.ids)
+        figures[f"most memory of {memory >> 20} MiB"] = max(int(it["used_memory_peak"]) for it in infos) >> 20
+        figures[f"largest directory of {most_disk >> 20} MiB"] = disk >> 20
+        for name in ("evicted_clients", "evicted_keys", "process_stalls", "snapshots_installed"):
             figures[name] = sum(int(it[name]) for it in infos)
         table = measure.table(["", ""], [*figures.items(), *errors.items(), *visits.items()])
-        if has_failed:
+        if has_failed or not figures["snapshots_installed"]:
             raise SystemExit("\n".join([*map(cluster.log, cluster.ids), table]))
     return table, figures
 
@@ -171,6 +215,8 @@ PARTS = {"soak": soak, "disk": disk, "scale": scale, "cache": cache}
 def main() -> None:
     parser = measure.arguments(__doc__, 1)
     parser.add_argument("--seconds", type=int, default=600, help="of the soak (600)")
+    parser.add_argument("--memory-mib", type=int, default=256, help="of each node in the soak (256)")
+    parser.add_argument("--cgroup", type=Path, help="one with the memory controller for its children (its own)")
     run_parts(parser, PARTS, with_valkey={"cache"})
 
 
