@@ -108,8 +108,8 @@ pub(super) struct Call {
     /// The same for calls that were written in one piece.
     pub(super) batch: usize,
     pub(super) sent: Moment,
-    /// Whether an earlier command of it got `OOM`, or a refusal.
-    pub(super) is_spoilt: bool,
+    /// The replies to its earlier commands that were `OOM`, or a refusal.
+    pub(super) spoilt_by: Vec<Value>,
     /// The reply to its last command.
     pub(super) answer: Option<(Value, Moment)>,
 }
@@ -164,7 +164,7 @@ impl Conversation {
         } else if (reply.error_code() == Some(b"OOM") || super::judge::is_refusal(&reply))
             && let Some(call) = self.awaited.iter().flatten().next()
         {
-            self.calls[*call].is_spoilt = true;
+            self.calls[*call].spoilt_by.push(reply);
         }
         Ok(())
     }
@@ -404,7 +404,7 @@ impl Clients {
             requests.iter().for_each(|request| write::request(&mut bytes, request));
             conversation.awaited.extend(requests[1..].iter().map(|_| None));
             conversation.awaited.push_back(Some(conversation.calls.len()));
-            conversation.calls.push(Call { ask, batch, sent, is_spoilt: false, answer: None });
+            conversation.calls.push(Call { ask, batch, sent, spoilt_by: Vec::new(), answer: None });
         }
         cluster.write_socket(socket, bytes.into());
     }

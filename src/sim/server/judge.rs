@@ -88,7 +88,7 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 let is_early = lacks(log, call.sent.committed, ops[number].parts());
                 ("writes: refused before the raise", is_early && (is_once || ran.is_none()))
             }
-            (Some(Value::Error(text)), _) if call.is_spoilt && text.starts_with(b"EXECABORT") => {
+            (Some(Value::Error(text)), _) if !call.spoilt_by.is_empty() && text.starts_with(b"EXECABORT") => {
                 ("writes: refused", is_once || ran.is_none())
             }
             (Some(Value::Error(text)), _)
@@ -139,6 +139,7 @@ pub(super) fn failovers(
         // A node's clock may be fast.
         let is_late = answered.at - call.sent.at >= timeout - timeout / 100;
         let is_skipped = call.sent.switches.is_none() || call.sent.switches != answered.switches;
+        let is_refused = is_refusal(reply) || call.spoilt_by.iter().any(is_refusal);
         let (met, is_right) = match reply.error_code() {
             Some(b"UNDETERMINED") if is_late => ("failovers: undetermined at the timeout", true),
             Some(b"UNDETERMINED") => ("failovers: undetermined by a snapshot or a stop", is_skipped),
@@ -148,7 +149,7 @@ pub(super) fn failovers(
             }
             _ if !spared.iter().any(is_spared) => ("", true),
             // A refusal holds for the rest of its pipeline.
-            _ => ("failovers: calls spared", !is_refusal(reply) || is_late || has_failed),
+            _ => ("failovers: calls spared", !is_refused || is_late || has_failed),
         };
         if !is_right {
             let Call { ask, sent, .. } = call;
@@ -157,7 +158,7 @@ pub(super) fn failovers(
                 conversation.node
             ));
         }
-        has_failed |= is_refusal(reply);
+        has_failed |= is_refused;
         last_error = reply.error_code().map(|_| (&call.ask, &call.answer)).or(last_error);
         if !met.is_empty() {
             tally.add(met);

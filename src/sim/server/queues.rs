@@ -86,8 +86,12 @@ impl Run {
         self.insist_anywhere("CONFIG SET maxmemory 0")?;
         self.insist_anywhere("FLUSHALL")?;
         self.insist_anywhere("XGROUP CREATE stream all 0 MKSTREAM")?;
+        // A heavy push has a commit of its own, because no fork may run it.
+        let tasks = self.cluster.tasks;
+        self.cluster.tasks.iter_mut().for_each(|it| it.per_mille = 0);
         self.share_a_commit("BLPOP idle 0", "RPUSH idle job0")?;
         self.share_a_commit("XREADGROUP GROUP all first BLOCK 0 STREAMS stream >", "XADD stream * no job")?;
+        self.cluster.tasks = tasks;
         self.clients.use_queues();
         self.is_busy = true;
         self.fail_over()?;

@@ -7,6 +7,8 @@ use crate::sim::planted::{find, with};
 fn the_whole_server_keeps_its_promises() {
     let mut tally = Tally::default();
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
+    // In this one, workers leave and pushes are heavy.
+    tally.merge(&play_large(11).unwrap());
     assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 47, "{tally:?}");
 }
 
@@ -35,7 +37,7 @@ fn each_rule_of_scripts_is_needed() {
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
         ("effects-need-no-space", "space", 66),
-        ("only-requests-count-as-uncommitted", "order", 240),
+        ("only-requests-count-as-uncommitted", "order", 77),
     ]);
 }
 
@@ -153,4 +155,10 @@ fn each_rule_of_caches_at_clients_is_needed() {
 #[test]
 fn writes_that_are_stepped_singly_each_find_space() {
     play_greed(4).unwrap();
+}
+
+/// Counterexample: the judge overlooked a timeout between MULTI and EXEC, which refuses the rest of its pipeline.
+#[test]
+fn a_refusal_within_a_transaction_is_judged() {
+    play(240, false).unwrap();
 }
