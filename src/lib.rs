@@ -8,7 +8,7 @@ pub use bytes;
 #[doc(inline)]
 pub use quorate_core::{budget, client, codec, node, pubsub, raft, replica, rng, storage, time};
 #[doc(inline)]
-pub use quorate_store::{app, command, gateway, kv, script};
+pub use quorate_store::{app, command, gateway, kv, script, shard};
 
 #[cfg(doc)]
 pub mod docs;

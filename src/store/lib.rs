@@ -18,4 +18,5 @@ pub mod command;
 pub mod gateway;
 pub mod kv;
 pub mod script;
+pub mod shard;
 mod slot;

@@ -47,6 +47,11 @@ pub fn of_key(key: &[u8]) -> u16 {
     (if has_brace { hash_tag(key).map_or(whole, crc16) } else { whole }) % SLOTS
 }
 
+/// The slot of all keys that begin so, if that is one.
+pub(crate) fn of_tag(start: &[u8]) -> Option<u16> {
+    hash_tag(start).map(|tag| crc16(tag) % SLOTS)
+}
+
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let open = key.iter().position(|&b| b == b'{')?;
     let tag = key.get(open + 1..)?;

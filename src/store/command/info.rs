@@ -331,6 +331,11 @@ impl CommandInfo {
         only.into_iter().chain(self.key_specs.iter().copied())
     }
 
+    /// Whether no call has two keys, or a channel.
+    pub(crate) fn has_one_key(&self) -> bool {
+        self.keys == KeyPositions::ONE && self.key_specs.len() < 2 && self.channels.is_none()
+    }
+
     /// The keys among `args`, each with its use.
     pub(crate) fn keys_in<'a>(
         &self,

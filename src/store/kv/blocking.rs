@@ -98,9 +98,10 @@ pub(super) fn work_of_probe(command: &[u8]) -> u64 {
 }
 
 pub(super) fn is_ready(store: &KvStore, command: &[u8], is_new: bool) -> bool {
-    table::find_at(command, store.level).is_none_or(|(prefix, row, arguments)| {
-        row.blocking.is_none_or(|it| (it.is_ready)(prefix.db(store), arguments, is_new))
-    })
+    (store.sharding.is_some() && store.refusal(command).is_some())
+        || table::find_at(command, store.level).is_none_or(|(prefix, row, arguments)| {
+            row.blocking.is_none_or(|it| (it.is_ready)(prefix.db(store), arguments, is_new))
+        })
 }
 
 /// Whether a pop of this kind is ready. Another type is an error for a new one, and nothing to one that waits.

@@ -68,6 +68,9 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
             let mut from = Unpacker::new(rest);
             if let Some((scope, channel)) = Scope::ALL.get(usize::from(*scope)).zip(from.field()) {
                 store.events.publish(*scope, channel, from.rest());
+                if *scope == Scope::Channel && store.sharding.is_some() {
+                    store.relay(at, channel, from.rest());
+                }
             }
         }
         [REMEMBER, 0, text @ ..] => store.sources.remember(text, Shelf::Sent),
@@ -167,6 +170,11 @@ impl<'a> Draft<'a> {
         self.store.ceilings
     }
 
+    /// See [`KvStore::serves`].
+    pub(crate) fn serves(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
+        self.store.serves(packed, out)
+    }
+
     /// Refuses replies that would take too long for a step.
     pub(crate) fn stay_brief(&mut self) {
         self.longest_reply = MAX_REPLY;
@@ -187,6 +195,13 @@ impl<'a> Draft<'a> {
 
     /// Runs an encoded command, whatever `maxmemory` says, and appends its reply. Returns the error of a limit.
     pub(crate) fn run(&mut self, call: Call, out: &mut Vec<u8>) -> Result<(), CommandError> {
+        let (Call::Write(packed) | Call::Read(packed)) = &call;
+        let start = out.len();
+        if !self.serves(packed, out) {
+            let foreign =
+                CommandError::Limit("ERR Script attempted to access a non local key in a cluster node");
+            return out[start..].starts_with(b"-ERR").then_some(()).ok_or(foreign);
+        }
         let done = match call {
             Call::Write(command) => {
                 let done = perform(self.store, self.at, &command, out);

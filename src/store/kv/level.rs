@@ -21,3 +21,6 @@ pub(crate) const REDIS_7_4: u64 = 2;
 
 /// `maxmemory` counts the fixed part of large collections.
 pub(crate) const COUNTED_TREES: u64 = 2;
+
+/// The store can be a group of a sharded cluster.
+pub(crate) const SHARDS: u64 = 2;

@@ -15,10 +15,11 @@ use super::pipeline::Asker;
 use super::prefix::Prefix;
 use super::store::{Classes, DATABASES, DbIndex, KeyHasher, KvRestorer, KvStore, KvView, NOMINATION};
 use super::strings::get::{Get, GetEx};
-use super::{blocking, effects, level, pipeline, scripted, table, transaction};
+use super::{blocking, effects, level, pipeline, scripted, shard, table, transaction};
 use crate::pubsub::Message;
 use crate::raft::Version;
 use crate::replica::{Answer, Context, Evictor, MemoryLimit, StateMachine, StateSize, Usage};
+use crate::shard::news;
 use crate::time::Millis;
 
 /// A step takes a longer command apart no more often than it must.
@@ -77,7 +78,7 @@ impl StateMachine for KvStore {
 
     fn prolongs(command: &[u8]) -> bool {
         match command.split_first() {
-            None | Some((&NOMINATION, _)) => false,
+            None | Some((&(NOMINATION | news::WRITE), _)) => false,
             Some((&pipeline::WRITES, commands)) => fields(commands).any(Self::prolongs),
             Some(_) => {
                 table::find(command).is_none_or(|(_, operation, arguments)| (operation.prolongs)(arguments))
@@ -111,6 +112,10 @@ impl StateMachine for KvStore {
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         let done = match query.split_first() {
+            Some((&(transaction::READS | transaction::WATCH), _)) if !self.serves(query, out) => return,
+            Some((&news::READ, all)) if self.has(level::SHARDS) => {
+                return shard::commands::read(self, all, out);
+            }
             Some((&transaction::READS, all)) => transaction::answer(self, context, all, out),
             Some((&pipeline::READS, all)) => match pipeline::answer(self, context, all, out) {
                 Ok(Some(long)) => table::read(self, context, long, false, out),
@@ -179,6 +184,7 @@ impl StateMachine for KvStore {
 
     fn digest(&self) -> u128 {
         self.digest_of_keys().wrapping_add(self.sources.digest())
+            ^ self.sharding.as_ref().map_or(0, |it| it.digest())
     }
 
     fn take_garbage(&mut self) -> Option<Box<dyn Any + Send>> {
@@ -283,7 +289,7 @@ fn likely_key(command: &[u8]) -> Option<&[u8]> {
         (&Expire::OPCODE, arguments) => whole::<Expire>(arguments).ok().map(|(.., key)| key.0),
         (&GetEx::OPCODE, arguments) => whole::<GetEx>(arguments).ok().map(|(_, key)| key.0),
         (&effects::OPCODE, all) => table::first_key(Unpacker::new(all).field()?),
-        _ => scripted::first_key(command),
+        _ => scripted::each_word(command).nth(3),
     })
 }
 
@@ -304,6 +310,10 @@ fn run(store: &mut KvStore, at: Context, command: &[u8], asker: Asker, out: &mut
         Some((&NOMINATION, all)) if store.has(level::NOMINATIONS) => {
             store.accept_victims(all).map(|()| out.extend(b"+OK\r\n")).ok_or(Refused::Arguments(NOMINATION))
         }
+        Some((&news::WRITE, all)) if store.has(level::SHARDS) => {
+            shard::commands::write(store, at.index, all, out);
+            Ok(())
+        }
         _ => table::write(store, at, command, false, out),
     };
     done.unwrap_or_else(|refused| refused.reply(out));
@@ -320,6 +330,9 @@ fn answer_get(store: &KvStore, query: &[u8], in_pieces: bool, out: &mut Vec<u8>)
             (prefix.db(store), query.strip_prefix(&[Get::OPCODE])?)
         }
     };
+    if !store.serves(query, out) {
+        return Some(Answer::Appended);
+    }
     Some(Get::answer(db, whole::<Get>(arguments).ok()?, in_pieces, out))
 }
 
@@ -346,7 +359,11 @@ fn answer_listings(store: &KvStore, at: Context, query: &[u8], out: &mut Vec<u8>
         },
         _ => {
             let (prefix, operation, arguments) = table::find_at(query, store.level)?;
-            operation.in_pieces?(prefix.db(store).at(at.now_ms), arguments, out)
+            operation.in_pieces.filter(|_| store.sharding.is_none() || store.refusal(query).is_none())?(
+                prefix.db(store).at(at.now_ms),
+                arguments,
+                out,
+            )
         }
     };
     Some(answer.unwrap_or_else(|refused| {
@@ -364,6 +381,7 @@ fn work_of_several(store: &KvStore, command: &[u8]) -> u64 {
         Some((&pipeline::WRITES, all)) => pipeline::work_of_writes(all),
         Some((&pipeline::READS, all)) => fields(all).map(|read| store.work(read)).sum(),
         Some((&effects::OPCODE, all)) => effects::work(store, all),
+        Some((&(news::WRITE | news::READ), all)) => shard::commands::work(store, all),
         Some((&blocking::PROBE, command)) => blocking::work_of_probe(command),
         Some((&transaction::WATCH, query)) => table::work(store, query),
         _ => table::work(store, command),
@@ -425,6 +443,7 @@ pub fn words(packed: &[u8]) -> Vec<Bytes> {
             pipeline::unpack(all).map(|_| Words::of("PIPELINE"))
         }
         Some((&transaction::WATCH, query)) if table::find(query).is_some() => return words(query),
+        Some((&(news::WRITE | news::READ), _)) => Some(Words::of("SHARD")),
         Some((&NOMINATION, _)) => Some(Words::of("EVICT")),
         Some((&effects::OPCODE, _)) => Some(Words::of("EVAL")),
         _ if scripted::is_script(packed) => return scripted::shown(packed),

@@ -6,11 +6,11 @@ use super::store::KvStore;
 use super::{reply, table, transaction};
 
 impl KvStore {
-    /// Whether a command may run. If not, its reply is appended. As in Redis, the size before the command
+    /// Whether a command is [served](Self::serves) and fits. If not, its reply is appended. As in Redis, the size before the command
     /// counts, so the last write exceeds the limit.
     #[inline]
     pub(super) fn has_room_for(&mut self, command: &[u8], out: &mut Vec<u8>) -> bool {
-        self.is_within_limit() || self.make_room_for(command, out)
+        self.serves(command, out) && (self.is_within_limit() || self.make_room_for(command, out))
     }
 
     #[cold]

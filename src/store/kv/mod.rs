@@ -80,6 +80,7 @@ mod reply;
 pub mod scripted;
 mod selection;
 mod sets;
+mod shard;
 mod sorted_sets;
 mod store;
 mod streams;
@@ -107,6 +108,7 @@ pub(crate) use pipeline::{hides_entries, is_pop, join, removes_items};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub use selection::parse_in;
+pub(crate) use shard::serving::ONE_DATABASE;
 pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, Sources, sha_of};
 pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,

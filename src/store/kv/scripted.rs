@@ -75,10 +75,9 @@ pub(crate) fn first_words(packed: &Bytes) -> Vec<Bytes> {
     words.take(32).map(|word| Bytes::copy_from_slice(&word[..word.len().min(256)])).collect()
 }
 
-/// The word in the place of the first key of EVAL and FCALL.
-pub(super) fn first_key(packed: &[u8]) -> Option<&[u8]> {
-    let mut from = Unpacker::new(behind(WORDS, Prefix::strip(packed).1)?);
-    core::iter::from_fn(|| from.field()).nth(3)
+/// The words of [`pack`]. Any other command has none.
+pub(super) fn each_word(packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+    fields(behind(WORDS, Prefix::strip(packed).1).unwrap_or_default())
 }
 
 /// For the slow log.

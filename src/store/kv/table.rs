@@ -198,6 +198,9 @@ fn write_prefixed(
 
 /// Answers an encoded read, as [`write`] runs a write.
 pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
+    if !store.serves(packed, out) {
+        return Ok(());
+    }
     let (&opcode, arguments) = packed.split_first().ok_or(Refused::Empty)?;
     match operation(opcode) {
         Some(Row { run: Run::Read(run), level, .. }) if *level <= store.level => {
@@ -347,6 +350,53 @@ mod tests {
             let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
             (CommandInfo::find(&words[0]).expect(line), line, parse(&words).expect(line))
         })
+    }
+
+    #[test]
+    fn a_group_refuses_each_example_with_a_foreign_key_on_each_way() {
+        use crate::kv::{self, Draft, Effects};
+        use crate::replica::StateMachine;
+        let (mut store, at) = (KvStore::newest(1), Context::at(1, 1));
+        let bytes = |(Call::Write(it) | Call::Read(it)): Call| it;
+        // No key of an example is in the first 16 slots.
+        store.apply(at, &bytes(crate::shard::tests::table(1000, 0).setup()), &mut Vec::new());
+        let digest = store.digest();
+        for (_, line, call) in examples() {
+            let (words, packed): (Vec<_>, _) =
+                (line.split(' ').map(Bytes::from).collect(), bytes(call.clone()));
+            let ((operation, arguments), mut found) =
+                (split(&packed).unwrap(), alloc::collections::BTreeSet::new());
+            _ = (operation.keys)(arguments, &mut |key| _ = found.insert(key.to_vec()));
+            assert_eq!(found, crate::shard::keys_of(&words).map(|it| it.to_vec()).collect(), "{line}");
+            if found.is_empty() {
+                continue;
+            }
+            let mut ways = vec![packed.clone(), bytes(kv::transaction(&[], core::slice::from_ref(&call)))];
+            if kv::may_join(&packed) {
+                let alone = [packed.clone()];
+                ways.extend([
+                    kv::pipeline(&alone, &mut Default::default()),
+                    kv::join(&alone, true, &mut Default::default()),
+                ]);
+            }
+            for way in ways {
+                let [mut once, mut logged, mut whole, mut in_pieces] = Default::default();
+                store.apply(at, &way, &mut once);
+                store.apply_in_pieces(at, &way, true, &mut logged);
+                assert!(
+                    once.starts_with(b"-ELSEWHERE ") && logged.starts_with(b"-MOVED "),
+                    "{line}: {way:?}"
+                );
+                if kv::scripted::is_read(&way) {
+                    store.query_or_share(at, &way, &mut whole);
+                    store.query_in_pieces(at, &way, &mut in_pieces);
+                    assert_eq!([&whole, &in_pieces], [&logged; 2], "{line}");
+                }
+            }
+            let in_script = Draft::new(&mut store, at, &mut Effects::default()).run(call, &mut Vec::new());
+            assert!(in_script.is_err() && store.is_ready(&packed, true), "{line}");
+        }
+        assert_eq!(store.digest(), digest);
     }
 
     #[test]

@@ -153,6 +153,11 @@ fn split(packed: &[u8]) -> Option<(Watched<'_>, &[u8])> {
     Some((watched, from.rest()))
 }
 
+/// The watched keys and the commands, which are not validated.
+pub(super) fn parts(packed: &[u8]) -> Option<(impl Iterator<Item = &[u8]>, impl Iterator<Item = &[u8]>)> {
+    split(packed).map(|(watched, commands)| (watched.map(|(key, _)| key), fields(commands)))
+}
+
 fn unpack_with(packed: &[u8], level: u64, is_script: impl Fn(&[u8]) -> bool) -> Option<Transaction<'_>> {
     let (watched, commands) = split(packed)?;
     let commands = Unpacker::new(commands).all_bytes()?;

@@ -279,6 +279,7 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
             .and_then(|it| scripted::words(it, calls.draft.level()))
         {
             None if is_long => Err(Abort::Time),
+            _ if !calls.draft.serves(&script, out) => Ok(()),
             Some((database, words)) => {
                 eval::command(&mut self.interpreter, &mut calls, database, &words, out)
             }

@@ -19,6 +19,8 @@ pub(crate) trait Argument<'a>: Copy {
         Ok(())
     }
 
+    fn visit_keys(self, _visit: &mut dyn FnMut(&[u8])) {}
+
     /// About how many bytes to reserve for it. The default fits a tag and a number.
     fn room(self) -> usize {
         Self::WIDTH.unwrap_or(1 + Packer::VARINT)
@@ -39,6 +41,10 @@ pub(crate) struct Key<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Argument<'a> for Key<'a> {
     const KEY_AT: Option<usize> = Some(0);
+
+    fn visit_keys(self, visit: &mut dyn FnMut(&[u8])) {
+        visit(self.0);
+    }
 
     fn check(self, _: usize) -> Result<(), CommandError> {
         if self.0.len() > MAX_KEY { Err(CommandError::KeyTooLong) } else { Ok(()) }
@@ -230,6 +236,10 @@ macro_rules! tuple {
             #[inline]
             fn unpack(from: &mut Unpacker<'a>) -> Option<Self> {
                 Some(($($member::unpack(from)?,)+))
+            }
+
+            fn visit_keys(self, visit: &mut dyn FnMut(&[u8])) {
+                $(self.$at.visit_keys(visit);)+
             }
 
             fn words(self, words: Words) -> Words {

@@ -56,6 +56,12 @@ impl<'a, T: Parse<'a>, const MIN: usize> Parse<'a> for List<'a, T, MIN> {
 impl<'a, T: Argument<'a> + Parse<'a>, const MIN: usize> Argument<'a> for List<'a, T, MIN> {
     const KEY_AT: Option<usize> = T::KEY_AT;
 
+    fn visit_keys(self, visit: &mut dyn FnMut(&[u8])) {
+        if T::KEY_AT.is_some() {
+            self.for_each(|item| item.visit_keys(visit));
+        }
+    }
+
     fn check(mut self, longest: usize) -> Result<(), CommandError> {
         self.try_for_each(|item| item.check(longest))
     }

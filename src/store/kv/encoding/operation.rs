@@ -30,6 +30,9 @@ pub(crate) type Replied = Result<(), CommandError>;
 /// An error means that nothing was done or answered.
 pub(crate) type Done = Result<(), Refused>;
 
+/// See [`Operation::keys`].
+type VisitKeys = fn(&[u8], &mut dyn FnMut(&[u8])) -> Result<(), &'static str>;
+
 /// One command with one layout of its arguments.
 pub(crate) trait Operation: 'static {
     /// It stands for this operation for ever, so that old logs keep their meaning. Other arguments
@@ -73,6 +76,12 @@ pub(crate) trait Operation: 'static {
 
     fn is_extended(_: Self::Arguments<'_>) -> bool {
         false
+    }
+
+    /// Visits its keys. Fails if it cannot run in a sharded cluster.
+    fn keys(arguments: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        arguments.visit_keys(visit);
+        Ok(())
     }
 
     /// Checks the arguments against the ceilings of the store.
@@ -208,6 +217,7 @@ pub(crate) struct Row {
     pub(crate) name: &'static str,
     pub(crate) level: u64,
     pub(crate) key_at: Option<usize>,
+    pub(crate) keys: VisitKeys,
     pub(crate) draws: bool,
     pub(crate) is_bounded: fn(&[u8]) -> bool,
     pub(crate) run: Run,
@@ -269,6 +279,7 @@ impl Row {
             name: T::NAME,
             level: T::LEVEL,
             key_at: <T::Arguments<'static>>::KEY_AT,
+            keys: |packed, visit| whole::<T>(packed).map_or(Ok(()), |it| T::keys(it, visit)),
             draws: T::DRAWS,
             is_bounded: T::is_bounded,
             run,

@@ -67,6 +67,28 @@ impl Operation for Sort {
     const NAME: &'static str = "SORT";
     type Arguments<'a> = Query<'a>;
 
+    fn keys(
+        (Key(key), _, _, by, mut gets): Self::Arguments<'_>,
+        visit: &mut dyn FnMut(&[u8]),
+    ) -> Result<(), &'static str> {
+        visit(key);
+        let leaves_slot = |Blob(pattern): Blob<'_>| {
+            pattern
+                .iter()
+                .position(|it| *it == b'*')
+                .is_some_and(|star| crate::slot::of_tag(&pattern[..star]) != Some(crate::slot::of_key(key)))
+        };
+        match (leaves_slot(by), gets.any(leaves_slot)) {
+            (true, _) => Err(
+                "ERR BY option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
+            ),
+            (_, true) => Err(
+                "ERR GET option of SORT denied in Cluster mode when keys formed by the pattern may be in different slots.",
+            ),
+            _ => Ok(()),
+        }
+    }
+
     fn cost<'a>(meter: &mut Meter<'a>, query @ (Key(key), _, _, Blob(by), gets): Query<'a>) -> u64 {
         let (elements, len) = (meter.elements(key), Self::len(meter, query).min(MAX_ELEMENTS));
         let weights = if matches!(Pattern::new(by), Pattern::Key { .. }) { elements } else { 0 };
@@ -100,6 +122,11 @@ impl Operation for SortStore {
     const NAME: &'static str = "SORT";
     /// The destination comes first.
     type Arguments<'a> = (Key<'a>, Query<'a>);
+
+    fn keys((Key(to), query): Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        visit(to);
+        Sort::keys(query, visit)
+    }
 
     fn cost<'a>(meter: &mut Meter<'a>, (Key(to), query @ (Key(key), ..)): Self::Arguments<'a>) -> u64 {
         let cost = STORE + Sort::cost(meter, query);

@@ -93,6 +93,11 @@ impl Operation for Move {
     const NAME: &'static str = "MOVE";
     type Arguments<'a> = (Key<'a>, DbIndex);
 
+    fn keys((Key(key), _): Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        visit(key);
+        Err("ERR MOVE is not allowed in cluster mode")
+    }
+
     fn cost<'a>(meter: &mut Meter<'a>, (key, _): Self::Arguments<'a>) -> u64 {
         super::rename::cost_of_copy(meter, key, key)
     }
@@ -120,6 +125,10 @@ impl Operation for SwapDb {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "SWAPDB";
     type Arguments<'a> = (DbIndex, DbIndex);
+
+    fn keys(_: Self::Arguments<'_>, _: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        Err("ERR SWAPDB is not allowed in cluster mode")
+    }
 
     fn cost(meter: &mut Meter<'_>, (one, other): (DbIndex, DbIndex)) -> u64 {
         meter.swaps(one, other);

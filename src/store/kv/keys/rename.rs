@@ -110,6 +110,13 @@ impl Operation for CopyAcross {
     /// Those of [`CopyKey`], and the database of the destination.
     type Arguments<'a> = (bool, Key<'a>, Key<'a>, DbIndex);
 
+    fn keys(all: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        all.visit_keys(visit);
+        (all.3 == DbIndex::DEFAULT)
+            .then_some(())
+            .ok_or("ERR Copying to another database is not allowed in cluster mode")
+    }
+
     fn cost<'a>(meter: &mut Meter<'a>, (_, from, to, _): Self::Arguments<'a>) -> u64 {
         cost_of_copy(meter, from, to)
     }

@@ -168,6 +168,10 @@ fn open<'d>(
 }
 
 impl<'a> Argument<'a> for Formula<'a> {
+    fn visit_keys(self, visit: &mut dyn FnMut(&[u8])) {
+        self.keys.visit_keys(visit);
+    }
+
     fn check(self, longest: usize) -> Result<(), CommandError> {
         (Blob(self.weights), self.keys).check(longest)
     }

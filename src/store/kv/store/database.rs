@@ -278,6 +278,11 @@ impl<'a> Db<'a> {
         records.map(|(place, record)| (place, Entry(record)))
     }
 
+    /// The number of keys before `place`, with expired ones.
+    pub(crate) fn rank(self, place: u64) -> usize {
+        self.database().map_or(0, |it| it.tree.rank(place))
+    }
+
     /// A random key, which may have expired.
     pub(crate) fn draw(self, rng: &mut Rng) -> Option<Entry<'a>> {
         let tree = &self.database()?.tree;

@@ -124,7 +124,7 @@ impl Events {
     }
 
     /// A database was emptied or exchanged, which has no event.
-    pub(super) fn change_all(&mut self) {
+    pub(in crate::kv) fn change_all(&mut self) {
         self.invalidated.iter_mut().for_each(|all| all.push((None, false)));
         self.changes.iter_mut().for_each(|changes| changes.are_all = true);
     }

@@ -59,7 +59,7 @@ pub(crate) struct Libraries {
     /// The library of each function and its place there, by the name in lower case.
     functions: CowMap<Bytes, (Arc<Library>, usize)>,
     bytes: usize,
-    pub(super) digest: u128,
+    pub(crate) digest: u128,
 }
 
 impl Libraries {

@@ -59,6 +59,7 @@ pub(super) use value::{Entry, Value};
 pub(super) use writing::DbMut;
 
 use crate::kv::limits::Ceilings;
+use crate::kv::shard::{Outbox, Sharding};
 use crate::replica::MemoryLimit;
 
 /// The state machine of the `quorate` command: a replicated store of Redis's strings and collections.
@@ -75,6 +76,8 @@ pub struct KvStore {
     /// The level to which the cluster was raised. Operations of a higher one are unknown opcodes.
     pub(super) level: u64,
     pub(crate) sources: Sources,
+    pub(super) sharding: Option<Sharding>,
+    pub(super) outbox: Outbox,
     pub(super) events: Events,
     pub(super) limit: MemoryLimit,
     pub(super) ceilings: Ceilings,
@@ -115,6 +118,8 @@ impl KvStore {
             has_scripts: false,
             level: 0,
             sources: Sources::default(),
+            sharding: None,
+            outbox: Outbox::default(),
             events: Events::default(),
             limit: MemoryLimit::default(),
             ceilings: Ceilings::OLD,
@@ -155,6 +160,8 @@ impl KvStore {
             hasher: self.hasher.clone(),
             databases: self.databases.clone(),
             sources: self.sources.clone(),
+            sharding: self.sharding.clone(),
+            outbox: Outbox::default(),
             eviction: self.eviction.clone(),
             tombstones: self.tombstones.clone(),
             eviction_tries: 0,

@@ -6,6 +6,7 @@
 //!          | length u32 · scripts                               in version 2, from cluster version 5 on
 //!          | length u32 · level u8 · databases · eviction · tombstones? · scripts?
 //!                                                               in version 3, from level 1 on; tombstones from 2 on
+//!          | the same with the CBOR of `Sharding` before the scripts       in version 4, of a sharded store
 //! eviction = limit u64 · ceiling u64 · count u32 · victim* · XXH3 of these u64
 //! databases = count u8 · (records u64 · last SWAPDB u64)*
 //! scripts  = ordered by slot u8 · sources
@@ -31,6 +32,7 @@ pub use view::KvView;
 const PLAIN: u32 = 1;
 const WITH_SCRIPTS: u32 = 2;
 const WITH_LEVEL: u32 = 3;
+const SHARDED: u32 = 4;
 
 /// Bytes of the version, the seed and the number of records.
 const HEAD: usize = 4 + 16 + 8;

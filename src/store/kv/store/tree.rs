@@ -224,6 +224,20 @@ impl Tree {
         Some(record)
     }
 
+    /// The number of records with a lower hash.
+    pub(super) fn rank(&self, hash: u64) -> usize {
+        let (mut node, mut rank) = (&self.root, 0);
+        loop {
+            match node {
+                Node::Leaf(slots) => return rank + slots.partition_point(|slot| slot.hash < hash),
+                Node::Inner(inner) => {
+                    let (before, rest) = inner.children.split_at(inner.child_of(hash));
+                    (node, rank) = (&rest[0], rank + before.iter().map(Node::records).sum::<usize>());
+                }
+            }
+        }
+    }
+
     /// The record that has `rank` others before it.
     pub(super) fn nth(&self, mut rank: usize) -> Option<&Record> {
         let mut node = &self.root;

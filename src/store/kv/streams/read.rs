@@ -331,6 +331,11 @@ impl Operation for ReadStreams {
     const NAME: &'static str = "XREAD";
     type Arguments<'a> = Rest<'a>;
 
+    fn keys(words: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        Request::parse(words, false).into_iter().flat_map(Request::streams).for_each(|(key, _)| visit(key));
+        Ok(())
+    }
+
     fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
         Request::parse(words, false).map_or(FIND, |request| request.cost(meter))
     }
@@ -380,6 +385,11 @@ impl Operation for ReadGroup {
     const LEVEL: u64 = 1;
     const NAME: &'static str = "XREADGROUP";
     type Arguments<'a> = Rest<'a>;
+
+    fn keys(words: Self::Arguments<'_>, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+        Request::parse(words, true).into_iter().flat_map(Request::streams).for_each(|(key, _)| visit(key));
+        Ok(())
+    }
 
     fn cost<'a>(meter: &mut Meter<'a>, words: Self::Arguments<'a>) -> u64 {
         Request::parse(words, true).map_or(FIND, |request| request.cost(meter))

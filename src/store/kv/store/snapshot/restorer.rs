@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::hint::black_box;
 use core::{fmt, mem};
 
-use super::{HEAD, PLAIN, WITH_LEVEL};
+use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL};
 use crate::kv::limits::{Ceilings, MAX_VALUE};
 use crate::kv::store::collection::{Assembly, MAX_LEAF};
 use crate::kv::store::database::{DATABASES, Database, DbIndex};
@@ -13,7 +13,7 @@ use crate::kv::store::hasher::KeyHasher;
 use crate::kv::store::record::{HEADER, MAX_RECORD, Record, TREE};
 use crate::kv::store::sources::{self, Sources};
 use crate::kv::store::tree::Builder;
-use crate::kv::store::{Eviction, KvStore, Tombstones};
+use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{RestoreError, Restorer, StateMachine};
 use crate::time::Millis;
 
@@ -21,7 +21,8 @@ use crate::time::Millis;
 /// allocator and a slot in the tree.
 const MEMORY: usize = 2;
 
-const MAX_EXTRAS: usize = sources::MAX_ENCODED + Eviction::MAX_ENCODED + Tombstones::MAX_ENCODED;
+const MAX_EXTRAS: usize =
+    sources::MAX_ENCODED + Eviction::MAX_ENCODED + Tombstones::MAX_ENCODED + crate::shard::Table::MAX_ENCODED;
 
 /// A database that is being restored.
 struct Growing {
@@ -53,6 +54,7 @@ pub struct KvRestorer {
     pub(in crate::kv) hasher: KeyHasher,
     version: u32,
     level: u64,
+    sharding: Option<Sharding>,
     has_long_elements: bool,
     eviction: Eviction,
     tombstones: Tombstones,
@@ -89,6 +91,7 @@ impl KvRestorer {
             hasher: KeyHasher::new(0),
             version: PLAIN,
             level: 0,
+            sharding: None,
             has_long_elements: false,
             eviction: Eviction::default(),
             tombstones: Tombstones::default(),
@@ -139,7 +142,9 @@ impl KvRestorer {
             Awaits::Digest => {
                 let scripts = self.sources.as_ref().map_or(0, Sources::digest);
                 let digest = Database::digest_of(self.databases.iter().map(|it| &it.database));
-                if u128::from_le_bytes(array(part)?) != digest.wrapping_add(scripts) {
+                if u128::from_le_bytes(array(part)?)
+                    != digest.wrapping_add(scripts) ^ self.sharding.as_ref().map_or(0, Sharding::digest)
+                {
                     return Err(RestoreError::Malformed("the digest is not that of the records"));
                 }
                 Awaits::Nothing
@@ -153,7 +158,7 @@ impl KvRestorer {
     fn take_head(&mut self, part: &[u8]) -> Result<Awaits, RestoreError> {
         let (version, rest) = part.split_first_chunk().ok_or(RestoreError::Length)?;
         self.version = u32::from_le_bytes(*version);
-        if !(PLAIN..=WITH_LEVEL).contains(&self.version) {
+        if !(PLAIN..=SHARDED).contains(&self.version) {
             return Err(RestoreError::Version(self.version));
         }
         let (seed, records) = rest.split_first_chunk().ok_or(RestoreError::Length)?;
@@ -170,7 +175,7 @@ impl KvRestorer {
     }
 
     fn take_extras(&mut self, mut part: &[u8]) -> Result<Awaits, RestoreError> {
-        if self.version == WITH_LEVEL {
+        if self.version >= WITH_LEVEL {
             self.level = part.split_off_first().map_or(0, |level| u64::from(*level));
             if !(1..=KvStore::LEVEL).contains(&self.level) {
                 return Err(RestoreError::Malformed("the level of the store"));
@@ -181,6 +186,11 @@ impl KvRestorer {
                 self.tombstones =
                     Tombstones::decode(&mut part).ok_or(RestoreError::Malformed("the tombstones"))?;
             }
+        }
+        if self.version == SHARDED {
+            self.sharding =
+                Some(Sharding::decode(&mut part).ok_or(RestoreError::Malformed("the table of shards"))?);
+            self.hasher.by_slot = true;
         }
         if let Some((&by_slot, sources)) = part.split_first() {
             if by_slot > 1 {
@@ -311,7 +321,7 @@ impl Restorer for KvRestorer {
         (store.has_scripts, store.sources) = (self.sources.is_some(), self.sources.unwrap_or_default());
         (store.ceilings, store.has_long_elements) =
             (Ceilings::at(store.level, &store.limit), self.has_long_elements);
-        store.tombstones = self.tombstones;
+        (store.tombstones, store.sharding) = (self.tombstones, self.sharding);
         store.databases = self.databases.into_iter().map(Growing::finish).collect();
         Ok(store)
     }

@@ -5,11 +5,11 @@ use core::fmt;
 
 use bytes::Bytes;
 
-use super::{HEAD, PLAIN, WITH_LEVEL, WITH_SCRIPTS};
+use super::{HEAD, PLAIN, SHARDED, WITH_LEVEL, WITH_SCRIPTS};
 use crate::kv::store::collection::IntoLeaves;
 use crate::kv::store::sources::Sources;
 use crate::kv::store::tree::Remaining;
-use crate::kv::store::{Eviction, KvStore, Tombstones};
+use crate::kv::store::{Eviction, KvStore, Sharding, Tombstones};
 use crate::replica::{StateMachine, View};
 
 /// A view of a [`KvStore`] for a snapshot, which is freed in small steps while it is read. Writes
@@ -25,6 +25,7 @@ pub struct KvView {
     /// Whether keys are ordered by slot, and the scripts.
     scripts: Option<(bool, Sources)>,
     level: u64,
+    sharding: Option<Sharding>,
     eviction: Eviction,
     tombstones: Option<Tombstones>,
     /// The rest of a part that did not fit into the last chunk. `None` before the first one.
@@ -47,6 +48,7 @@ impl KvView {
             digest: store.digest(),
             scripts: store.has_scripts.then(|| (store.hasher.by_slot, store.sources.clone())),
             level: store.level,
+            sharding: store.sharding.clone(),
             eviction: if planted!("snapshot-without-victims") {
                 Eviction::default()
             } else {
@@ -72,6 +74,10 @@ impl KvView {
             extras.extend(self.databases.iter().flatten().flat_map(|number| number.to_le_bytes()));
             self.eviction.encode(&mut extras);
             self.tombstones.iter().for_each(|it| it.encode(&mut extras));
+        }
+        if let Some(sharding) = &self.sharding {
+            version = SHARDED;
+            sharding.encode(&mut extras);
         }
         if let Some((by_slot, sources)) = &self.scripts {
             version = version.max(WITH_SCRIPTS);

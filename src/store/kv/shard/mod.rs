@@ -1,0 +1,90 @@
+//! The store's part of [shards](crate::shard): its table, and the messages that pass between groups.
+
+pub(super) mod commands;
+pub(super) mod serving;
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::KvStore;
+use crate::checksum;
+use crate::replica::Context;
+use crate::shard::news::{self, Position, Relayed};
+use crate::shard::{GroupId, Table};
+use crate::time::Millis;
+
+/// Messages wait for the courier up to so many bytes, and so many milliseconds.
+const OUTBOX: (usize, Millis) = (16 << 20, 10_000);
+
+/// What a sharded store has in its state.
+#[derive(Clone)]
+pub(super) struct Sharding {
+    table: Arc<Table>,
+    digest_of_table: u128,
+    /// The generation of each other group, and its last message that was published here.
+    heard: Arc<BTreeMap<GroupId, (u64, Position)>>,
+}
+
+impl Sharding {
+    fn new(table: Table, heard: Arc<BTreeMap<GroupId, (u64, Position)>>) -> Self {
+        Self { digest_of_table: checksum::wide(&table.encode(), 0), table: table.into(), heard }
+    }
+
+    pub(super) fn digest(&self) -> u128 {
+        self.heard.iter().fold(self.digest_of_table, |sum, (&group, &(generation, (index, number)))| {
+            sum ^ checksum::wide(
+                [generation, index, number].map(u64::to_le_bytes).as_flattened(),
+                group.into(),
+            )
+        })
+    }
+
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend(news::encode(&(&*self.table, &*self.heard)));
+    }
+
+    pub(super) fn decode(from: &mut &[u8]) -> Option<Self> {
+        let (table, heard): (Table, _) = ciborium::from_reader(from).ok()?;
+        table.is_valid().then(|| Self::new(table, Arc::new(heard)))
+    }
+}
+
+/// The last messages of this group. They are no state, but every node has them, so a new leader goes on with them.
+#[derive(Default)]
+pub(super) struct Outbox {
+    messages: VecDeque<(Millis, Relayed)>,
+    bytes: usize,
+}
+
+impl KvStore {
+    /// Its table, if it is a group of a sharded cluster.
+    pub fn shard_table(&self) -> Option<&Arc<Table>> {
+        self.sharding.as_ref().map(|it| &it.table)
+    }
+
+    /// Keeps a message for the other groups.
+    pub(super) fn relay(&mut self, at: Context, channel: &[u8], payload: &[u8]) {
+        let Outbox { messages, bytes } = &mut self.outbox;
+        let number = messages
+            .back()
+            .map(|(_, it)| it.0)
+            .filter(|last| last.0 == at.index)
+            .map_or(0, |last| last.1 + 1);
+        while let Some((time, first)) = messages.front()
+            && (*bytes > OUTBOX.0 + first.size() || time + OUTBOX.1 < at.unix_ms)
+        {
+            *bytes -= first.size();
+            messages.pop_front();
+        }
+        let message = Relayed((at.index, number), channel.into(), payload.into());
+        *bytes += message.size();
+        messages.push_back((at.unix_ms, message));
+    }
+
+    pub(crate) fn relayed_after(&self, last: Position) -> impl DoubleEndedIterator<Item = &Relayed> {
+        let all = &self.outbox.messages;
+        all.range(all.partition_point(|(time, it)| it.0 <= last || time + OUTBOX.1 < self.time.log_ms)..)
+            .map(|(_, it)| it)
+    }
+}

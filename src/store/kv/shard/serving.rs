@@ -1,0 +1,61 @@
+//! Refuses each command with a key of another group, at the moment at which it would run.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::codec::resp::parse_integer;
+use crate::kv::encoding::READ_BIT;
+use crate::kv::{KvStore, Prefix, reply, scripted, table, transaction};
+use crate::slot;
+
+pub(crate) const ONE_DATABASE: &str = "ERR SELECT is not allowed in cluster mode";
+
+impl KvStore {
+    /// Whether a command may run in this group. If not, its reply is appended. A pipeline may: each of its commands is
+    /// checked by itself. So may the effects of a script, which the leader has checked with the same table.
+    #[inline]
+    pub(crate) fn serves(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
+        self.sharding.is_none()
+            || self.refusal(packed).map(|text| reply::error(out, text.as_bytes())).is_none()
+    }
+
+    #[inline(never)]
+    pub(in crate::kv) fn refusal(&self, packed: &[u8]) -> Option<String> {
+        let table = self.shard_table()?;
+        // A session keeps the refusal, so the same write must not be sent on.
+        let (code, mut redirect) = (if self.ceilings.is_kept { "ELSEWHERE" } else { "MOVED" }, None);
+        let visit = &mut |key: &[u8]| {
+            if redirect.is_none() {
+                redirect = table.redirect(code, slot::of_key(key));
+            }
+        };
+        let checked = match packed.split_first()? {
+            (&transaction::WATCH, query) => keys(query, visit),
+            (opcode, all) if matches!(opcode & !READ_BIT, transaction::WRITES | scripted::TRANSACTION) => {
+                let (watched, mut commands) = transaction::parts(all)?;
+                watched.for_each(&mut *visit);
+                commands.try_for_each(|it| keys(it, visit))
+            }
+            _ => keys(packed, visit),
+        };
+        redirect.or(checked.err().map(Into::into))
+    }
+}
+
+/// Visits the keys of one command, or those that a script declares. Fails if no group can run it.
+fn keys(packed: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+    if let Some((_, operation, arguments)) = table::find(packed) {
+        (operation.keys)(arguments, visit)?;
+    } else {
+        let mut words = scripted::each_word(packed);
+        let name = words.next().unwrap_or_default();
+        let begins =
+            |with: &str| name.get(..with.len()).is_some_and(|it| it.eq_ignore_ascii_case(with.as_bytes()));
+        let count = match begins("eval") || begins("fcall") {
+            true => words.nth(1).and_then(parse_integer).and_then(|it| it.try_into().ok()).unwrap_or(0),
+            false => begins("spublish").into(),
+        };
+        words.take(count).for_each(visit);
+    }
+    if Prefix::strip(packed).0.number() == 0 { Ok(()) } else { Err(ONE_DATABASE) }
+}

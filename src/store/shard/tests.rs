@@ -1,0 +1,200 @@
+//! Groups without consensus: each is one store with its courier.
+
+use bytes::BytesMut;
+
+use super::*;
+use crate::command::Call;
+use crate::kv::{Effects, KvStore};
+use crate::pubsub::Scope;
+use crate::raft::NodeId;
+use crate::replica::{Context, Restorer, StateMachine, View};
+use crate::rng::Rng;
+use crate::time::Micros;
+
+const STEP: Micros = 10_000;
+
+fn row(group: usize, leader: u64) -> Group {
+    let addresses = (1..=3).map(|id| (NodeId(id), format!("g{group}:{id}")));
+    Group::new(1 + group as u128, NodeId(leader), addresses)
+}
+
+pub(crate) fn table(groups: usize, own: usize) -> Table {
+    let mut table = Table::new(7, 8, (0..groups).map(|it| row(it, 1)).collect());
+    table.own = own as GroupId;
+    table
+}
+
+struct Site {
+    store: KvStore,
+    courier: Courier,
+    row: Group,
+    entries: u64,
+    is_down: bool,
+}
+
+impl Site {
+    fn run(&mut self, call: Call) -> String {
+        let mut out = Vec::new();
+        self.entries += u64::from(matches!(call, Call::Write(_)));
+        let (Call::Write(packed) | Call::Read(packed)) = call;
+        self.store.apply_in_pieces(Context::at(self.entries, 1), &packed, true, &mut out);
+        String::from_utf8_lossy(&out).trim_end().into()
+    }
+
+    fn say(&mut self, line: &'static str) -> String {
+        let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+        self.run(
+            crate::kv::CommandInfo::find(&words[0]).unwrap().encode(&words, 2, &mut BytesMut::new()).unwrap(),
+        )
+    }
+
+    fn table(&self) -> &Table {
+        self.store.shard_table().unwrap()
+    }
+
+    fn restart(&mut self) {
+        let (mut view, mut bytes, mut restorer) = (self.store.view(), Vec::new(), KvStore::restorer());
+        while view.read(999, &mut bytes) {}
+        restorer.push(&bytes).unwrap();
+        let old = core::mem::replace(&mut self.store, restorer.finish().unwrap());
+        assert_eq!(old.digest(), self.store.digest());
+        self.store.keep_published(Some(b""));
+    }
+}
+
+fn site(group: usize) -> Site {
+    let mut store = KvStore::newest(group as u128);
+    store.keep_published(Some(b""));
+    Site { store, courier: Courier::default(), row: row(group, 1), entries: 0, is_down: false }
+}
+
+struct World {
+    sites: Vec<Site>,
+    now: Micros,
+    /// Of a hundred letters, so many are lost, and so many of the answers.
+    loss: u64,
+    rng: Rng,
+}
+
+impl World {
+    fn new(groups: usize) -> Self {
+        let mut sites: Vec<_> = (0..groups).map(site).collect();
+        (0..groups).for_each(|own| assert_eq!(sites[own].run(table(groups, own).setup()), ":1"));
+        Self { sites, now: 0, loss: 0, rng: Rng::new(1) }
+    }
+
+    /// Returns the number of new entries in all groups. A letter and its answer take one step.
+    fn run_for(&mut self, time: Micros) -> u64 {
+        let before: u64 = self.sites.iter().map(|it| it.entries).sum();
+        for _ in 0..time / STEP {
+            self.now += STEP;
+            for from in 0..self.sites.len() {
+                let Some(it) = self.sites.get_mut(from).filter(|it| !it.is_down) else { continue };
+                let report = it.courier.report(self.now, it.store.shard_table().unwrap(), it.row.clone());
+                let letters = it.courier.letters(self.now, &it.store);
+                if let Some(report) = report {
+                    it.run(report);
+                }
+                for letter in letters {
+                    let to = &mut self.sites[usize::from(letter.to)];
+                    let reply =
+                        (!to.is_down && !self.rng.chance(self.loss, 100)).then(|| to.run(letter.call()));
+                    let reply = reply.filter(|_| !self.rng.chance(self.loss, 100)).unwrap_or("-lost".into());
+                    self.sites[from].courier.answered(
+                        self.now,
+                        letter.to,
+                        reply[1..].parse().or(Err(&reply[1..])),
+                    );
+                }
+            }
+        }
+        self.sites.iter().map(|it| it.entries).sum::<u64>() - before
+    }
+
+    fn agrees(&self) -> bool {
+        self.sites.iter().all(|it| it.table().groups == self.sites[0].table().groups)
+    }
+}
+
+#[test]
+fn a_new_leader_is_known_to_100_groups_after_two_steps_and_one_entry_in_each() {
+    let mut world = World::new(100);
+    assert_eq!((world.run_for(2 * STEP), world.agrees(), world.run_for(1_500_000)), (100 * 100, true, 0));
+    (world.sites[42].row, world.sites[42].courier) = (row(42, 2), Courier::default());
+    assert_eq!((world.run_for(2 * STEP), world.agrees()), (100, true));
+    assert_eq!(world.sites[0].table().redirect("MOVED", 6900).unwrap(), "MOVED 6900 g42:2");
+}
+
+#[test]
+fn messages_arrive_once_and_in_order_through_losses_failovers_and_snapshots() {
+    let (mut world, mut received) = (World::new(3), Vec::new());
+    (world.loss, world.sites[2].is_down) = (20, true);
+    for n in 0..=199 {
+        let mut effects = Effects::default();
+        (0..2).for_each(|part| effects.publish(Scope::Channel, b"news", &[n, part]));
+        effects.publish(Scope::Shard, b"stays", b"");
+        world.sites[0].run(Call::Write(effects.finish(b":0\r\n")));
+        world.run_for(if n == 199 { 5_000_000 } else { STEP });
+        received.extend(world.sites[1].store.take_published().iter().map(|it| it.payload.to_vec()));
+        if n % 30 == 0 {
+            world.sites[0].courier = Courier::default();
+            world.sites[1].restart();
+        }
+    }
+    assert_eq!(received, (0..=199).flat_map(|n| [[n, 0], [n, 1]]).collect::<Vec<_>>());
+    assert_eq!(world.sites[0].table().warnings(), ["group 2 cannot be reached: lost"]);
+    (world.loss, world.sites[2].is_down) = (0, false);
+    world.run_for(2_000_000);
+    assert!(world.agrees() && world.sites[0].table().warnings().is_empty());
+    assert!(world.sites[2].store.take_published().is_empty());
+}
+
+#[test]
+fn a_group_that_was_replaced_gives_up_its_slots() {
+    let (mut world, mut repaired) = (World::new(2), table(2, 0));
+    repaired.groups.entry(1).and_modify(|it| (it.cluster, it.generation) = (99, 1));
+    world.sites[0].run(repaired.setup());
+    world.sites[0].run(table(2, 0).setup());
+    world.run_for(1_000_000);
+    assert!(!world.sites[1].table().is_of(2) && world.sites[0].table().groups[&1].cluster == 99);
+}
+
+#[test]
+fn a_wrong_setup_changes_nothing() {
+    let mut it = site(0);
+    it.say("set a 1");
+    let digest = it.store.digest();
+    assert!(
+        it.run(table(2, 0).setup()).contains("it has keys")
+            && it.run(table(1, 1).setup()).contains("malformed")
+    );
+    assert_eq!(it.store.digest(), digest);
+    assert_eq!([it.run(table(1, 0).setup()), it.say("incr a")], [":1", ":2"]);
+    assert!(it.run(table(2, 0).setup()).contains("another sharded cluster"));
+    for line in ["move a 1", "swapdb 0 1", "copy a b db 1", "sort l by w*", "sort l get {m}*"] {
+        assert!(it.say(line).contains("luster mode"), "{line}");
+    }
+    assert_eq!(it.say("sort l by {l}* get #"), "*0");
+    it.restart();
+}
+
+#[test]
+fn no_changed_byte_of_a_table_or_a_letter_panics() {
+    let mut world = World::new(2);
+    world.run_for(STEP);
+    let letter = Courier::default().letters(0, &world.sites[1].store).remove(0);
+    for (is_new, Call::Write(whole) | Call::Read(whole)) in
+        [(true, table(2, 0).setup()), (false, letter.call())]
+    {
+        for bit in 8..8 * whole.len() {
+            let (mut bytes, mut it) =
+                (whole.to_vec(), if is_new { site(0) } else { World::new(2).sites.remove(0) });
+            bytes[bit / 8] ^= 1 << (bit % 8);
+            it.run(Call::Write(bytes.into()));
+            it.courier.letters(0, &it.store);
+            assert!(
+                it.store.shard_table().is_none_or(|table| table.is_valid()) && !it.say("get a").is_empty()
+            );
+        }
+    }
+}
