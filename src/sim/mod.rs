@@ -45,6 +45,7 @@ pub mod queue;
 pub mod run;
 pub mod scripts;
 pub mod server;
+pub mod shards;
 pub mod shrink;
 pub mod tally;
 pub mod trace;

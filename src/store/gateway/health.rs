@@ -56,6 +56,7 @@ impl Health {
         let full: Vec<_> = health.heard.iter().copied().filter(is_full).collect();
         health.warnings.extend(full.iter().map(|id| format!("the disk of node {id} is full")));
         health.warn_of_delays(process);
+        health.warnings.extend(process.shards.iter().flat_map(|it| it.warnings()));
         health.refusal = health.find_refusal(node, process, &full);
         health
     }
@@ -112,6 +113,9 @@ impl Health {
             };
             return Some((no_leader, why));
         };
+        if let Some(why) = process.shard_refusal() {
+            return Some((no_leader, why.into()));
+        }
         let full_voters = full.iter().filter(|id| voters.contains(id)).count();
         if full.contains(&leader) {
             Some((

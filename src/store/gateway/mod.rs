@@ -78,3 +78,7 @@ pub(crate) use table::is_reserved;
 pub use table::{Commands, Service};
 pub use topology::Look;
 pub(crate) use trace::Report;
+pub(crate) use {
+    server::serves,
+    topology::{is_separator, split_address},
+};

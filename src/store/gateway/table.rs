@@ -279,6 +279,10 @@ impl Commands {
         Some(arguments.get(1).and_then(|name| row.subcommand(name)).unwrap_or(row))
     }
 
+    pub(crate) fn info_of(&self, arguments: &[Bytes]) -> Option<&'static CommandInfo> {
+        self.resolve(arguments).map(Row::info)
+    }
+
     /// The command within a ONCE, with its arguments.
     #[inline]
     pub(super) fn carried<'a>(&self, row: Row, arguments: &'a [Bytes]) -> Option<(Row, &'a [Bytes])> {

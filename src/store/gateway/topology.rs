@@ -26,7 +26,7 @@ pub(super) fn leader_address(node: &Status) -> Option<String> {
 }
 
 /// Splits `host:port`. An IPv6 host is returned without brackets.
-pub(super) fn split_address(address: &str) -> (&str, i64) {
+pub(crate) fn split_address(address: &str) -> (&str, i64) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     // Earlier builds stored any text as an address.
@@ -34,7 +34,7 @@ pub(super) fn split_address(address: &str) -> (&str, i64) {
 }
 
 /// Whether a character ends a field in the lines of CLUSTER NODES and INFO.
-pub(super) fn is_separator(c: char) -> bool {
+pub(crate) fn is_separator(c: char) -> bool {
     c.is_whitespace() || c.is_control() || matches!(c, ',' | '@')
 }
 

@@ -58,6 +58,7 @@ impl Connection {
             && self.subscriber.is_none()
             && self.tracking.is_none()
             && self.current.marks == 0
+            && (step.context.process.shards.is_none() || info.has_one_key())
             && !step.context.process.is_watched(step.now.mono)
     }
 
@@ -186,6 +187,9 @@ impl Connection {
             && matches!(row.names().0, "cluster" | "asking")
         {
             return Err("ERR This instance has cluster support disabled".into());
+        }
+        if let Some(table) = &step.context.process.shards {
+            self.check_slots(table, row, arguments, step)?;
         }
         if !step.context.process.is_watched(step.now.mono) {
             return Ok(());

@@ -5,6 +5,7 @@
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  mixed         lets reads travel with the writes beside them
+//!  slots         the rules of a sharded cluster
 //!  guards        what the options of the node refuse            filter         selects connections
 //!  memory        counts what it holds, within one budget for all
 //!  pieces        takes a long reply from the node as the client reads
@@ -31,6 +32,7 @@ mod output;
 mod pieces;
 mod pipeline;
 mod queue;
+mod slots;
 mod step;
 mod tracking;
 mod transaction;
@@ -359,6 +361,8 @@ pub(super) struct Refusals {
 pub(super) struct Modes {
     /// Set by READONLY: reads are answered from this node's own state.
     pub(super) reads_local: bool,
+    /// After SHARD LOCAL.
+    pub(super) crosses_slots: bool,
     /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
     pub(super) is_exempt: bool,
     pub(super) is_monitor: bool,

@@ -69,7 +69,7 @@ impl Connection {
             return;
         }
         let is_dump = matches!(self.continuations.get(&number), Some(Continuation::Open { .. }));
-        self.on_reply(number, outcome, step.context.node);
+        self.on_reply(number, outcome, step);
         let rest = self.pipelines.remove(number).and_then(|sent| self.after_long_reply(sent, step));
         let long = self.long.get_or_insert_default();
         long.count += 1;

@@ -242,12 +242,10 @@ impl Connection {
             self.take_report(number, reply, step);
         }
         match (self.pipelines.remove(number), outcome) {
-            (None, outcome) if self.continuations.is_empty() => {
-                self.on_reply(number, outcome, step.context.node)
-            }
+            (None, outcome) if self.continuations.is_empty() => self.on_reply(number, outcome, step),
             (None, outcome) => {
                 if let Some(outcome) = self.resume(number, outcome, step) {
-                    self.on_reply(number, outcome, step.context.node);
+                    self.on_reply(number, outcome, step);
                 }
             }
             (Some(sent), Outcome::Reply(replies)) => self.on_replies(sent, replies, step),
@@ -331,7 +329,7 @@ impl Connection {
         let mut from = sent.first;
         for _ in 0..sent.len {
             let Some(number) = self.queue.next_waiting(from, sent.mode.kind()) else { return };
-            self.on_reply(number, outcome.clone(), step.context.node);
+            self.on_reply(number, outcome.clone(), step);
             from = number.wrapping_add(1);
         }
     }

@@ -442,7 +442,7 @@ impl Connection {
         }
     }
 
-    pub(super) fn on_reply(&mut self, number: u64, mut outcome: Outcome, node: &Look<'_>) {
+    pub(super) fn on_reply(&mut self, number: u64, mut outcome: Outcome, step: &Step<'_>) {
         let Some(waiting) = self.queue.waiting(number) else { return };
         let continuation =
             if self.continuations.is_empty() { None } else { self.continuations.remove(&number) }
@@ -472,7 +472,12 @@ impl Connection {
             }
             (Continuation::Block(_), Outcome::Reply(reply)) if reply.is_empty() => Reply::Encoded(reply),
             (Continuation::Exec(assembly), Outcome::Reply(reply)) => assembly.assemble(&reply),
-            (_, outcome) => reply::of_outcome(outcome, waiting.slot, self.settings.redirect, node),
+            (_, Outcome::SessionOpened(id)) => Reply::number(
+                u64::from(step.context.process.group()) << crate::gateway::server::GROUP_SHIFT | id,
+            ),
+            (_, outcome) => {
+                reply::of_outcome(outcome, waiting.slot, self.settings.redirect, step.context.node)
+            }
         };
         self.queue.answer(number, reply);
     }

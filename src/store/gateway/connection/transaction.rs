@@ -55,6 +55,9 @@ pub(super) struct Transaction {
     calls: Vec<Call>,
     slot: Option<u16>,
     writes: bool,
+    /// In a sharded cluster: the slot of the first key, and whether a later one has another.
+    pub(super) first_slot: Option<u16>,
+    pub(super) crosses_slots: bool,
     /// The others, each behind so many of those.
     others: Vec<(usize, Queued)>,
     space: BytesMut,
@@ -422,6 +425,9 @@ impl Connection {
             && !planted!("exec-runs-after-a-failed-queue")
         {
             return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
+        }
+        if transaction.crosses_slots {
+            return Err(Reply::error(super::slots::CROSSSLOT));
         }
         if transaction.has_old_form && step.context.process.version.machine > 0 {
             return Err(self.abort_transaction("the cluster was upgraded since MULTI; send it again"));

@@ -22,6 +22,7 @@ use crate::kv::Ceilings;
 use crate::node::Node;
 use crate::raft::Version;
 use crate::replica::{StateMachine, Usage};
+use crate::shard::{GroupId, Table};
 use crate::time::Micros;
 
 /// Facts about the process for INFO, CONFIG GET and CLIENT. The driver keeps them up to date.
@@ -101,6 +102,9 @@ pub struct Process {
     pub(super) scripts: scripts::Scripts,
     /// Whether an option may refuse any command.
     pub(super) is_guarded: bool,
+    /// The table of a sharded cluster, and whether this is a restored or a replaced copy of its group.
+    pub(super) shards: Option<alloc::sync::Arc<Table>>,
+    pub(super) is_stray: bool,
     pub(super) allowance: Allowance,
     /// A node that is at its limit of memory. Commands that add data are refused meanwhile.
     pub(super) lacks_memory: Option<crate::raft::NodeId>,
@@ -208,9 +212,43 @@ impl Process {
         self.update_guard();
     }
 
+    /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store).
+    #[inline]
+    pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &crate::kv::KvStore) {
+        if let Some(table) = store.shard_table()
+            && self.shards.as_ref().is_none_or(|known| !alloc::sync::Arc::ptr_eq(known, table))
+        {
+            (self.shards, self.is_stray) =
+                (Some(table.clone()), node.status().cluster.is_none_or(|id| !table.is_of(id)));
+            self.update_guard();
+        }
+    }
+
+    /// The table, if the node belongs to a group of a sharded cluster.
+    pub fn shard_table(&self) -> Option<&Table> {
+        self.shards.as_deref()
+    }
+
+    pub(super) fn group(&self) -> GroupId {
+        self.shards.as_ref().map_or(0, |it| it.own)
+    }
+
+    /// Why this node of a sharded cluster serves no data, with the cure.
+    pub fn shard_refusal(&self) -> Option<&'static str> {
+        if self.is_stray {
+            return Some(
+                "this group was restored or replaced, and another copy may hold its slots: run 'quorate shard repair'",
+            );
+        }
+        (self.shards.is_some() && self.options.is_standalone)
+            .then_some("this node belongs to a sharded cluster: start it with --redis-mode cluster")
+    }
+
     fn update_guard(&mut self) {
-        self.is_guarded =
-            self.options.busy_after > 0 || self.options.min_replicas > 0 || self.lacks_memory.is_some();
+        self.is_guarded = self.options.busy_after > 0
+            || self.options.min_replicas > 0
+            || self.lacks_memory.is_some()
+            || self.shard_refusal().is_some();
     }
 
     /// Whether `min-replicas-to-write` refuses writes. Nodes report once a second.

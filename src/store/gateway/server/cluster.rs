@@ -1,6 +1,6 @@
 //! CLUSTER, READONLY, WAIT and their relatives: describes the cluster in the terms of Redis Cluster.
 //!
-//! The leader is the master of all 16,384 slots, and the other nodes are its replicas. So cluster
+//! The leader is the master of all slots of its group, and the other nodes are its replicas. So cluster
 //! clients find the leader, and follow it after an election.
 //!
 //! While no leader is known, CLUSTER INFO says `cluster_state:fail`, but this node still shows
@@ -12,18 +12,19 @@
 
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::maps::{self, Map};
 use super::{ANY_TIME_FAST, Answer, ServerCommand, answer, argument, container, help, ok, timeout};
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, Group, describe};
 use crate::gateway::connection::{Connection, Response, Step};
-use crate::gateway::reply::{Reply, fields, number};
-use crate::gateway::topology::{durable_replicas, leader, leads, split_address};
-use crate::node::{Addresses, Phase, Status};
+use crate::gateway::reply::Reply;
+use crate::gateway::topology::{durable_replicas, leader, leads};
+use crate::node::{Phase, Status};
 use crate::raft::NodeId;
+use crate::shard::news::{self, Kind};
 use crate::slot;
 
 const STALE: &[&str] = &["stale"];
@@ -31,25 +32,28 @@ const ADMIN: &[&str] = &["admin", "stale"];
 
 #[rustfmt::skip]
 pub(super) const CLUSTER: ServerCommand = container("cluster", Group::Cluster, "3.0.0", "Nodes and slots.", &[
-    describe("cluster|countkeysinslot", 3, STALE, "slot:int", "Refused: DBSIZE counts all keys.").runs(count_keys),
+    describe("cluster|countkeysinslot", 3, STALE, "slot:int", "In a sharded cluster, count the keys of a slot.")
+        .runs(keys_in_slot),
+    describe("cluster|getkeysinslot", 4, STALE, "slot:int count:int", "In a sharded cluster, return keys of a slot.")
+        .runs(keys_in_slot),
     describe("cluster|info", 2, STALE, "", "Return information about the cluster.")
-        .runs(|_, _, step| text(&cluster_info(step.context.node))),
+        .runs(|_, _, step| text(&cluster_info(step))),
     describe("cluster|keyslot", 3, STALE, "name", "Return the hash slot of a key.")
         .runs(|_, arguments, _| answer(Reply::number(slot::of_key(argument(arguments, 2)).into()))),
     describe("cluster|links", 2, STALE, "", "Return an empty list.")
         .runs(|_, _, _| answer(Reply::of(|out| write::array(out, 0)))),
     describe("cluster|myid", 2, STALE, "", "Return the node id.")
-        .runs(|_, _, step| answer(Reply::bulk(name(step.context.node.id).as_bytes()))),
+        .runs(|_, _, step| answer(Reply::bulk(maps::name(step.context.process.group(), step.context.node.id).as_bytes()))),
     describe("cluster|myshardid", 2, STALE, "", "Return the id of the cluster, which is one shard.")
         .runs(|_, _, step| answer(Reply::bulk(format!("{:040x}", step.context.node.cluster.unwrap_or(0)).as_bytes()))),
-    describe("cluster|nodes", 2, STALE, "", "Return the members: the leader is the master of all slots.")
-        .runs(|_, _, step| text(&nodes(step.context.node))),
+    describe("cluster|nodes", 2, STALE, "", "Return the members: each leader is a master.")
+        .runs(|_, _, step| text(&Map::of(step.context).nodes())),
     describe("cluster|replicas", 3, ADMIN, "node-id", "Return the replicas of a node.").runs(replicas).routine(),
     describe("cluster|shards", 2, super::ANY_TIME, "", "Return the slot range and the nodes associated with it.")
-        .runs(|_, _, step| answer(Reply::of(|out| shards(step.context.node, out)))),
+        .runs(|_, _, step| answer(Reply::of(|out| Map::of(step.context).shards(out)))),
     describe("cluster|slaves", 3, ADMIN, "node-id", "The older name of REPLICAS.").runs(replicas).routine(),
     describe("cluster|slots", 2, super::ANY_TIME, "", "Return the slot range with its master and replicas.")
-        .runs(|_, _, step| answer(Reply::of(|out| slots(step.context.node, out)))),
+        .runs(|_, _, step| answer(Reply::of(|out| Map::of(step.context).slots(out)))),
     command::help("cluster|help").runs(help),
 ]);
 
@@ -132,83 +136,29 @@ pub(super) fn master(node: &Status) -> Option<NodeId> {
     Some(known.unwrap_or(node.id))
 }
 
-/// The members, the master first.
-fn members(node: &Status) -> Vec<(NodeId, &Addresses)> {
-    let master = master(node);
-    let mut members: Vec<_> = node.members.iter().map(|(&id, addresses)| (id, addresses)).collect();
-    members.sort_by_key(|&(id, _)| (Some(id) != master, id));
-    members
-}
-
 /// A follower that is further behind than this, in log entries, is not offered to clients.
 const NEAR: u64 = 10_000;
 
 /// Whether clients should use this member: it is connected and not far behind, as far as this node
 /// knows.
-pub(super) fn serves(node: &Status, id: NodeId) -> bool {
+pub(crate) fn serves(node: &Status, id: NodeId) -> bool {
     let is_near = |at: &u64| node.raft.as_ref().is_none_or(|raft| at.saturating_add(NEAR) >= raft.commit);
     is_online(node, id) && (id == node.id || !leads(node) || node.matched.get(&id).is_some_and(is_near))
 }
 
-/// Fails, because keys are not kept by slot: counting them would read all keys.
-fn count_keys(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
-    match parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)? {
-        n if !(0..i64::from(slot::SLOTS)).contains(&n) => Err(Reply::error("ERR Invalid slot")),
-        _ => Err(Reply::error(
+/// COUNTKEYSINSLOT and GETKEYSINSLOT. Only a sharded store certainly keeps its keys by slot.
+fn keys_in_slot(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let slot = parse_integer(argument(arguments, 2)).ok_or(CommandError::NotInteger)?;
+    let most = arguments.get(3).map(|it| super::unsigned(it)).transpose()?;
+    if !(0..i64::from(slot::SLOTS)).contains(&slot) {
+        return Err(Reply::error("ERR Invalid slot"));
+    }
+    if step.context.process.shards.is_none() {
+        return Err(Reply::error(
             "ERR keys are not counted by slot: every node has all slots, DBSIZE counts all keys",
-        )),
+        ));
     }
-}
-
-fn slots(node: &Status, out: &mut Vec<u8>) {
-    if master(node).is_none() {
-        return write::array(out, 0);
-    }
-    // Clients spread their reads over all listed nodes, and wait for each.
-    let members: Vec<_> = members(node).into_iter().filter(|&(id, _)| serves(node, id)).collect();
-    write::array(out, 1);
-    write::array(out, 2 + members.len());
-    write::integer(out, 0);
-    write::integer(out, i64::from(slot::SLOTS) - 1);
-    for (id, addresses) in members {
-        let (host, port) = split_address(&addresses.client);
-        write::array(out, 4);
-        write::bulk(out, host.as_bytes());
-        write::integer(out, port);
-        write::bulk(out, name(id).as_bytes());
-        write::map(out, 0);
-    }
-}
-
-fn shards(node: &Status, out: &mut Vec<u8>) {
-    let master = master(node);
-    let members = members(node);
-    write::array(out, 1);
-    write::map(out, 2);
-    write::bulk(out, b"slots");
-    if master.is_some() {
-        write::array(out, 2);
-        write::integer(out, 0);
-        write::integer(out, i64::from(slot::SLOTS) - 1);
-    } else {
-        write::array(out, 0);
-    }
-    write::bulk(out, b"nodes");
-    write::array(out, members.len());
-    for (id, addresses) in members {
-        let (host, port) = split_address(&addresses.client);
-        write::map(out, 7);
-        write::bulk(out, b"id");
-        write::bulk(out, name(id).as_bytes());
-        write::bulk(out, b"port");
-        write::integer(out, port);
-        let role = if Some(id) == master { "master" } else { "replica" };
-        fields(out, [("ip", host), ("endpoint", host), ("role", role)]);
-        write::bulk(out, b"replication-offset");
-        number(out, offset(node, id));
-        write::bulk(out, b"health");
-        write::bulk(out, if is_online(node, id) { b"online" } else { b"fail" });
-    }
+    super::shard::request(Kind::Keys, &news::encode(&(slot, most)), false)
 }
 
 pub(super) fn is_online(node: &Status, id: NodeId) -> bool {
@@ -224,47 +174,17 @@ pub(super) fn offset(node: &Status, id: NodeId) -> u64 {
     }
 }
 
-/// One line of CLUSTER NODES.
-fn node_line(node: &Status, id: NodeId, addresses: &Addresses) -> String {
-    let master = master(node);
-    let (host, port) = split_address(&addresses.client);
-    let (_, bus) = split_address(&addresses.peer);
-    let myself = if id == node.id { "myself," } else { "" };
-    let (role, of, range) = match master {
-        Some(master) if master == id => ("master", String::from("-"), " 0-16383"),
-        Some(master) => ("slave", name(master), ""),
-        None => ("master", String::from("-"), ""),
-    };
-    let (link, fails) = if is_online(node, id) { ("connected", "") } else { ("disconnected", ",fail") };
-    let epoch = node.raft.as_ref().map_or(0, |raft| raft.term);
-    format!("{} {host}:{port}@{bus} {myself}{role}{fails} {of} 0 0 {epoch} {link}{range}\n", name(id))
-}
-
-fn nodes(node: &Status) -> String {
-    node.members.iter().map(|(&id, addresses)| node_line(node, id, addresses)).collect()
-}
-
 fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let (node, of): (&Status, _) = (step.context.node, argument(arguments, 2));
-    let known = node.members.keys().find(|&&id| name(id).as_bytes() == of);
-    answer(match (known, master(node)) {
-        (None, _) => Reply::of(|out| write::error_bytes(out, &[b"ERR Unknown node ", of])),
-        (Some(id), Some(master)) if *id == master => Reply::of(|out| {
-            let replicas: Vec<_> = members(node).into_iter().filter(|&(id, _)| id != master).collect();
-            write::array(out, replicas.len());
-            for (id, addresses) in replicas {
-                write::bulk(out, node_line(node, id, addresses).trim_end().as_bytes());
-            }
-        }),
-        (Some(_), _) => Reply::error("ERR The specified node is not a master"),
-    })
+    answer(Reply::of(|out| Map::of(step.context).replicas(argument(arguments, 2), out)))
 }
 
-fn cluster_info(node: &Status) -> String {
+/// The state is that of this group: another one that is down takes only its own slots with it.
+fn cluster_info(step: &Step<'_>) -> String {
+    let (node, [nodes, masters, down]): (&Status, _) = (step.context.node, Map::of(step.context).counts());
     let ok = node.phase == Phase::Running && leader(node).is_some();
     let formed = node.raft.is_some();
     let (state, assigned) = (if ok { "ok" } else { "fail" }, if formed { slot::SLOTS } else { 0 });
-    let slots_ok = if ok { slot::SLOTS } else { 0 };
+    let slots_ok = if ok { slot::SLOTS - down as u16 } else { 0 };
     let slots_fail = assigned - slots_ok;
     let epoch = node.raft.as_ref().map_or(0, |raft| raft.term);
     format!(
@@ -272,9 +192,6 @@ fn cluster_info(node: &Status) -> String {
          cluster_slots_pfail:0\r\ncluster_slots_fail:{slots_fail}\r\ncluster_known_nodes:{}\r\ncluster_size:{}\r\n\
          cluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\ncluster_stats_messages_sent:{}\r\n\
          cluster_stats_messages_received:{}\r\ntotal_cluster_links_buffer_limit_exceeded:0\r\n",
-        node.members.len(),
-        u8::from(formed),
-        node.counters.frames_out,
-        node.counters.frames_in,
+        nodes, masters, node.counters.frames_out, node.counters.frames_in,
     )
 }

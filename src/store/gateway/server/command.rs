@@ -107,21 +107,21 @@ fn keys_of<'a>(commands: &Commands, call: &'a [Bytes]) -> Result<Vec<(&'a Bytes,
     Ok(keys)
 }
 
-fn info(connection: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+fn info(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let rows = named(connection.commands, rest(arguments, 2))?;
     answer(Reply::of(|out| {
         write::array(out, rows.len());
         for row in rows {
             match row {
-                Some(row) => write_info(out, row),
+                Some(row) => write_info(out, row, step.context.process.shards.is_some()),
                 None => write::null(out),
             }
         }
     }))
 }
 
-/// Writes the ten elements of COMMAND INFO. No command has tips, because every node can run it.
-fn write_info(out: &mut Vec<u8>, row: Row) {
+/// Writes the ten elements of COMMAND INFO.
+fn write_info(out: &mut Vec<u8>, row: Row, is_sharded: bool) {
     write::array(out, 10);
     write::bulk(out, row.name.to_ascii_lowercase().as_bytes());
     write::integer(out, row.arity.into());
@@ -130,7 +130,13 @@ fn write_info(out: &mut Vec<u8>, row: Row) {
         write::integer(out, position.into());
     }
     write_flags(out, row.categories().names().map(|name| format!("@{name}")));
-    write::set(out, 0);
+    let tips: Vec<_> = ["request_policy", "response_policy"]
+        .into_iter()
+        .zip(policies(row.name))
+        .filter(|_| is_sharded)
+        .collect();
+    write::set(out, tips.len());
+    tips.iter().for_each(|(kind, policy)| write::bulk(out, format!("{kind}:{policy}").as_bytes()));
     write::set(out, row.key_specs().count());
     row.key_specs().for_each(|spec| write_key_spec(out, spec));
     if row.is_container() {
@@ -138,7 +144,29 @@ fn write_info(out: &mut Vec<u8>, row: Row) {
     } else {
         write::set(out, 0)
     }
-    row.subcommands().for_each(|subcommand| write_info(out, subcommand));
+    row.subcommands().for_each(|subcommand| write_info(out, subcommand, is_sharded));
+}
+
+/// To which nodes a client sends a command, and how it joins their replies. Without shards, any node can run it.
+fn policies(name: &str) -> &'static [&'static str] {
+    match name {
+        "dbsize" => &["all_shards", "agg_sum"],
+        "keys" => &["all_shards"],
+        "info" | "randomkey" => &["all_shards", "special"],
+        "scan" => &["special", "special"],
+        "wait" | "waitaof" => &["all_shards", "agg_min"],
+        "script|exists" => &["all_shards", "agg_logical_and"],
+        "script|kill" | "function|kill" => &["all_shards", "one_succeeded"],
+        "flushall" | "flushdb" | "ping" | "script|load" | "script|flush" | "function|load"
+        | "function|delete" | "function|flush" | "function|restore" | "acl|setuser" | "acl|deluser" => {
+            &["all_shards", "all_succeeded"]
+        }
+        "config|set" => &["all_nodes", "all_succeeded"],
+        "del" | "exists" | "touch" | "unlink" => &["multi_shard", "agg_sum"],
+        "mget" => &["multi_shard"],
+        "mset" => &["multi_shard", "all_succeeded"],
+        _ => &[],
+    }
 }
 
 fn write_flags(out: &mut Vec<u8>, flags: impl Iterator<Item: AsRef<str>>) {

@@ -349,6 +349,13 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         .map(|(id, it)| format!("{id}={}", it.client.replace(topology::is_separator, "")))
         .collect();
     write!(to, "member_addresses:{}\r\n", addresses.join(","))?;
+    if let Some(table) = &process.shards {
+        write!(to, "shard_group:{}\r\nshard_keys:{}\r\n", table.own, node.size.keys)?;
+        for (id, row) in &table.groups {
+            let nodes: Vec<_> = row.addresses().collect();
+            write!(to, "group{id}:slots={},nodes={}\r\n", table.slots_of(*id), nodes.join(" "))?;
+        }
+    }
     write!(to, "connected_members:{}\r\n", node.connected.len())?;
     let absent: Vec<_> =
         node.members.keys().filter(|id| !node.connected.contains(id)).map(ToString::to_string).collect();

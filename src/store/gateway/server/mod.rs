@@ -9,12 +9,14 @@ mod command;
 mod config;
 mod connection;
 mod info;
+mod maps;
 mod member;
 mod memory;
 mod pubsub;
 mod scripts;
 mod sentinel;
 mod session;
+mod shard;
 mod slowlog;
 mod snapshot;
 mod tracking;
@@ -25,10 +27,12 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+pub(crate) use cluster::serves;
 pub(super) use command::help;
 pub(super) use memory::OF_MEMORY;
 pub(super) use scripts::running_function;
 pub(super) use sentinel::is_of_sentinel;
+pub(super) use session::GROUP_SHIFT;
 
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;
@@ -73,6 +77,7 @@ pub(super) const SERVER_COMMANDS: &[ServerCommand] = &[
     connection::SELECT,
     sentinel::SENTINEL,
     session::SESSION,
+    shard::SHARD,
     snapshot::SHUTDOWN,
     slowlog::SLOWLOG,
     snapshot::SNAPSHOT,

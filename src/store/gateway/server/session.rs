@@ -19,6 +19,9 @@ use crate::gateway::connection::{Connection, Kind, Login, NodeRequest, OnceNumbe
 use crate::gateway::reply::Reply;
 use crate::replica::{MAX_NONCE, Owner, Request, SessionId};
 
+/// Clients see the number of its group above these bits of a session's id.
+pub(in crate::gateway) const GROUP_SHIFT: u32 = 45;
+
 #[rustfmt::skip]
 pub(super) const SESSION: ServerCommand = row("session", -2, "", "Opens or closes a session for ONCE.")
     .since(Group::Server, "0.1.0").runs(only_subcommands).containing(&[
@@ -60,7 +63,7 @@ fn open(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -
 
 fn close(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let owner = connection.login.owner(step.context.process);
-    closing(owner, id_in(argument(arguments, 2))?)
+    closing(owner, own(id_in(argument(arguments, 2))?, step)?)
 }
 
 fn kill(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
@@ -70,7 +73,7 @@ fn kill(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer 
     }
     match (&argument(arguments, 2).to_ascii_lowercase()[..], rest(arguments, 3)) {
         (b"all", []) => closing(Owner::ANYBODY, Owner::EVERY),
-        (b"id", [id]) => closing(Owner::ANYBODY, id_in(id)?),
+        (b"id", [id]) => closing(Owner::ANYBODY, own(id_in(id)?, step)?),
         (b"user", [name]) => match process.access.user(name) {
             Some(user) => closing(Login::owner_for(Some(&user), process), Owner::EVERY),
             // It may be in the file of another node, or have left that of this one.
@@ -85,6 +88,16 @@ fn id_in(word: &[u8]) -> Result<SessionId, CommandError> {
     unsigned(word).map(|id| if id == Owner::EVERY { 0 } else { id })
 }
 
+/// The id within this group. A client of another group's session is sent there: only that knows what has run.
+fn own(id: SessionId, step: &Step<'_>) -> Result<SessionId, Reply> {
+    let Some(table) = step.context.process.shards.as_ref().filter(|_| id > 0) else { return Ok(id) };
+    let Some(([slot, _], _)) = table.ranges().find(|(_, group)| u64::from(*group) == id >> GROUP_SHIFT)
+    else {
+        return Ok(0);
+    };
+    table.redirect("MOVED", slot).map_or(Ok(id % (1 << GROUP_SHIFT)), |text| Err(Reply::error(&text)))
+}
+
 fn closing(owner: Owner, id: SessionId) -> Answer {
     let request = owner.sign(Request::CloseSession { session: owner.claim(id) });
     Ok(Response::Request(NodeRequest::new(Kind::Write, request, MAX_NONCE)))
@@ -93,7 +106,7 @@ fn closing(owner: Owner, id: SessionId) -> Answer {
 fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let number = |at| unsigned(argument(arguments, at));
     let numbers =
-        || Ok::<_, CommandError>(OnceNumbers { session: number(1)?, seq: number(2)?, ack: number(3)? });
+        || Ok::<_, Reply>(OnceNumbers { session: own(number(1)?, step)?, seq: number(2)?, ack: number(3)? });
     // After MULTI, only a ONCE with EXEC arrives here. Its error fails the transaction, as any other does.
     let numbers = numbers().inspect_err(|_| connection.fail_transaction())?;
     let inner = rest(arguments, 4);

@@ -134,7 +134,7 @@ fn each_container_has_its_help() {
     for (container, lines) in [
         ("ACL", 27),
         ("CLIENT", 39),
-        ("CLUSTER", 25),
+        ("CLUSTER", 27),
         ("COMMAND", 17),
         ("CONFIG", 11),
         ("SESSION", 9),

@@ -1,0 +1,43 @@
+//! SHARD: what `quorate shard` and the couriers of other groups send.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::{Answer, Handler, Requires, ServerCommand, argument, container, help, ok, rest};
+use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
+use crate::gateway::connection::{NodeRequest, Response};
+use crate::kv::level;
+use crate::shard::news::Kind;
+
+const ADMIN: &[&str] = &["admin", "noscript"];
+
+#[rustfmt::skip]
+pub(super) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.5", "The groups of a sharded cluster.", &[
+    row(describe("shard|learn", -3, ADMIN, "news [CHECK]", "Take the row and the messages of another group."),
+        |_, arguments, _| change(Kind::Learn, arguments)).routine(),
+    describe("shard|local", 2, &["noscript", "fast"], "", "Let commands of this connection span the slots of this group.")
+        .also_in(Categories::CONNECTION).runs(|connection, _, _| { connection.modes.crosses_slots = true; ok() }),
+    row(describe("shard|setup", -3, ADMIN, "table [CHECK]", "Become a group, or take the rows of restored groups."),
+        |_, arguments, _| change(Kind::Setup, arguments)),
+    row(describe("shard|table", 2, ADMIN, "", "Return the table of this group."),
+        |_, _, _| request(Kind::Table, &[], false)).routine(),
+    command::help("shard|help").runs(help),
+]).requiring(Requires::Scripts).unreserved();
+
+/// A table has the secret of the hashes, and news have the messages of users.
+const fn row(info: CommandInfo, handler: Handler) -> ServerCommand {
+    info.from_level(level::SHARDS).runs(handler).not_in_multi().redacted_by(|_, _, _| Vec::new())
+}
+
+fn change(kind: Kind, arguments: &[Bytes]) -> Answer {
+    match rest(arguments, 3) {
+        [] => request(kind, argument(arguments, 2), true),
+        [word] if word.eq_ignore_ascii_case(b"check") => request(kind, argument(arguments, 2), false),
+        _ => Err(CommandError::Syntax.into()),
+    }
+}
+
+pub(super) fn request(kind: Kind, body: &[u8], writes: bool) -> Answer {
+    Ok(Response::Request(NodeRequest::of(kind.call(body, writes), 0, false)))
+}
