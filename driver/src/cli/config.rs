@@ -15,7 +15,7 @@ usage: quorate config [maxmemory=SIZE] [maxmemory-policy=POLICY] [FLAGS]
 
 Sets the limit of the data on all nodes, and prints it. It can be repeated. Each node needs memory for
 up to 2.5 times SIZE, and 352 MiB more. Write a SIZE such as 4gb; 0 removes the limit. POLICY is one
-of Redis, such as noeviction or allkeys-lru.
+of Redis, such as noeviction or allkeys-lru. In a sharded cluster, each group gets this limit.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (10000)
@@ -36,12 +36,23 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
             _ => return Err(Usage("config takes maxmemory=SIZE and maxmemory-policy=WORD".into()).into()),
         }
     }
+    let groups = if target.group.is_some() { Vec::new() } else { target.groups()? };
+    if groups.is_empty() {
+        return configure(&target, &set);
+    }
+    groups.into_iter().try_for_each(|it| {
+        say(format_args!("group {}:", it.id));
+        configure(&target.at(it.nodes), &set)
+    })
+}
+
+fn configure(target: &ConnectFlags, set: &[&str]) -> Result<(), Failure> {
     let mut client = target.client()?;
     // To set a value twice is as good as once, so it needs no session.
     let mut ask =
-        |command: &[&str]| client.read(command).map_err(|error| call::failure(&error, &client, &target));
-    if !arguments.operands.is_empty() {
-        ask(&set)?;
+        |command: &[&str]| client.read(command).map_err(|error| call::failure(&error, &client, target));
+    if set.len() > 2 {
+        ask(set)?;
     }
     if let Value::Array(values) = ask(&["CONFIG", "GET", "maxmemory", "maxmemory-policy"])? {
         let texts: Vec<_> =

@@ -12,6 +12,8 @@ use crate::os::text;
 use crate::tls::TlsFiles;
 use crate::tools::blocking_client::Client;
 use crate::tools::connector::Connector;
+use crate::tools::crawl::Crawl;
+use crate::tools::node_info::GroupInfo;
 
 use super::{Failure, NOT_DONE};
 
@@ -41,7 +43,12 @@ Defaults
 
 /// Prints the help of a command that takes [`Credentials`].
 pub(super) fn print_help(text: impl AsRef<str>) {
-    super::print(text.as_ref().replacen("Exit codes:", &format!("{DEFAULTS}{HELP}"), 1));
+    let group = if text.as_ref().contains("--connect") {
+        "Shards\n  --group N                talk to this group, whichever group --connect names\n\n"
+    } else {
+        ""
+    };
+    super::print(text.as_ref().replacen("Exit codes:", &format!("{group}{DEFAULTS}{HELP}"), 1));
 }
 
 /// `--tls`, `--user` and their relatives. No flag takes a password: the list of processes would show it.
@@ -143,7 +150,7 @@ fn password_in(file: &std::path::Path) -> Result<String, Usage> {
 }
 
 /// Which nodes are asked, how, and for how long.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct ConnectFlags {
     /// Client addresses.
     pub(super) connect: Vec<String>,
@@ -152,17 +159,26 @@ pub(super) struct ConnectFlags {
     /// The largest allowed timeout, in milliseconds.
     max_ms: u64,
     has_address: bool,
+    /// `--group`.
+    pub(super) group: Option<u64>,
 }
 
 impl ConnectFlags {
     /// The defaults.
     pub(super) fn new(connect: &[&str], timeout: Duration, max_ms: u64) -> Self {
         let connect = connect.iter().map(|&address| address.to_owned()).collect();
-        Self { connect, timeout, credentials: Credentials::default(), max_ms, has_address: false }
+        Self {
+            connect,
+            timeout,
+            credentials: Credentials::default(),
+            max_ms,
+            has_address: false,
+            group: None,
+        }
     }
 
     pub(super) fn takes(flag: &str) -> bool {
-        matches!(flag, "connect" | "timeout-ms") || Credentials::takes(flag)
+        matches!(flag, "connect" | "timeout-ms" | "group") || Credentials::takes(flag)
     }
 
     /// Takes a flag of `command`, and its value.
@@ -171,6 +187,7 @@ impl ConnectFlags {
         self.has_address |= flag == "connect";
         match flag {
             "connect" => self.connect = address::connect(flag, &flags::text(flag, value()?)?)?,
+            "group" => self.group = Some(flags::number(flag, &value()?, 0..=u16::MAX.into())?),
             "timeout-ms" => {
                 self.timeout = Duration::from_millis(flags::number(flag, &value()?, 1..=self.max_ms)?)
             }
@@ -181,7 +198,32 @@ impl ConnectFlags {
 
     /// Fills in what no flag has given. Call it after the last one.
     pub(super) fn complete(&mut self) -> Result<(), Usage> {
-        self.credentials.complete(&mut self.connect, self.has_address)
+        self.credentials.complete(&mut self.connect, self.has_address)?;
+        if let Some(id) = self.group {
+            let group = self.groups()?.into_iter().find(|it| it.id == id);
+            self.connect = group
+                .ok_or_else(|| {
+                    Usage::flag("group", "no node of --connect knows it; see 'quorate shard status'")
+                })?
+                .nodes;
+        }
+        Ok(())
+    }
+
+    /// The same flags for other nodes.
+    pub(super) fn at(&self, connect: Vec<String>) -> Self {
+        Self { connect, ..self.clone() }
+    }
+
+    /// The groups that the first answering node knows. None unless its cluster is sharded.
+    pub(super) fn groups(&self) -> Result<Vec<GroupInfo>, Usage> {
+        let connector = self.credentials.connector()?;
+        let mut infos = Crawl::new(&connector, &self.connect, self.timeout.min(Duration::from_secs(2)))
+            .filter_map(|it| it.answer.ok());
+        Ok(infos
+            .find(|(it, _)| it.number("applied_index").is_some())
+            .map(|(it, _)| it.groups())
+            .unwrap_or_default())
     }
 
     /// A client of the whole cluster.

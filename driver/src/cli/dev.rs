@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
 
-use super::connect_flags::Credentials;
+use super::connect_flags::{ConnectFlags, Credentials};
 use super::{Failure, NOT_DONE, say};
 use crate::flags::{self, Usage};
 use crate::os::interrupt::Interrupt;
@@ -19,11 +19,12 @@ use crate::tools::node_info::NodeInfo;
 const COMMAND: &str = "dev";
 
 const HELP: &str = "\
-usage: quorate dev [--nodes N] [--data-dir DIR] [--base-port PORT] [--redis-mode MODE]
+usage: quorate dev [--nodes N] [--groups N] [--data-dir DIR] [--base-port PORT] [--redis-mode MODE]
 
 Runs a local cluster of N nodes, each in its own process, until Ctrl-C.
 
   --nodes N         number of nodes (3)
+  --groups N        run so many such clusters, as the groups of one Redis Cluster
   --data-dir DIR    directory for their data, which the next start uses again. Without it, the data is
                     in a temporary directory and is removed at the end
   --base-port PORT  clients connect to PORT, PORT+1, …, browsers to PORT+200, …,
@@ -52,6 +53,7 @@ const FIRST_PORT: u16 = 7101;
 
 struct Options {
     nodes: u64,
+    groups: Option<u64>,
     data_dir: Option<PathBuf>,
     base_port: Option<u16>,
     /// For all nodes.
@@ -70,13 +72,21 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
 
 fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(COMMAND, &error);
-    let mut options =
-        Options { nodes: 3, data_dir: None, base_port: None, flags: vec!["--segment-bytes=16MiB".into()] };
+    let mut options = Options {
+        nodes: 3,
+        groups: None,
+        data_dir: None,
+        base_port: None,
+        flags: vec!["--segment-bytes=16MiB".into()],
+    };
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
             Arg::Long("help") | Arg::Short('h') => return Ok(None),
             Arg::Long("nodes") => {
                 options.nodes = flags::number("nodes", &parser.value().map_err(refused)?, 1..=9)?;
+            }
+            Arg::Long("groups") => {
+                options.groups = Some(flags::number("groups", &parser.value().map_err(refused)?, 1..=10)?)
             }
             Arg::Long("data-dir") => {
                 let value = parser.value().map_err(refused)?;
@@ -99,6 +109,9 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
             other => return Err(refused(other.unexpected())),
         }
     }
+    if options.groups.is_some() && options.flags.iter().any(|it| it.ends_with("=standalone")) {
+        return Err(Usage::flag("groups", "needs --redis-mode cluster"));
+    }
     Ok(Some(options))
 }
 
@@ -113,32 +126,54 @@ fn dev<S: Service>(options: &Options) -> Result<(), Failure> {
         None => Some(TemporaryDirectory::new("quorate-dev").map_err(|e| failed(e.to_string()))?),
     };
     let root = options.data_dir.as_deref().or(temporary.as_ref().map(TemporaryDirectory::path));
-    let places = local_places(root.unwrap_or(Path::new(".")), options.nodes, base);
-    let mut fleet = Fleet::new(&executable, places, options.flags.clone(), Logs::Inherit);
-    let ports = offer_ports(&mut fleet, base);
-    let until = Instant::now() + START;
-    fleet.start_all(until).map_err(|e| failed(e.to_string()))?;
-    match wait_for_leader(&mut fleet, &connector, &interrupt, until).map_err(|e| failed(e.to_string()))? {
-        Some(leader) => explain::<S>(&fleet, leader, &ports, temporary.is_some()),
-        None if interrupt.wait(Duration::ZERO) => {}
-        None => return Err(failed(no_leader(options))),
-    }
-    let mut alive: BTreeSet<u64> = fleet.places().iter().map(|place| place.id).collect();
-    while !interrupt.wait(LOOK) {
-        alive.retain(|id| match fleet.ended(*id) {
-            Some(status) => {
-                let line = fleet.place(*id).map(|place| shell_line(&fleet, place)).unwrap_or_default();
-                say(format_args!("\nnode {id} has ended ({status}); to start it again:\n  {line}"));
-                false
+    let (root, mut fleets) = (root.unwrap_or(Path::new(".")), Vec::new());
+    for group in 0..options.groups.unwrap_or(1) {
+        let base = base + (group * options.nodes) as u16;
+        let directory = options.groups.map_or(root.into(), |_| root.join(format!("group-{group}")));
+        let mut fleet = Fleet::new(
+            &executable,
+            local_places(&directory, options.nodes, base),
+            options.flags.clone(),
+            Logs::Inherit,
+        );
+        let (ports, until) = (offer_ports(&mut fleet, base), Instant::now() + START);
+        fleet.start_all(until).map_err(|e| failed(e.to_string()))?;
+        match wait_for_leader(&mut fleet, &connector, &interrupt, until).map_err(|e| failed(e.to_string()))? {
+            Some(_) if options.groups.is_some() => {
+                say(format_args!("group {group} is up, with pages at {}:", ports[0].join(", ")));
+                list(&fleet);
             }
-            None => true,
+            Some(leader) => explain::<S>(&fleet, leader, &ports, temporary.is_some()),
+            None if interrupt.wait(Duration::ZERO) => {}
+            None => return Err(failed(no_leader(options))),
+        }
+        fleets.push(fleet);
+    }
+    if options.groups.is_some() && !interrupt.wait(Duration::ZERO) {
+        let flags = ConnectFlags::new(&[], START, 0);
+        super::shard::create(&fleets.iter().map(|it| flags.at(it.clients())).collect::<Vec<_>>(), false)?;
+        say(format_args!(
+            "\nTalk to them in cluster mode:\n  redis-cli -c -p {base} set greeting hello\nCtrl-C stops all groups."
+        ));
+    }
+    let mut alive: BTreeSet<_> =
+        (0..fleets.len()).flat_map(|group| (1..=options.nodes).map(move |id| (group, id))).collect();
+    while !interrupt.wait(LOOK) {
+        alive.retain(|&(group, id)| {
+            let fleet = &mut fleets[group];
+            let Some(status) = fleet.ended(id) else { return true };
+            let line = fleet.place(id).map(|place| shell_line(fleet, place)).unwrap_or_default();
+            say(format_args!("\nnode {id} has ended ({status}); to start it again:\n  {line}"));
+            false
         });
         if alive.is_empty() {
             return Err(failed("all nodes have ended".into()));
         }
     }
     say("\nstopping");
-    fleet.stop_all(STOP);
+    fleets.iter_mut().for_each(|it| {
+        it.stop_all(STOP);
+    });
     Ok(())
 }
 
@@ -162,7 +197,7 @@ fn offer_ports(fleet: &mut Fleet, base: u16) -> [Vec<String>; 2] {
 /// The port asked for, if it and its neighbours are free, or the first that is.
 fn base_port(options: &Options) -> Result<u16, Usage> {
     let first = options.base_port.unwrap_or(FIRST_PORT);
-    match free_base(options.nodes, first) {
+    match free_base(options.nodes * options.groups.unwrap_or(1), first) {
         Some(base) if options.base_port.is_none_or(|asked| asked == base) => Ok(base),
         Some(base) => {
             Err(Usage::flag("base-port", format_args!("ports from {first} on are in use; {base} is free")))
@@ -221,15 +256,7 @@ fn no_leader(options: &Options) -> String {
 
 fn explain<S: Service>(fleet: &Fleet, leader: u64, [pages, sentinels]: &[Vec<String>; 2], temporary: bool) {
     say(format_args!("{} nodes are up, and node {leader} leads:", fleet.places().len()));
-    for place in fleet.places() {
-        let pid = fleet.pid(place.id).unwrap_or(0);
-        say(format_args!(
-            "  node {}  clients {}  process {pid}  data {}",
-            place.id,
-            place.client,
-            place.directory.display()
-        ));
-    }
+    list(fleet);
     let clients = fleet.clients().join(",");
     let quorate = std::env::args().next().unwrap_or_else(|| "quorate".into());
     let port = fleet.places().first().and_then(|p| p.client.rsplit(':').next()).unwrap_or("7101");
@@ -258,6 +285,18 @@ fn explain<S: Service>(fleet: &Fleet, leader: u64, [pages, sentinels]: &[Vec<Str
         "Ctrl-C stops the cluster; its data stays."
     };
     say(end);
+}
+
+fn list(fleet: &Fleet) {
+    for place in fleet.places() {
+        let pid = fleet.pid(place.id).unwrap_or(0);
+        say(format_args!(
+            "  node {}  clients {}  process {pid}  data {}",
+            place.id,
+            place.client,
+            place.directory.display()
+        ));
+    }
 }
 
 /// The command that starts a node by hand.

@@ -15,6 +15,7 @@ mod member;
 mod nodes;
 mod recover;
 mod serve;
+mod shard;
 mod snapshot;
 mod status;
 #[cfg(feature = "cli")]
@@ -170,6 +171,7 @@ fn run_for<S: Service>(command: &str, parser: Parser) -> Result<(), Failure> {
         "serve" => serve::run::<S>(parser),
         "dev" => dev::run::<S>(parser),
         "status" => status::run(parser),
+        "shard" => shard::run(parser),
         "health" => health::run(parser),
         "member" => member::run(member::Verb::Member, parser),
         "transfer" => member::run(member::Verb::Transfer, parser),

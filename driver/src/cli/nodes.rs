@@ -31,8 +31,8 @@ pub(super) fn accepted(reply: Value) -> io::Result<Value> {
     }
 }
 
-pub(super) struct Nodes<'a> {
-    target: &'a ConnectFlags,
+pub(super) struct Nodes {
+    timeout: Duration,
     connector: Connector,
     /// Client addresses: the given ones, and all that nodes have named.
     known: RefCell<Vec<String>>,
@@ -40,10 +40,10 @@ pub(super) struct Nodes<'a> {
     end: Cell<Instant>,
 }
 
-impl<'a> Nodes<'a> {
-    pub(super) fn new(target: &'a ConnectFlags) -> Result<Self, Failure> {
+impl Nodes {
+    pub(super) fn new(target: &ConnectFlags) -> Result<Self, Failure> {
         Ok(Self {
-            target,
+            timeout: target.timeout,
             connector: target.credentials.connector()?,
             known: target.connect.clone().into(),
             end: Cell::new(Instant::now() + target.timeout),
@@ -56,12 +56,12 @@ impl<'a> Nodes<'a> {
     }
 
     pub(super) fn progressed(&self) {
-        self.end.set(Instant::now() + self.target.timeout);
+        self.end.set(Instant::now() + self.timeout);
     }
 
     /// When to give up a reply that is asked for now.
     pub(super) fn until(&self) -> Instant {
-        Instant::now() + REPLY.min(self.target.timeout)
+        Instant::now() + REPLY.min(self.timeout)
     }
 
     pub(super) fn connect(&self, address: &str) -> io::Result<BlockingConnection> {

@@ -91,6 +91,16 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     if !options.json {
         findings(&infos).iter().for_each(|line| say(super::printable(line)));
     }
+    if let Some(info) = infos.iter().find(|it| !options.json && it.text("shard_group").is_some()) {
+        say(format_args!(
+            "\nThese nodes are group {}; --group N shows another one.",
+            info.number("shard_group").unwrap_or(0)
+        ));
+        // The exit code is about this group.
+        if let Err(failure) = super::shard::show(&options.target, &info.groups()) {
+            say(failure.into_parts().1);
+        }
+    }
     let can_be_limited =
         |info: &NodeInfo| info.number(VERSION) >= Some(quorate::replica::Catalog::SINCE.into());
     let is_unlimited =

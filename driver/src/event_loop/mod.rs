@@ -43,6 +43,7 @@
 //! | `resolver` | resolves the names of other nodes, if there are any | a slow name server stalls nothing |
 //! | `handshakes` | TLS handshakes; one thread for clients and one for peers | thousands of new clients delay no heartbeat |
 //! | `certificates` | reads certificates that have changed | the loop opens no file |
+//! | `courier` | sends the letters of a leader to one other group | a dead group delays nothing |
 //! | `backup` | reads a view of the state for SNAPSHOT READ | the loop only copies the pieces |
 //! | `script` | runs one long script on its fork of the state | reads and heartbeats go on |
 //! | `task`, `encode` | runs one heavy entry or query; encodes one long command | heartbeats go on |
@@ -63,6 +64,7 @@
 mod alarm;
 pub(crate) mod backups;
 mod busy_poll;
+mod courier;
 pub(crate) mod mailbox;
 mod memory;
 mod orders;
@@ -167,6 +169,7 @@ pub struct EventLoop<S: StateMachine> {
     batches: Vec<DiskBatch>,
     jobs: JobLanes<S>,
     scripts: Scripts,
+    post: Option<courier::Post>,
     peers: Peers,
     clients: Clients,
     /// Reloads the settings of TLS.
@@ -423,6 +426,9 @@ where
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
             self.follow_store();
+            if self.process.shard_table().is_some() {
+                self.step_courier();
+            }
             if let Some(new) = self.node.leader()
                 && let Some(old) = self.seen.leader.replace(new).filter(|old| *old != new)
             {

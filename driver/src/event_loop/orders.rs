@@ -162,6 +162,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[cold]
     pub(super) fn receive(&mut self, message: Message) {
         match message {
+            Message::Courier(answer) => self.take_answer(answer),
             Message::Tls(policy) => {
                 self.clients.enforce(policy.clients, policy.is_protected);
                 self.peers.enforce(self.clock.mono(), self.id, policy.peers);

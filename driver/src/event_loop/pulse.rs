@@ -135,6 +135,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else { return };
         if !replica.is_state_lent() {
             self.process.follow_store(store);
+            self.process.follow_shards(&self.node, store);
             self.process.discards = self.jobs.discards();
         }
         let logged = *self.pulse.flushed.get_or_insert_with(|| replica.status().commit);

@@ -202,6 +202,7 @@ where
                 ..Default::default()
             },
             backups: Backups::default(),
+            post: None,
             pulse: Default::default(),
             memory: super::memory::Memory::new(),
             history: setup.disk.history(),

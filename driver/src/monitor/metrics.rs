@@ -37,6 +37,8 @@ const NODE: &[Row<Facts>] = &[
     ("quorate_snapshots_failed_total", "Snapshots not saved or not installed.", |it| it.node.counters.snapshots_failed),
     ("quorate_backup_last_timestamp_seconds", "When this process last served a whole backup, or 0.",
         |it| it.gauges.last_backup / 1000),
+    ("quorate_shard_groups_unreachable", "Other groups that the leader of this one cannot reach.",
+        |it| it.process.shard_table().map_or(0, |table| table.unreached.len() as u64)),
     ("quorate_keys", "Keys.", |it| it.node.size.keys),
     ("quorate_keys_with_deadline", "Keys that expire.", |it| it.node.size.mortal),
     ("quorate_data_bytes", "The size of the data that maxmemory limits.", |it| it.process.usage.bytes.unwrap_or(0)),

@@ -51,14 +51,34 @@ pub(super) fn json(Facts { node, process, gauges }: &Facts) -> String {
         let (address, state, samples) = (quoted(&at.client), state.unwrap_or_default(), list(samples));
         format!(r#"{{"id":"{id}","address":{address},"role":"{role}"{state},"samples":{samples}}}"#)
     });
+    let groups = process.shard_table().into_iter().flat_map(|table| {
+        table.groups.iter().map(move |(id, row)| {
+            let up = row.members.values().filter(|it| it.is_up && !table.unreached.contains_key(id)).count();
+            let (own, leader) = (
+                if *id == table.own { " (this one)" } else { "" },
+                row.addresses().next().unwrap_or_default(),
+            );
+            list(
+                [
+                    &format!("{id}{own}"),
+                    &table.slots_of(*id),
+                    leader,
+                    &format!("{up} of {}", row.members.len()),
+                ]
+                .into_iter()
+                .map(quoted),
+            )
+        })
+    });
     format!(
-        r#"{{"node":"{}","refusal":{},"warnings":{},"keys":{},"bytes":{},"limit":{},"incidents":{},"nodes":{}}}"#,
+        r#"{{"node":"{}","refusal":{},"warnings":{},"keys":{},"bytes":{},"limit":{},"groups":{},"incidents":{},"nodes":{}}}"#,
         node.id,
         health.refusal.as_ref().map_or("null".into(), |(_, why)| quoted(why)),
         list(health.warnings.iter().map(|text| quoted(text))),
         node.size.keys,
         process.usage.bytes.unwrap_or(0),
         process.access.catalog().memory_limit().bytes,
+        list(groups),
         list(reports.incidents.iter().map(|(at, text)| format!("[{at},{}]", quoted(text)))),
         list(nodes),
     )

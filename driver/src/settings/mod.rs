@@ -75,6 +75,12 @@ pub struct Settings {
     pub tls: TlsSettings,
     /// A file with the users of this node, in the form of Redis.
     pub aclfile: Option<PathBuf>,
+    /// The user as which a leader logs in at other groups.
+    pub shard_user: String,
+    /// A file with its password. Without one it does not log in.
+    pub shard_password_file: Option<PathBuf>,
+    /// The CAs of the other groups' certificates, if they are not those for clients.
+    pub shard_tls_ca_file: Option<PathBuf>,
     /// Where to show the status page, and answer `/livez`, `/readyz` and `/metrics`, as `host:port`.
     pub listen_http: Option<String>,
     /// Where to be a Sentinel and nothing else, as `host:port`.
@@ -140,6 +146,9 @@ impl Default for Settings {
             memory_limit: None,
             tls: TlsSettings::default(),
             aclfile: None,
+            shard_user: "default".into(),
+            shard_password_file: None,
+            shard_tls_ca_file: None,
             listen_http: None,
             listen_sentinel: None,
             announce_sentinel: None,

@@ -488,6 +488,27 @@ setting(
     )
     .by(Changes::Set),
     setting(
+        "shard-user",
+        "NAME",
+        |to, flag, value| set(&mut to.settings.shard_user, flags::text(flag, value)),
+        |of| Shown::Own(of.shard_user.clone()),
+        "the user as which a leader logs in at the other groups of a sharded cluster",
+    ),
+    setting(
+        "shard-password-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.shard_password_file, flags::file(flag, value).map(Some)),
+        |of| Shown::Path(of.shard_password_file.clone()),
+        "a file with its password, which is read for each connection",
+    ),
+    setting(
+        "shard-tls-ca-file",
+        "FILE",
+        |to, flag, value| set(&mut to.settings.shard_tls_ca_file, flags::file(flag, value).map(Some)),
+        |of| Shown::Path(of.shard_tls_ca_file.clone()),
+        "the CAs of the other groups' certificates, if they are not those of tls-ca-cert-file",
+    ),
+    setting(
         "aclfile",
         "FILE",
         |to, flag, value| set(&mut to.settings.aclfile, flags::file(flag, value).map(Some)),

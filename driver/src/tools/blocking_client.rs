@@ -13,6 +13,7 @@ use quorate::codec::resp::{ReplyParser, Value, write};
 use quorate::time::Micros;
 
 pub use super::connector::Connector;
+use super::node_info::{self, NodeInfo};
 use crate::os::clock::{Clock, micros};
 use crate::os::process::random_u128;
 use crate::tls::{self, Stream};
@@ -95,6 +96,7 @@ fn left(until: Instant) -> io::Result<Duration> {
 #[derive(Debug)]
 pub struct Client {
     clerk: Clerk,
+    config: Config,
     clock: Clock,
     links: BTreeMap<LinkId, Stream<TcpStream>>,
     connector: Connector,
@@ -116,7 +118,8 @@ impl Client {
         (config.call_timeout, config.max_reply) = (micros(timeout), MAX_REPLY);
         Ok(Self {
             connect_timeout: Duration::from_micros(config.connect_timeout),
-            clerk: Clerk::new(config),
+            clerk: Clerk::new(config.clone()),
+            config,
             clock: Clock::start(),
             links: BTreeMap::new(),
             connector: Connector::default(),
@@ -151,12 +154,37 @@ impl Client {
 
     /// Runs a command exactly once, and waits for its reply. An error reply becomes an `Err`.
     pub fn write<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ClerkError> {
-        self.call(CallKind::Write, command)
+        let result = self.call(CallKind::Write, command);
+        let has_moved =
+            matches!(&result, Err(ClerkError::Command(text)) if self.change_group(text).is_some());
+        if has_moved { self.call(CallKind::Write, command) } else { result }
+    }
+
+    /// After `ELSEWHERE slot address` the write has certainly not run. It needs a session of the slot's group.
+    fn change_group(&mut self, error: &[u8]) -> Option<()> {
+        let (slot, address) = str::from_utf8(error.strip_prefix(b"ELSEWHERE ")?).ok()?.split_once(' ')?;
+        let (slot, (host, port)) = (slot.parse().ok()?, address.rsplit_once(':')?);
+        let info =
+            self.read(&["INFO", "quorate"]).ok().and_then(|it| node_info::text(&it).ok()).unwrap_or_default();
+        let group = NodeInfo::parse(&info)
+            .groups()
+            .into_iter()
+            .find(|it| it.ranges().any(|range| range.contains(&slot)));
+        let named = if host.contains(':') { format!("[{host}]:{port}") } else { address.into() };
+        (self.config.endpoints, self.config.seed) =
+            (group.map_or(vec![named], |it| it.nodes), random_u128().ok()?);
+        self.close_session();
+        (self.clerk, self.links, self.wake_at) = (Clerk::new(self.config.clone()), BTreeMap::new(), None);
+        Some(())
     }
 
     /// Closes the session of the writes, if there is one. Call this at the end of a short program:
     /// without it, the session takes up space in the cluster until it expires.
     pub fn finish(mut self) {
+        self.close_session();
+    }
+
+    fn close_session(&mut self) {
         if let Some(session) = self.clerk.session() {
             // If this fails, the session expires by itself.
             let _ = self.read(&["SESSION", "CLOSE", &session.to_string()]);

@@ -13,6 +13,23 @@ use crate::tools::server_error::ServerError;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeInfo(BTreeMap<String, String>);
 
+/// A group of a sharded cluster.
+pub(crate) struct GroupInfo {
+    pub(crate) id: u64,
+    pub(crate) slots: String,
+    /// Client addresses, that of the leader first.
+    pub(crate) nodes: Vec<String>,
+}
+
+impl GroupInfo {
+    pub(crate) fn ranges(&self) -> impl Iterator<Item = std::ops::RangeInclusive<usize>> {
+        self.slots
+            .split(' ')
+            .filter_map(|it| it.split_once('-'))
+            .filter_map(|(first, last)| Some(first.parse().ok()?..=last.parse().ok()?))
+    }
+}
+
 impl NodeInfo {
     /// Asks the node at `address`.
     pub fn fetch(address: &str, until: Instant) -> io::Result<Self> {
@@ -54,6 +71,21 @@ impl NodeInfo {
     /// digest.
     pub fn state(&self) -> Option<(u64, &str)> {
         Some((self.number("applied_index")?, self.text("digest")?))
+    }
+
+    /// All groups, if its cluster is sharded.
+    pub(crate) fn groups(&self) -> Vec<GroupInfo> {
+        let group = |(name, line): (&str, &str)| {
+            let (slots, nodes) = line.strip_prefix("slots=")?.split_once(",nodes=")?;
+            Some(GroupInfo {
+                id: name.strip_prefix("group")?.parse().ok()?,
+                slots: slots.into(),
+                nodes: nodes.split(' ').map(Into::into).collect(),
+            })
+        };
+        let mut all: Vec<_> = self.iter().filter_map(group).collect();
+        all.sort_by_key(|it| it.id);
+        all
     }
 
     /// All pairs, by name.

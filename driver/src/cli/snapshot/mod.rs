@@ -30,6 +30,7 @@ use crate::tools::recovery::{Destination, Founder};
 
 const HELP: &str = "\
 usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]
+       quorate snapshot save --all DIR [--connect LIST] [--timeout-ms N] [--stale]
        quorate snapshot status FILE [--json]
        quorate snapshot restore FILE --into DIR --id N --peer HOST:PORT --client HOST:PORT
 
@@ -41,6 +42,7 @@ to add the others. FILE may be - for standard output or input.
   --connect LIST      client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N      when to give up without progress (15000)
   --stale             take what a node has, even without a majority; the last writes may be missing
+  --all               save each group of a sharded cluster as DIR/group-N.backup, or none
   --json              print one JSON object
   --into DIR          data directory of the new node: a new or empty one, such as a volume
   --id N              its id
@@ -64,7 +66,7 @@ pub(super) type Inspect = fn(&mut dyn Read) -> io::Result<Contents>;
 pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<(), Failure> {
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
     let done = match parser.value().unwrap_or_default().to_str() {
-        Some("save") => Arguments::parse("snapshot save", parser, &["stale"], Some(&mut target))?
+        Some("save") => Arguments::parse("snapshot save", parser, &["stale", "all"], Some(&mut target))?
             .map(|arguments| save(&arguments, &target, inspect)),
         Some("status") => Arguments::parse("snapshot status", parser, &["json"], None)?
             .map(|arguments| status(&arguments, inspect)),
@@ -88,12 +90,54 @@ pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<()
 
 fn save(arguments: &Arguments, target: &ConnectFlags, inspect: Inspect) -> Result<(), Failure> {
     let ([file], nodes) = (arguments.exactly(["FILE"])?, Nodes::new(target)?);
+    if arguments.flag("all").is_some() {
+        return save_all(file.as_ref(), target, arguments.flag("stale").is_some(), inspect);
+    }
+    if target.group.is_none() && target.groups()?.len() > 1 {
+        return Err(Usage(
+            "this cluster has several groups, and a file holds one: give --all DIR, or --group N".into(),
+        )
+        .into());
+    }
     let mut output = Output::create(file.as_ref(), true)?;
     let (address, contents) = save::save(&nodes, arguments.flag("stale").is_some(), inspect, &mut output)?;
     let report = if output.is_file() { say } else { complain };
     output.commit()?;
     report(format!("saved {} from {address}\n{}", file.display(), contents.table()));
     Ok(())
+}
+
+/// The files get their names only when all are verified. They have no common moment.
+fn save_all(
+    directory: &Path,
+    target: &ConnectFlags,
+    is_stale: bool,
+    inspect: Inspect,
+) -> Result<(), Failure> {
+    let (groups, mut saved) = (target.groups()?, Vec::new());
+    if groups.is_empty() {
+        return Err(Failure::not_done(
+            "no node of a sharded cluster answers there; without shards, leave out --all",
+        ));
+    }
+    std::fs::create_dir_all(directory).map_err(|error| Usage(format!("{}: {error}", directory.display())))?;
+    for group in groups {
+        let (file, target) = (directory.join(format!("group-{}.backup", group.id)), target.at(group.nodes));
+        let (nodes, mut output) = (Nodes::new(&target)?, Output::create(&file, true)?);
+        let (address, contents) = save::save(&nodes, is_stale, inspect, &mut output)?;
+        let info = nodes
+            .connect(&address)
+            .and_then(|mut it| crate::node_info::NodeInfo::ask(&mut it, nodes.until()))
+            .map_err(Failure::not_done)?;
+        if info.number("shard_group") != Some(group.id) {
+            return Err(Failure::not_done(format!(
+                "{address} is not of group {}: run 'quorate shard repair'",
+                group.id
+            )));
+        }
+        saved.push((output, format!("saved {} from {address}\n{}", file.display(), contents.table())));
+    }
+    saved.into_iter().try_for_each(|(output, text)| output.commit().map(|()| say(text)))
 }
 
 fn status(arguments: &Arguments, inspect: Inspect) -> Result<(), Failure> {

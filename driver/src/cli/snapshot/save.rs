@@ -13,7 +13,7 @@ use crate::tools::blocking_client::BlockingConnection;
 
 /// Asks followers first, because a backup costs its node some speed. Returns the address that served it.
 pub(super) fn save(
-    nodes: &Nodes<'_>,
+    nodes: &Nodes,
     is_stale: bool,
     inspect: Inspect,
     output: &mut Output,
@@ -81,7 +81,7 @@ fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
 
 /// An open backup. What is read from it also goes to the output.
 struct Download<'a> {
-    nodes: &'a Nodes<'a>,
+    nodes: &'a Nodes,
     address: &'a str,
     connection: BlockingConnection,
     id: String,

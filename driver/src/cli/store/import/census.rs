@@ -92,7 +92,9 @@ impl Census {
 
     /// Refuses a cluster whose `maxmemory` is surely too low.
     pub(super) fn check_room(&self, cluster: &mut dyn Server) -> Done {
-        let limit = info_of(&cluster.try_ask(0, &[b"INFO", b"quorate"])?).number("data_limit");
+        let limit = info_of(&cluster.try_ask(0, &[b"INFO", b"quorate"])?)
+            .number("data_limit")
+            .map(|it| it.saturating_mul(cluster.groups() as u64));
         let Some(limit) = limit.filter(|it| (1..self.bytes).contains(it)) else { return Ok(()) };
         Err(Failure::not_done(format!("the dump needs {} bytes, and maxmemory is {limit}", self.bytes)))
     }

@@ -51,26 +51,28 @@ impl Selected {
     }
 }
 
-pub(super) struct Link<'a> {
-    nodes: Nodes<'a>,
+pub(super) struct Link {
+    nodes: Nodes,
     connection: Option<Selected>,
     /// Whether no node has answered for the whole timeout.
     is_lost: bool,
     /// While evictions are watched: what each process had counted before, and when that was last compared.
     evicted: Option<(BTreeMap<String, u64>, Instant)>,
     may_evict: bool,
+    is_group: bool,
     /// By how many milliseconds the clock of its node is ahead.
     ahead: i64,
 }
 
-impl<'a> Link<'a> {
-    pub(super) fn new(target: &'a ConnectFlags) -> Done<Self> {
+impl Link {
+    pub(super) fn new(target: &ConnectFlags, is_group: bool) -> Done<Self> {
         Ok(Self {
             nodes: Nodes::new(target)?,
             connection: None,
             is_lost: false,
             evicted: None,
             may_evict: false,
+            is_group,
             ahead: 0,
         })
     }
@@ -121,7 +123,7 @@ fn evictions(info: &NodeInfo) -> Option<(String, u64)> {
     Some((info.text("run_id")?.into(), info.number("evicted_keys")?))
 }
 
-impl Server for Link<'_> {
+impl Server for Link {
     fn exchange(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>> {
         if self.is_lost {
             return Err(Failure::not_done("the cluster is out of reach"));
@@ -138,6 +140,9 @@ impl Server for Link<'_> {
                     let mut connection = nodes.connect(address)?;
                     // A long command would end a connection that lacks its login, without saying why.
                     accepted(connection.ask(&["HELLO"], nodes.until().min(Instant::now() + 3 * CHECK))?)?;
+                    if self.is_group {
+                        accepted(connection.ask(&["SHARD", "LOCAL"], nodes.until())?)?;
+                    }
                     Selected(connection, 0).exchange(db, batch, patience).map(Ok)
                 });
                 done.inspect_err(|_| self.is_lost = true)?
@@ -175,7 +180,7 @@ impl Server for Link<'_> {
     }
 }
 
-impl fmt::Display for Link<'_> {
+impl fmt::Display for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the cluster")
     }

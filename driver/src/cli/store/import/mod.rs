@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  a dump ─► census ──────────────────┐
-//!  source ─► follow (its writes) ─────┼─► sender ─► session ─► link ─► the cluster
+//!  source ─► follow (its writes) ─────┼─► sender ─► session ─► groups, links ─► the cluster
 //!         └► pages ─► scan (SCAN) ────┘                                     │
 //!                  └► fingerprint ─► verify ◄─ fingerprint ◄─ pages ◄───────┘
 //! ```
@@ -13,6 +13,7 @@ mod census;
 mod fingerprint;
 mod follow;
 mod functions;
+mod groups;
 mod link;
 mod pages;
 mod scan;
@@ -33,7 +34,7 @@ use lexopt::Parser;
 
 use self::census::Census;
 use self::functions::{REPEATABLE, UNFINISHED};
-use self::link::Link;
+use self::groups::Groups;
 use self::sender::{Existing, Sender};
 use self::server::{Done, Server};
 use self::session::Session;
@@ -123,8 +124,8 @@ impl Line {
     }
 
     /// Only one import at a time has a session with a `name`.
-    fn sender<'a>(&self, link: &'a mut Link<'_>, name: Option<&str>) -> Done<Sender<'a>> {
-        link.watch_evictions(self.has("partial"))?;
+    fn sender<'a>(&self, link: &'a mut Groups, name: Option<&str>) -> Done<Sender<'a>> {
+        link.links.iter_mut().try_for_each(|it| it.watch_evictions(self.has("partial")))?;
         let nonce = random_u128().map_err(Failure::not_done)?;
         let session = Session::new(link, name.unwrap_or(&format!("import-{nonce:x}")));
         let mut sender = Sender::new(session, self.target.timeout, nonce);
@@ -170,15 +171,18 @@ pub(super) fn run(parser: Parser) -> Done {
     if !line.has("follow") && !Source::is_url(operand) {
         return import_dump(operand, &line);
     }
-    let (source, mut link) = (line.source(operand)?, Link::new(&line.target)?);
+    let (source, mut link) = (line.source(operand)?, Groups::new(&line.target)?);
     let mut masters = source.masters()?;
-    link.check_level()?;
+    link.links[0].check_level()?;
+    if link.is_sharded() && sizes(&mut masters)?.len() > 1 {
+        return Err(Usage(groups::ONE_DATABASE.into()).into());
+    }
     if !line.has("overwrite") {
         source
             .mark(if line.has("follow") { UNFINISHED } else { REPEATABLE }, &mut masters)?
             .claim(&mut link)?;
     }
-    link.compare_modes(Some(masters.iter().any(Master::is_in_cluster)))?;
+    link.links[0].compare_modes(Some(masters.iter().any(Master::is_in_cluster)))?;
     let sender = line.sender(&mut link, Some(UNFINISHED))?;
     if line.has("follow") {
         follow::run(&source, masters, sender, &line)
@@ -188,7 +192,7 @@ pub(super) fn run(parser: Parser) -> Done {
 }
 
 /// The keys in each database of the source.
-fn sizes(masters: &mut [Master<'_>]) -> Done<BTreeMap<u64, u64>> {
+fn sizes(masters: &mut [impl Server]) -> Done<BTreeMap<u64, u64>> {
     let mut all = BTreeMap::new();
     for master in masters {
         master.databases()?.into_iter().for_each(|(db, keys)| *all.entry(db).or_default() += keys);
@@ -258,9 +262,12 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
         return Ok(());
     }
 
-    let mut link = Link::new(&line.target)?;
+    let mut link = Groups::new(&line.target)?;
     if census.has_collections || census.has_other_databases || census.libraries > 0 {
-        link.check_level()?;
+        link.links[0].check_level()?;
+    }
+    if link.is_sharded() && census.has_other_databases {
+        return Err(Usage(groups::ONE_DATABASE.into()).into());
     }
     census.check_room(&mut link)?;
     let is_of_cluster = match &mut dump {
@@ -270,8 +277,9 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
         Dump::Aof(_) => Some(None),
         Dump::Backup(_) | Dump::Json(_) => None,
     };
-    is_of_cluster
-        .map_or(Ok(()), |it| link.compare_modes(it.or(census.has_other_databases.then_some(false))))?;
+    is_of_cluster.map_or(Ok(()), |it| {
+        link.links[0].compare_modes(it.or(census.has_other_databases.then_some(false)))
+    })?;
     let was_empty = link.databases().is_ok_and(|all| all.values().all(|keys| *keys == 0));
     let (mut sender, mut done, bar) = (line.sender(&mut link, None)?, Ok(()), bar(census.keys, "keys"));
     sender.existing = existing;

@@ -220,8 +220,17 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// It begins like the key, so a user's patterns for keys cover it.
+    /// It begins like the key, so a user's patterns for keys cover it. It is in the same group.
     fn draft_of(&self, key: &[u8]) -> Vec<u8> {
-        [&key[..key.len().min(MAX_KEY - self.draft_suffix.len())], self.draft_suffix.as_bytes()].concat()
+        let start =
+            [&key[..key.len().min(MAX_KEY - self.draft_suffix.len() - 8)], self.draft_suffix.as_bytes()]
+                .concat();
+        let group = |key: &[u8]| self.session.cluster.group_of(key);
+        let mut names = (0..1 << 20).map(|n: u32| [&start, n.to_string().as_bytes()].concat());
+        if group(&start) == group(key) {
+            start
+        } else {
+            names.find(|it| group(it) == group(key)).unwrap_or(start)
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use quorate::codec::resp::{Value, write};
+use quorate::codec::resp::{Value, reply_length, write};
 use quorate::time::Millis;
 
 use crate::cli::{Failure, printable};
@@ -28,6 +28,15 @@ impl Batch {
         let mut batch = Self::default();
         batch.add(words);
         batch
+    }
+
+    /// The words of each command.
+    pub(super) fn words(&self) -> impl Iterator<Item = Vec<Bytes>> + use<> {
+        let mut rest = Bytes::copy_from_slice(&self.bytes);
+        std::iter::from_fn(move || {
+            let len = reply_length(&rest).ok()??;
+            Some(texts(Value::parse(&rest.split_to(len)).ok()?).collect())
+        })
     }
 
     pub(super) fn add(&mut self, words: &[&[u8]]) {
@@ -77,6 +86,23 @@ pub(super) trait Server: Display {
     /// Sends a batch until each command has a reply that is not [transient](is_transient). **Earlier attempts may run
     /// too, and at any later time.** So writes belong in a [session](super::session).
     fn exchange(&mut self, db: u64, batch: &Batch) -> Done<Vec<Value>>;
+
+    /// The same for one of its groups, in database 0.
+    fn exchange_with(&mut self, _group: usize, batch: &Batch) -> Done<Vec<Value>> {
+        self.exchange(0, batch)
+    }
+
+    fn is_sharded(&self) -> bool {
+        false
+    }
+
+    fn groups(&self) -> usize {
+        1
+    }
+
+    fn group_of(&self, _key: &[u8]) -> usize {
+        0
+    }
 
     /// Unix time.
     fn now(&self) -> Millis;

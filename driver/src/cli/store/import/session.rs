@@ -4,8 +4,10 @@
 //! its number is used, or the session is closed.
 
 use quorate::codec::resp::Value;
+use quorate::shard::keys_of;
 use quorate::time::Millis;
 
+use super::groups::ONE_DATABASE;
 use super::server::{Batch, Done, Server, unlike_redis};
 
 /// A session is replaced after this time without a write, long before it expires.
@@ -17,50 +19,93 @@ pub(super) type Write = (u64, Batch);
 pub(super) struct Session<'a> {
     pub(super) cluster: &'a mut dyn Server,
     name: String,
-    /// Its id, its last number, and the time of that.
-    open: Option<(i64, u64, Millis)>,
+    /// For each group: its id, its last number, and the time of that.
+    open: Vec<Option<(i64, u64, Millis)>>,
 }
 
 impl<'a> Session<'a> {
     pub(super) fn new(cluster: &'a mut dyn Server, name: &str) -> Self {
-        Self { cluster, name: name.into(), open: None }
+        Self { open: vec![None; cluster.groups()], cluster, name: name.into() }
     }
 
     /// Also closes an earlier session of this name, so that no write of a killed import comes late.
-    pub(super) fn open(&mut self) -> Done {
+    pub(super) fn open_in(&mut self, group: usize) -> Done {
         for _ in 0..2 {
-            self.close()?;
-            let Value::Integer(id) = self.cluster.ask(0, &[b"SESSION", b"OPEN", self.name.as_bytes()])?
-            else {
+            self.close_in(group)?;
+            let Value::Integer(id) = self.ask(group, "OPEN", &self.name.clone())? else {
                 return Err(unlike_redis(self.cluster));
             };
-            self.open = Some((id, 0, self.cluster.now()));
+            self.open[group] = Some((id, 0, self.cluster.now()));
         }
         Ok(())
     }
 
     pub(super) fn close(&mut self) -> Done {
-        let Some((id, ..)) = self.open.take() else { return Ok(()) };
-        self.cluster.ask(0, &[b"SESSION", b"CLOSE", id.to_string().as_bytes()]).map(drop)
+        (0..self.open.len()).try_for_each(|group| self.close_in(group))
     }
 
-    /// Returns the replies to the commands of each write, or the one error with which the cluster refuses it.
+    fn close_in(&mut self, group: usize) -> Done {
+        self.open[group].take().map_or(Ok(()), |(id, ..)| self.ask(group, "CLOSE", &id.to_string()).map(drop))
+    }
+
+    fn ask(&mut self, group: usize, verb: &str, name: &str) -> Done<Value> {
+        let reply = self
+            .cluster
+            .exchange_with(group, &Batch::of(&["SESSION", verb, name].map(str::as_bytes)))?
+            .pop()
+            .unwrap_or(Value::Null);
+        self.cluster.accept(&reply).map(|()| reply)
+    }
+
+    /// Returns the replies to the commands of each write, or the one error with which the cluster refuses it. A write
+    /// without keys runs in all groups.
     pub(super) fn run(&mut self, writes: &[Write]) -> Done<Vec<Vec<Value>>> {
+        let (mut replies, mut shares) = (vec![Vec::new(); writes.len()], vec![Vec::new(); self.open.len()]);
+        for (at, (db, write)) in writes.iter().enumerate() {
+            let mut groups = Vec::new();
+            if self.cluster.is_sharded() {
+                write
+                    .words()
+                    .for_each(|words| groups.extend(keys_of(&words).map(|key| self.cluster.group_of(key))));
+                groups.dedup();
+            }
+            match groups[..] {
+                _ if *db > 0 && self.cluster.is_sharded() => {
+                    return Err(crate::cli::Failure::not_done(ONE_DATABASE));
+                }
+                [] => shares.iter_mut().for_each(|it| it.push(at)),
+                [group] => shares[group].push(at),
+                _ => replies[at]
+                    .push(Value::Error("ERR a write of the source has keys of several groups".into())),
+            }
+        }
+        for (group, places) in shares.into_iter().enumerate() {
+            let share: Vec<_> = places.iter().map(|at| &writes[*at]).collect();
+            for (at, new) in places.into_iter().zip(self.run_in(group, &share)?) {
+                if replies[at].iter().all(|it| it.error_code().is_none()) {
+                    replies[at] = new;
+                }
+            }
+        }
+        Ok(replies)
+    }
+
+    fn run_in(&mut self, group: usize, writes: &[&Write]) -> Done<Vec<Vec<Value>>> {
         if writes.is_empty() {
             return Ok(Vec::new());
         }
         let (mut batch, mut selected) = (Batch::of(&[b"MULTI"]), 0);
         let mut selects = Vec::new();
-        for (db, write) in writes.iter().chain([&Write::default()]) {
+        for (db, write) in writes.iter().copied().chain([&Write::default()]) {
             selects.push(usize::from(selected != *db));
             if std::mem::replace(&mut selected, *db) != *db {
                 batch.add(&[b"SELECT", db.to_string().as_bytes()]);
             }
             batch.append(write);
         }
-        let [id, number] = self.next_number()?;
+        let [id, number] = self.next_number(group)?;
         batch.add(&["ONCE", &id, &number, &number, "EXEC"].map(str::as_bytes));
-        let mut replies = self.cluster.exchange(0, &batch)?;
+        let mut replies = self.cluster.exchange_with(group, &batch)?;
         if let Some(Value::Array(results)) = replies.last_mut() {
             let mut results = results.drain(..);
             let each = writes
@@ -78,16 +123,16 @@ impl<'a> Session<'a> {
         }
         match writes.split_at(writes.len() / 2) {
             ([], _) => Ok(vec![vec![error]]),
-            (first, second) => Ok([self.run(first)?, self.run(second)?].concat()),
+            (first, second) => Ok([self.run_in(group, first)?, self.run_in(group, second)?].concat()),
         }
     }
 
-    fn next_number(&mut self) -> Done<[String; 2]> {
+    fn next_number(&mut self, group: usize) -> Done<[String; 2]> {
         let now = self.cluster.now();
-        if self.open.is_none_or(|(.., used)| now.saturating_sub(used) > IDLE) {
-            self.open()?;
+        if self.open[group].is_none_or(|(.., used)| now.saturating_sub(used) > IDLE) {
+            self.open_in(group)?;
         }
-        let (id, number, used) = self.open.get_or_insert_default();
+        let (id, number, used) = self.open[group].get_or_insert_default();
         (*number, *used) = (*number + 1, now);
         Ok([id.to_string(), number.to_string()])
     }

@@ -268,7 +268,7 @@ fn a_scan_of_a_quiet_source_mends_an_earlier_one_and_the_next_writes_nothing() {
             let mut tally = scan::Tally::default();
             sender
                 .session
-                .open()
+                .open_in(0)
                 .and_then(|()| scan::delete_surplus(&mut masters, &mut sender, &mut tally))
                 .unwrap();
             // Its session stays open, as if it were killed.

@@ -27,6 +27,7 @@ time. The same seed always gives the same run.
 usage: quorate sim [--seed N] [--runs N] [FLAGS]     random runs
        quorate sim --lab [--seeds N] [NAME …]        the tests of the MIT lab
        quorate sim --lifetimes [--seeds N]           whether keys live as long as was asked, with wrong clocks
+       quorate sim --shards [--seeds N]              two to four groups under all faults, with one history
        quorate sim --server [--seeds N]              the whole server: users, scripts, subscribers, limits and
                                                      restores (--scripts is the same)
        quorate sim --exhaustive [--nodes N]          every interleaving of a few cores
@@ -67,6 +68,7 @@ enum Mode {
     Lab,
     Lifetimes,
     Server,
+    Shards,
     Exhaustive,
     Planted,
 }
@@ -138,6 +140,7 @@ pub(super) fn run(parser: lexopt::Parser) -> Result<(), Failure> {
         Mode::Runs => runs::run(&options),
         Mode::Lab => lab::run(&options),
         Mode::Lifetimes => series::run("lifetimes", quorate::sim::lifetimes::run, &options),
+        Mode::Shards => series::run("shards", quorate::sim::shards::run, &options),
         Mode::Server => series::run("server", quorate::sim::server::run, &options),
         Mode::Exhaustive => exhaustive::run(&options),
         #[cfg(feature = "planted-bugs")]
@@ -180,6 +183,7 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             "help" => return Ok(None),
             "lab" => options.mode = Mode::Lab,
             "lifetimes" => options.mode = Mode::Lifetimes,
+            "shards" => options.mode = Mode::Shards,
             "server" | "scripts" => options.mode = Mode::Server,
             "exhaustive" => options.mode = Mode::Exhaustive,
             "planted" => options.mode = Mode::Planted,
@@ -198,7 +202,9 @@ fn parse(mut parser: lexopt::Parser) -> Result<Option<Options>, Usage> {
             _ => return Err(refused(Long(&name).unexpected())),
         }
     }
-    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Server) && !options.names.is_empty() {
+    if matches!(options.mode, Mode::Runs | Mode::Lifetimes | Mode::Server | Mode::Shards)
+        && !options.names.is_empty()
+    {
         return Err(Usage(format!("there is nothing to name here: '{}'", options.names.join(" "))));
     }
     Ok(Some(options))

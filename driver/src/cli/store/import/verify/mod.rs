@@ -12,7 +12,7 @@ use lexopt::Parser;
 
 use self::comparison::Comparison;
 use self::origin::{File, Origin, Running};
-use super::link::Link;
+use super::groups::Groups;
 use super::server::{Done, Server, quoted};
 use super::source::Source;
 use super::{Line, functions};
@@ -51,7 +51,7 @@ pub(in super::super) fn run(parser: Parser) -> Done {
     let Some(line) = Line::parse("verify", parser, &["ignore-surplus"], HELP)? else { return Ok(()) };
     let [operand] = line.arguments.exactly(["a FILE or redis://HOST:PORT"])?;
     let (mut cluster, is_partial) =
-        (Link::new(&line.target)?, ["partial", "strings-only", "db"].iter().any(|it| line.has(it)));
+        (Groups::new(&line.target)?, ["partial", "strings-only", "db"].iter().any(|it| line.has(it)));
     let report = if Source::is_url(operand) {
         let source = line.source(operand)?;
         let mut masters = source.masters()?;

@@ -1,0 +1,114 @@
+//! `quorate shard create`: checks all clusters, and only then changes any.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use quorate::codec::resp::Value;
+use quorate::shard::{MAX_GROUPS, Table};
+
+use super::site::{self, GREETING, Site};
+use crate::cli::Failure;
+use crate::cli::connect_flags::ConnectFlags;
+use crate::flags::Usage;
+use crate::os::process::random_u128;
+
+/// The settings of a cluster, as opposed to those of a node.
+const SETTINGS: [&str; 7] = [
+    "maxmemory",
+    "maxmemory-policy",
+    "notify-keyspace-events",
+    "proto-max-bulk-len",
+    "command-max-growth",
+    "command-max-work-ms",
+    "stream-node-max-entries",
+];
+
+pub(in crate::cli) fn create(targets: &[ConnectFlags], takes_data: bool) -> Result<(), Failure> {
+    if targets.len() > MAX_GROUPS {
+        return Err(Usage(format!("a sharded cluster has at most {MAX_GROUPS} groups")).into());
+    }
+    let mut sites = targets.iter().map(Site::open).collect::<Result<Vec<_>, _>>()?;
+    let mut table = plan(&sites)?;
+    if let [only @ Site { table: None, .. }] = &mut sites[..]
+        && !takes_data
+        && only.ask(&[b"DBSIZE"])? != Value::Integer(0)
+    {
+        return Err(only.refuse("it has keys, and as a group it refuses other databases and commands across slots for good: give --yes"));
+    }
+    check_logins(&mut sites)?;
+    site::for_each(&mut sites, &mut table, Site::check)?;
+    if let [first, others @ ..] = &mut sites[..] {
+        others.iter_mut().filter(|it| it.table.is_none()).try_for_each(|it| copy_records(first, it))?;
+    }
+    site::install(&mut sites, &mut table)
+}
+
+/// A new table, or that of an earlier attempt with the same clusters.
+fn plan(sites: &[Site]) -> Result<Table, Failure> {
+    let clusters = || sites.iter().map(|it| it.row.cluster);
+    for (at, site) in sites.iter().enumerate() {
+        if clusters().take(at).any(|it| it == site.row.cluster) {
+            return Err(site.refuse("this cluster is named twice: give one address of each"));
+        }
+        if site.table.as_ref().is_some_and(|table| table.groups.values().map(|it| it.cluster).ne(clusters()))
+        {
+            return Err(site.refuse("it is a group of another sharded cluster: use a new, empty cluster"));
+        }
+    }
+    let random = || random_u128().map_err(Failure::not_done);
+    let new = Table::new(random()?, random()?, sites.iter().map(|it| it.row.clone()).collect());
+    let mut table = sites.iter().find_map(|it| it.table.clone()).unwrap_or(new);
+    table.unreached.clear();
+    Ok(table)
+}
+
+pub(super) fn check_logins(sites: &mut [Site]) -> Result<(), Failure> {
+    if sites.len() < 2 || !sites.iter().map(Site::needs_login).collect::<Result<Vec<_>, _>>()?.contains(&true)
+    {
+        return Ok(());
+    }
+    for site in sites {
+        let mut files = site
+            .nodes
+            .iter_mut()
+            .flat_map(|(_, it)| it.ask(&["CONFIG", "GET", "shard-password-file"], Instant::now() + GREETING));
+        if files.any(|it| texts(it).last().is_some_and(Bytes::is_empty)) {
+            return Err(site.refuse("a node cannot log in at the other groups: start all with --shard-user and --shard-password-file"));
+        }
+    }
+    Ok(())
+}
+
+/// Gives a new group the functions, the settings and the users of another one.
+pub(super) fn copy_records(from: &mut Site, to: &mut Site) -> Result<(), Failure> {
+    let functions = from.ask(&[b"FUNCTION", b"DUMP"])?;
+    if to.ask(&[b"FUNCTION", b"DUMP"])? != functions
+        && let Some(dump) = functions.text()
+    {
+        to.ask(&[b"FUNCTION", b"RESTORE", dump, b"REPLACE"])?;
+    }
+    let mut lacking = |to: &mut Site, question: &[&[u8]]| {
+        let (mut wanted, present) = (texts(from.ask(question)?), texts(to.ask(question)?));
+        wanted.retain(|it| !present.contains(it));
+        Ok::<_, Failure>(wanted)
+    };
+    for name in SETTINGS.map(str::as_bytes) {
+        for value in lacking(to, &[b"CONFIG", b"GET", name])? {
+            to.ask(&[b"CONFIG", b"SET", name, &value])?;
+        }
+    }
+    for line in lacking(to, &[b"ACL", b"LIST"])? {
+        if let [_, name, rules @ ..] = &line.split(|it| *it == b' ').collect::<Vec<_>>()[..] {
+            to.ask(&[&[&b"ACL"[..], b"SETUSER", *name, b"reset"], rules].concat())?;
+        }
+    }
+    Ok(())
+}
+
+fn texts(reply: Value) -> Vec<Bytes> {
+    if let Value::Array(all) = reply {
+        all.iter().filter_map(Value::text).cloned().collect()
+    } else {
+        Vec::new()
+    }
+}

@@ -1,0 +1,143 @@
+//! One cluster that is a group, or is to become one.
+
+use std::fmt::Display;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate::client::ClerkError;
+use quorate::codec::resp::Value;
+use quorate::raft::NodeId;
+use quorate::shard::{Group, Table};
+
+use crate::cli::connect_flags::ConnectFlags;
+use crate::cli::{Failure, call, printable};
+use crate::flags::Usage;
+use crate::tools::blocking_client::{BlockingConnection, Client};
+use crate::tools::crawl::Crawl;
+use crate::tools::node_info::NodeInfo;
+
+/// How long a node has to say who it is.
+pub(super) const GREETING: Duration = Duration::from_secs(1);
+
+pub(super) struct Site {
+    target: ConnectFlags,
+    client: Client,
+    /// Those that have answered.
+    pub(super) nodes: Vec<(NodeInfo, BlockingConnection)>,
+    pub(super) row: Group,
+    pub(super) table: Option<Table>,
+}
+
+pub(super) fn refusal(target: &ConnectFlags, why: impl Display) -> Failure {
+    Usage(printable(&format!("{}: {why}; nothing was changed", target.connect.join(",")))).into()
+}
+
+pub(super) fn cluster_of(info: &NodeInfo) -> Option<u128> {
+    u128::from_str_radix(info.text("cluster_id")?, 16).ok()
+}
+
+impl Site {
+    pub(super) fn open(target: &ConnectFlags) -> Result<Self, Failure> {
+        let mut client = target.client()?;
+        let table = match client.read(&["SHARD", "TABLE"]) {
+            Ok(Value::Null) => None,
+            Ok(reply) => Some(
+                reply
+                    .text()
+                    .and_then(|it| Table::decode(it))
+                    .ok_or_else(|| refusal(target, "its table is of another build"))?,
+            ),
+            Err(ClerkError::Command(text)) if text.starts_with(b"ERR unknown") => {
+                return Err(refusal(
+                    target,
+                    "it has no shards: start this build on all nodes, and run 'quorate upgrade'",
+                ));
+            }
+            Err(error) => return Err(refusal(target, call::failure(&error, &client, target).into_parts().1)),
+        };
+        let nodes: Vec<_> = Crawl::new(&target.credentials.connector()?, &target.connect, GREETING)
+            .filter_map(|it| it.answer.ok())
+            .collect();
+        if nodes.iter().any(|(it, _)| it.text("mode") == Some("standalone")) {
+            return Err(refusal(target, "a node is in standalone mode: start all with --redis-mode cluster"));
+        }
+        if nodes.windows(2).any(|pair| cluster_of(&pair[0].0) != cluster_of(&pair[1].0)) {
+            return Err(refusal(target, "these are several clusters: separate them by spaces"));
+        }
+        let row = nodes.iter().find_map(|(info, _)| {
+            let members = info.text("member_addresses")?.split(',').filter_map(|it| it.split_once('='));
+            let members =
+                members.filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.into())));
+            Some(Group::new(cluster_of(info)?, NodeId(info.leader()?), members))
+        });
+        let row = row.ok_or_else(|| refusal(target, "it has no leader, or this user may not run INFO"))?;
+        Ok(Self { target: target.clone(), client, nodes, row, table })
+    }
+
+    pub(super) fn refuse(&self, why: impl Display) -> Failure {
+        refusal(&self.target, why)
+    }
+
+    /// Sends a command that may run twice.
+    pub(super) fn ask(&mut self, words: &[&[u8]]) -> Result<Value, Failure> {
+        self.client.read(words).map_err(|error| {
+            let why = call::failure(&error, &self.client, &self.target).into_parts().1;
+            Failure::not_done(printable(&format!(
+                "{}: {why}; repeat the command",
+                self.target.connect.join(",")
+            )))
+        })
+    }
+
+    /// Whether a courier would be refused without a password.
+    pub(super) fn needs_login(&self) -> Result<bool, Failure> {
+        let mut connector = self.target.credentials.connector()?;
+        connector.login = None;
+        Ok(self.target.client()?.with_connector(connector).read(&["SHARD", "TABLE"]).is_err())
+    }
+
+    pub(super) fn check(&mut self, table: &Table) -> Result<(), Failure> {
+        let checked = self.client.read(&[b"SHARD", b"SETUP", &table.encode()[..], b"CHECK"]);
+        checked.map(drop).map_err(|error| self.refuse(error.to_string().trim_start_matches("ERR ")))
+    }
+
+    /// Waits until its leader has reported, and each other group's has.
+    fn await_rows(&mut self) -> Result<(), Failure> {
+        let end = Instant::now() + self.target.timeout;
+        loop {
+            let table = self.ask(&[b"SHARD", b"TABLE"])?.text().and_then(|it| Table::decode(it));
+            if table
+                .as_ref()
+                .is_some_and(|it| it.unreached.is_empty() && it.groups.values().all(|row| row.index > 0))
+            {
+                return Ok(());
+            }
+            if Instant::now() > end {
+                let why = table.map(|it| it.warnings().join("; ")).unwrap_or_default();
+                return Err(Failure::not_done(format!(
+                    "the groups serve, but do not hear each other; 'quorate shard status' shows why. {why}"
+                )));
+            }
+            thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
+
+/// Calls `visit` with each group and its own table.
+pub(super) fn for_each(
+    sites: &mut [Site],
+    table: &mut Table,
+    visit: impl Fn(&mut Site, &Table) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    table.groups.clone().into_keys().zip(sites).try_for_each(|(own, site)| {
+        table.own = own;
+        visit(site, table)
+    })
+}
+
+/// Writes a table that all groups have [checked](Site::check), and shows the result.
+pub(super) fn install(sites: &mut [Site], table: &mut Table) -> Result<(), Failure> {
+    for_each(sites, table, |site, table| site.ask(&[b"SHARD", b"SETUP", &table.encode()]).map(drop))?;
+    sites.iter_mut().try_for_each(Site::await_rows)?;
+    super::show(&sites[0].target, &sites[0].target.groups()?)
+}

@@ -1,0 +1,137 @@
+//! Runs the [`Courier`] of a leader. Each other group has a thread, so that a dead one delays no other.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use quorate::codec::resp::Value;
+use quorate::kv::{Call, KvStore};
+use quorate::replica::{Request, StateMachine};
+use quorate::shard::{Courier, Group, GroupId, Letter};
+use quorate::time::Micros;
+
+use super::EventLoop;
+use super::mailbox::{Mailbox, Message};
+use crate::settings::Settings;
+use crate::timed::Timed;
+use crate::tls::{Side, TlsFiles};
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::server_error::ServerError;
+
+/// How often the row of the group is compared with its table.
+const REPORT: Micros = 100_000;
+
+/// The time for a connection, and for an answer besides a microsecond for each byte of the letter.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// It lives while its node leads. Its threads end with it.
+#[derive(Debug)]
+pub(super) struct Post {
+    courier: Courier,
+    /// Tells its answers from those for an earlier one.
+    since: Micros,
+    report_at: Micros,
+    lines: BTreeMap<GroupId, Sender<Letter>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Answer(Micros, GroupId, Result<i64, String>);
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    #[inline(never)]
+    pub(super) fn step_courier(&mut self) {
+        let (now, leads) = (self.now.mono, self.node.leads() && self.process.shard_refusal().is_none());
+        let Some(replica) = self.node.replica().filter(|_| leads) else { return self.post = None };
+        let store = (&replica.state().state as &dyn Any)
+            .downcast_ref::<KvStore>()
+            .filter(|_| !replica.is_state_lent());
+        let Some((store, table)) = store.and_then(|it| Some((it, it.shard_table()?))) else { return };
+        let post = self.post.get_or_insert_with(|| Post {
+            courier: Courier::default(),
+            since: now,
+            report_at: 0,
+            lines: BTreeMap::new(),
+        });
+        let mut report = None;
+        if now >= post.report_at {
+            post.report_at = now + REPORT;
+            report =
+                post.courier.report(now, table, Group::led_by(&self.node.status(), replica.catalog(), store));
+        }
+        for letter @ Letter { to, .. } in post.courier.letters(now, store) {
+            let line = post.lines.entry(to).or_insert_with(|| {
+                let ((line, letters), since, settings, mailbox) =
+                    (channel(), post.since, self.settings.clone(), self.mailbox.clone());
+                _ = thread::Builder::new()
+                    .name("courier".into())
+                    .spawn(move || carry(letters, since, &settings, &mailbox));
+                line
+            });
+            if line.send(letter).is_err() {
+                post.lines.remove(&to);
+                post.courier.answered(now, to, Err("the system refuses a thread"));
+            }
+        }
+        if let Some(Call::Write(command)) = report {
+            // The table shows whether it was done.
+            drop(crate::Handle::new(self.calls.inbox(), self.commands).request(Request::Write(command)));
+        }
+    }
+
+    pub(super) fn take_answer(&mut self, Answer(since, from, answer): Answer) {
+        let Some(post) = self.post.as_mut().filter(|it| it.since == since) else { return };
+        if answer.is_err() {
+            // The next thread has the present settings.
+            post.lines.remove(&from);
+        }
+        post.courier.answered(self.now.mono, from, answer.as_ref().copied().map_err(String::as_str));
+        self.step_courier();
+    }
+}
+
+fn carry(letters: Receiver<Letter>, since: Micros, settings: &Settings, mailbox: &Mailbox) {
+    let mut open: Option<(String, BlockingConnection)> = None;
+    let mut ask = |letter: &Letter| {
+        let (_, connection) = match &mut open {
+            Some(it) if it.0 == letter.address => it,
+            other => other.insert((letter.address.clone(), connect(settings, &letter.address)?)),
+        };
+        let words = letter.words();
+        match connection
+            .ask(&words, Instant::now() + PATIENCE + Duration::from_micros(words[2].len() as u64))?
+        {
+            Value::Integer(answer) => Ok(answer),
+            Value::Error(text) => Err(ServerError::new(text).into()),
+            _ => Err(io::Error::other("it does not answer as Quorate does")),
+        }
+    };
+    for letter in letters {
+        let answer = ask(&letter).map_err(|error| {
+            match ServerError::within(&error).is_some_and(ServerError::is_denial) {
+                true => format!("{error} (check --shard-user and --shard-password-file)"),
+                false => error.to_string(),
+            }
+        });
+        mailbox.post(Message::Courier(Answer(since, letter.to, answer)));
+    }
+}
+
+/// Reads the files each time, so that new certificates and passwords need no restart.
+fn connect(settings: &Settings, address: &str) -> io::Result<BlockingConnection> {
+    let (tls, mut connector) = (&settings.tls, Connector::default());
+    if tls.requires(Side::Clients) || settings.shard_tls_ca_file.is_some() {
+        let ca = [&settings.shard_tls_ca_file, &tls.clients.ca].into_iter().find_map(Clone::clone);
+        let ca = ca.ok_or_else(|| {
+            io::Error::other("this node cannot verify its certificate: give --shard-tls-ca-file")
+        })?;
+        connector = Connector::tls(&TlsFiles { ca: Some(ca), ..tls.clients.clone() }, None)?;
+    }
+    if let Some(file) = &settings.shard_password_file {
+        let text = crate::os::text::read(file)
+            .map_err(|why| io::Error::other(format!("--shard-password-file: {why}")))?;
+        connector = connector.with_login(&settings.shard_user, text.trim_end_matches('\n'));
+    }
+    BlockingConnection::connect_with(&connector, address, Instant::now() + PATIENCE)
+}
