@@ -155,7 +155,7 @@ def state(client: Client) -> tuple[Keys, Fields]:
     keys: Keys = {}
     fields: Fields = {}
     for db in range(16):
-        if "cluster mode" in (reply := client("SELECT", db)):
+        if "cluster mode" in (reply := client("SELECT", db)) or "out of range" in reply:
             break
         assert reply == "+OK"
         for key in client("KEYS *"):

@@ -19,6 +19,7 @@ if [ "${1:-}" = all ]; then
   shift
   marks=""
   npm ci --silent --prefix ../clients/tls
+  npm ci --silent --prefix ../queues
   { command -v ip && command -v systemd-analyze; } >/dev/null || debian iproute2 systemd
   "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate playwright
   command -v chromium >/dev/null || debian chromium fonts-dejavu-core

@@ -64,16 +64,14 @@ def servers(count, path, directory, *flags):
 
 
 @contextlib.contextmanager
-def redis_cluster(directory):
+def redis_cluster(directory, path="redis-server-7.4"):
     with contextlib.ExitStack() as stack:
         masters, ports = [], free_ports(6)
         for n in range(3):
             flags = "--cluster-enabled", "yes", "--cluster-port", str(ports[3 + n]), "--cluster-config-file", str(n)
-            masters.append(
-                it := stack.enter_context(server("redis-server-7.4", directory, *FLAGS, *flags, port=ports[n]))
-            )
+            masters.append(it := stack.enter_context(server(path, directory, *FLAGS, *flags, port=ports[n])))
             it("CLUSTER SET-CONFIG-EPOCH", n + 1)
-            it("CLUSTER ADDSLOTSRANGE", 16384 * n // 3, 16384 * (n + 1) // 3 - 1)
+            it("CLUSTER ADDSLOTSRANGE", round(16384 * n / 3), round(16384 * (n + 1) / 3) - 1)
             it("CLUSTER MEET 127.0.0.1", ports[0], ports[3])
         until(lambda: all(b"cluster_state:ok" in it("CLUSTER INFO") for it in masters))
         yield masters

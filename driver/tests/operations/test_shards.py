@@ -1,0 +1,240 @@
+"""Several groups as one Redis Cluster."""
+
+import contextlib
+import os
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+import redis
+from cluster import BINARY, TARGET
+from nodes import Client, Nodes, quorate, restored, until
+from recipe import certificates
+from test_follow import Import
+from test_moving import essence, redis_cluster, url, writing
+from tls import group
+
+TESTS = Path(__file__).parent.parent
+# A key of each of three groups.
+KEYS = "b", "c", "a"
+
+
+def at(nodes):
+    return f"127.0.0.1:{nodes.client[1]}"
+
+
+@contextlib.contextmanager
+def every(managers):
+    with contextlib.ExitStack() as stack:
+        yield [stack.enter_context(it) for it in managers]
+
+
+@contextlib.contextmanager
+def sharded(size=1):
+    with every(Nodes(size) for _ in KEYS) as groups:
+        quorate("shard", "create", *map(at, groups))
+        yield groups
+
+
+@contextlib.contextmanager
+def running(*line, stdout=subprocess.PIPE, **more):
+    with subprocess.Popen(line, stdin=subprocess.PIPE, stdout=stdout, text=True, **more) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def kill_each_leader(groups, progress):
+    """`progress` gives numbers that must all grow, before and while a leader is dead."""
+
+    def goes_on():
+        before = progress()
+        until(lambda: all(new > old + 5 for new, old in zip(progress(), before, strict=True)), 60)
+
+    for nodes in groups:
+        goes_on()
+        nodes.kill(leader := nodes.leader())
+        nodes.leader()
+        goes_on()
+        nodes.start(leader)
+
+
+PROGRAMS = {
+    "redis-py": [sys.executable, TESTS / "clients/redis_py.py"],
+    "ioredis": ["node", TESTS / "clients/ioredis/main.js"],
+    "node-redis": ["node", TESTS / "clients/tls/counters.js"],
+    "redis-rs": [f"{TARGET}/redis_rs/debug/quorate-redis-rs"],
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", PROGRAMS)
+def test_a_library_loses_no_write_when_each_leader_is_killed(name):
+    def counters():
+        clients = [it.connect(it.leader()) for it in groups]
+        replies = ([it(f"GET counter:cluster:{n}") for it in clients] for n in range(16))
+        return [sum(int(it) for it in each if isinstance(it, bytes)) for each in replies]
+
+    steps = "strings", "counters", "pipelines", "expiry"
+    with sharded(3) as groups, running(*PROGRAMS[name], "cluster", str(groups[1].client[1]), *steps) as program:
+        assert program.stdout.readline() == "ready\n"
+        kill_each_leader(groups, counters)
+        said = program.communicate(timeout=30)[0]
+        told = [int(it) for it in re.findall(r"worker (\d+)", said)]
+        print(f"{name}: {sum(told)} acknowledged, {sum(counters())} done, {len(said.splitlines()) - 16} errors")
+        # Each worker had one command under way when its leader was killed.
+        assert all(0 <= value - known <= 1 for value, known in zip(counters(), told, strict=True))
+
+
+@pytest.mark.long
+def test_bullmq_loses_no_job_when_each_leader_is_killed(tmp_path):
+    def start(role):
+        (tmp_path / role).mkdir()
+        (tmp_path / role / "jobs").touch()
+        variables = os.environ | {"CLUSTER": f"redis://{at(groups[0])}", "SENTINELS": ""}
+        program = TESTS / "queues/programs/with_bullmq.js"
+        return running("node", program, role, stdout=None, cwd=tmp_path / role, env=variables)
+
+    def jobs(role):
+        return set((tmp_path / role / "jobs").read_text().split())
+
+    with sharded(3) as groups, start("work"), start("produce") as producer:
+        print("0 1000000 1", file=producer.stdin, flush=True)
+        kill_each_leader(groups, lambda: [len(jobs("work")), len(jobs("produce"))])
+        producer.kill()
+        # A job whose reply was lost with its connection returns when its lock has expired.
+        until(lambda: jobs("produce") <= jobs("work"), 100)
+        print(f"BullMQ: {len(jobs('produce'))} jobs acknowledged and run")
+
+
+COMPARED = """GET a; SET c 1; SET b 1; MGET a b; MGET b f; MSET {b}1 1 {b}2 2; RENAME b f; DEL a c; BLPOP a 0; SELECT 0
+SPUBLISH a x; SSUBSCRIBE a; SSUBSCRIBE b f; WATCH a; EVAL return(1) 1 a; EVAL return(1) 2 b f; EVAL return(1) 0
+XREAD STREAMS a 0; MULTI; GET a; EXEC; MULTI; GET b; GET f; EXEC; MULTI; INCR b; GET {b}1; EXEC; DBSIZE
+CLUSTER COUNTKEYSINSLOT 3300; CLUSTER COUNTKEYSINSLOT 16000; SET f 1; CLUSTER GETKEYSINSLOT 3168 5; SWAPDB 0 1
+SORT {b}l BY w*; SORT {b}l GET w*; SORT {b}l BY {b}*"""
+
+
+@pytest.mark.long
+def test_errors_and_maps_are_those_of_valkey_and_its_tools_accept_them(tmp_path):
+    def answers(client):
+        said = [(it, re.sub(r":\d+$", "", str(client(it)))) for it in re.split("; |\n", COMPARED)]
+        slots = sorted((*it[:2], it[2][0], len(it[2][2])) for it in client("CLUSTER SLOTS"))
+        nodes = sorted((*it[2:4], *it[7:]) for it in map(bytes.split, client("CLUSTER NODES").splitlines()))
+        info = re.findall(rb"cluster_(?:state|size|known_nodes|slots_\w+):\w+", client("CLUSTER INFO"))
+        return [*said, slots, nodes, info, sorted(it[:3] for it in client("CLUSTER SHARDS"))]
+
+    with redis_cluster(tmp_path, "valkey-server") as masters, sharded() as groups:
+        pairs = zip(answers(groups[0].connect()), answers(masters[0]), strict=True)
+        assert not (different := [it for it in pairs if it[0] != it[1]]), "\n".join(map(str, different))
+    with sharded(3) as groups:
+        load = f"valkey-benchmark --cluster -h 127.0.0.1 -p {groups[0].client[1]} -q -n 9000 -r 999 -t set,get,mset"
+        subprocess.run(load.split(), check=True, timeout=60)
+        said = subprocess.check_output(["valkey-cli", "--cluster", "check", at(groups[2])], text=True)
+        assert "All nodes agree" in said and "All 16384 slots covered" in said
+        assert all(it.connect()("DBSIZE") > 100 for it in groups)
+
+
+@pytest.mark.long
+def test_a_valkey_cluster_moves_in_under_load(tmp_path):
+    with redis_cluster(tmp_path, "valkey-server") as masters, sharded(3) as groups:
+        for it in masters:
+            for n in range(3000):
+                it("SET", n, n)
+        with Import(masters[0], groups[1]) as follower:
+            with writing(masters):
+                follower.says("caught up")
+                groups[2].kill(leader := groups[2].leader())
+                time.sleep(4)
+                groups[2].start(leader)
+            time.sleep(1)
+            follower.switch()
+        print(groups[0].run("verify", url(masters[0])))
+        assert essence(it.connect() for it in groups) == essence(masters)
+
+
+def test_messages_and_commands_reach_all_groups_and_a_dead_group_takes_only_its_slots():
+    with sharded() as groups:
+        subscribers = [it.connect() for it in groups]
+        assert all(it("SUBSCRIBE news")[2] == 1 for it in subscribers)
+        for key, nodes in zip(KEYS, groups, strict=True):
+            groups[0].run("append", key, 1)
+            nodes.connect()("PUBLISH news", key)
+            assert nodes.connect()("GET", key) == b"1" and [it.reply()[2].decode() for it in subscribers] == [key] * 3
+        groups[1].run("config", "maxmemory=100000000")
+        assert all(it.connect()("CONFIG GET maxmemory")[1] == b"100000000" for it in groups)
+        groups[2].connect()("ACL SETUSER odd")
+        until(lambda: "group 2 has other users" in groups[0].run("status"))
+        assert at(groups[1]) in groups[0].get(1, "/status.json")[1]
+        groups[2].kill(1)
+        until(lambda: groups[0].metric(1, "quorate_shard_groups_unreachable"))
+        assert "group 2: no leader" in groups[1].run("shard", "status", code=3) and groups[0].connect()("INCR b") == 2
+
+
+def test_all_groups_are_restored_and_so_is_one_from_an_older_backup(tmp_path):
+    def increment(groups):
+        return [it.connect()("INCR", key) for key, it in zip(KEYS, groups, strict=True)]
+
+    with sharded() as groups:
+        increment(groups)
+        groups[1].run("snapshot", "save", "--all", tmp_path)
+        with every(restored(tmp_path / f"group-{n}.backup", 1) for n in range(3)) as copies:
+            assert all("shard repair" in it for it in increment(copies))
+            quorate("shard", "repair", *map(at, copies))
+            assert increment(copies) == increment(groups) == [2, 2, 2]
+        with restored(tmp_path / "group-1.backup", 1) as older, Nodes(1) as empty:
+            assert "still runs" in quorate("shard", "repair", at(older), code=2)
+            groups[1].kill(1)
+            quorate("shard", "repair", at(older))
+            assert increment([groups[0], older, groups[2]]) == [3, 2, 3]
+            assert groups[0].connect()("GET c").endswith(at(older))
+            groups[1].start(1)
+            until(lambda: "shard repair" in str(groups[1].connect()("GET c")))
+            groups[2].kill(1)
+            assert "--accept-loss" in quorate("shard", "repair", at(older), at(empty), code=2)
+            quorate("shard", "repair", at(older), at(empty), "--accept-loss")
+            assert increment([groups[0], older, empty]) == [4, 3, 1]
+
+
+def test_a_wrong_setup_is_refused_with_its_cure():
+    with Nodes(1) as good, Nodes(1) as bad, Nodes(1, "--redis-mode=standalone") as alone:
+
+        def refusal(other):
+            return quorate("shard", "create", at(good), at(other), code=2)
+
+        assert "named twice" in refusal(good) and "--redis-mode cluster" in refusal(alone)
+        bad.connect()("SET k v")
+        assert "it has keys" in refusal(bad) and "--yes" in quorate("shard", "create", at(bad), code=2)
+        quorate("shard", "create", at(bad), "--yes")
+        assert "another sharded cluster" in refusal(bad)
+        assert (good.connect()("SHARD TABLE"), bad.connect()("GET k")) == (None, b"v")
+
+
+def test_groups_log_in_at_each_other_by_tls(tmp_path):
+    (password := tmp_path / "password").write_text("secret\n")
+    flags = [f"--{name}={file}" for name, file in certificates(str(tmp_path)).items()]
+    flags += ["--tls-auth-clients=no", "--shard-user=courier", f"--shard-tls-ca-file={tmp_path}/server-ca.crt"]
+    trust = f"--tls-ca-cert-file={tmp_path}/server-ca.crt"
+    with every(Nodes(1, *flags) for _ in range(2)) as groups:
+        authority = f"{tmp_path}/server-ca.crt"
+        clients = [redis.Redis("127.0.0.1", it.client[1], ssl=True, ssl_ca_certs=authority) for it in groups]
+        clients[0].execute_command("ACL SETUSER", "courier", "on", ">secret", "+shard|learn")
+        for it in clients:
+            it.execute_command("ACL SETUSER", "default", ">admin")
+        create = "shard", "create", *map(at, groups), trust
+        assert "--shard-password-file" in quorate(*create, code=2, QUORATE_PASSWORD="admin")
+        for it in groups:
+            it.stop(1)
+            it.start(1, f"--shard-password-file={password}")
+        assert "warning" not in quorate(*create, QUORATE_PASSWORD="admin")
+        groups[0].run("put", trust, "a", "far", QUORATE_PASSWORD="admin")
+        assert groups[0].run("get", trust, "a", QUORATE_PASSWORD="admin").strip() == "far"
+
+
+def test_dev_starts_groups(tmp_path):
+    with group([BINARY, "dev", "--groups=2", "--nodes=1", "--data-dir=d"], tmp_path) as log:
+        port = until(lambda: re.search(r"redis-cli -c -p (\d+)", log.read_text()))[1]
+        assert Client(int(port))("GET a").startswith("-MOVED 15495")
