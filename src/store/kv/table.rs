@@ -197,6 +197,7 @@ fn write_prefixed(
 }
 
 /// Answers an encoded read, as [`write`] runs a write.
+#[inline]
 pub(super) fn read(store: &KvStore, at: Context, packed: &[u8], is_joined: bool, out: &mut Vec<u8>) -> Done {
     if !store.serves(packed, out) {
         return Ok(());

@@ -15,8 +15,13 @@ impl KvStore {
     /// checked by itself. So may the effects of a script, which the leader has checked with the same table.
     #[inline]
     pub(crate) fn serves(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
-        self.sharding.is_none()
-            || self.refusal(packed).map(|text| reply::error(out, text.as_bytes())).is_none()
+        self.sharding.is_none() || !self.refuses(packed, out)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn refuses(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
+        self.refusal(packed).map(|text| reply::error(out, text.as_bytes())).is_some()
     }
 
     #[inline(never)]
