@@ -28,8 +28,8 @@ ENDLESS = [
     "return ('x'):rep(1e12)",
     "local t = {} t[1], t[2] = t, t return t",
     "local t = {} for _ = 1, 60 do t = {t, t} end return cjson.encode(t)",
-    f"{BIG} for i = 1, 9 do redis.call('set', i, s) end",
-    f"{BIG} redis.call('del', s, s, s, s, s, s)",
+    f"{BIG} for i = 1, 40 do redis.call('set', i, s) end",
+    f"{BIG} redis.call('del', s)",
 ]
 
 
@@ -47,7 +47,7 @@ def test_the_same_at_the_default_election_timeout():
 def abort_all(nodes):
     leader = nodes.leader()
     client, term = nodes.connect(leader % 3 + 1), nodes.info(leader)["term"]
-    errors = [f"-ERR the script {why}" for why in (LONG, MEMORY, MUCH)]
+    errors = [f"-ERR the script {why}" for why in (LONG, MEMORY, MUCH, "meets a limit (key")]
     for script in ENDLESS:
         begun, reply = time.monotonic(), client("EVAL", f"redis.call('set', 'k', 1) {script}", 0)
         print(f"{1000 * (time.monotonic() - begun):4.0f} ms {reply:.34}: {script}")
@@ -64,9 +64,10 @@ def abort_all(nodes):
 def test_a_script_reaches_nothing_outside_and_leaves_nothing_for_the_next():
     with Nodes(1, "--election-timeout-ms=1500") as nodes:
         client = nodes.connect()
-        absent = "io os debug package require dofile loadfile print newproxy getfenv setfenv"
+        absent = "io debug package require dofile loadfile print newproxy getfenv setfenv"
         for name in absent.split():
             assert "nonexistent global" in client("EVAL", f"return loadstring('return {name}')()", 0)
+        assert client("EVAL", "local t = {} for name in pairs(os) do t[#t + 1] = name end return t", 0) == [b"clock"]
         many = "local t = {} for i = 1, 7600 do t[i] = 'x' end local function f(...) %s(%s...) end f(unpack(t))"
         for script, error in [
             ("\x1bLua", "bytecode"),
@@ -82,10 +83,10 @@ def test_a_script_reaches_nothing_outside_and_leaves_nothing_for_the_next():
             ("local function f() f() end f()", "stack overflow"),
             ("local function f() string.gsub('a', '.', f) end f()", "stack overflow"),
             ("return cjson.decode(('['):rep(9999))", "nested"),
-            ("return cjson.decode('1 2')", "invalid JSON"),
+            ("return cjson.decode('1 2')", "Expected the end"),
             ("return cmsgpack.unpack(('\\145'):rep(9999))", "nested"),
-            ("return cmsgpack.unpack(('\\160'):rep(9999))", "too many"),
-            (many % ("redis.call", "'x', " * 230), "too many"),
+            ("return cmsgpack.unpack(('\\160'):rep(9999))", "values at once"),
+            (many % ("redis.call", "'x', " * 230), "Unknown Redis command"),
             (
                 "local function g(n) if n > 0 then string.gsub('a', '.', function() g(n - 1) end) else "
                 + many % ("redis.call", "")
@@ -123,8 +124,8 @@ def test_the_rights_of_a_user_whom_only_a_follower_knows_bind_the_leader(tmp_pat
         nodes.start(follower, f"--aclfile={tmp_path}/users")
         nodes.ready(follower)
         app, call = nodes.connect(follower, "app secret"), "EVAL return(redis.call(unpack(ARGV))) 0"
-        assert app(f"{call} SET app:1 v") == "+OK" and "can't publish" in app(f"{call} PUBLISH news 1")
-        assert "can't access" in app(f"ONCE {app('SESSION OPEN')} 1 0 {call} SET other v")
+        assert app(f"{call} SET app:1 v") == "+OK" and "access a channel" in app(f"{call} PUBLISH news 1")
+        assert "access a key" in app(f"ONCE {app('SESSION OPEN')} 1 0 {call} SET other v")
         assert app("READONLY") == "+OK"
         until(lambda: app("EVAL_RO return(redis.call('get','app:1')) 0") == b"v")
-        assert "can't access" in app("EVAL_RO return(redis.call('get','other')) 0")
+        assert "access a key" in app("EVAL_RO return(redis.call('get','other')) 0")

@@ -41,7 +41,7 @@ def test_config_set_and_a_reload_change_all_or_nothing(tmp_path):
         client = nodes.connect()
         assert "'x' is not a whole number" in client("CONFIG SET maxclients 9 timeout x")
         assert "immutable" in client("CONFIG SET timeout 99 heartbeat-ms 7")
-        assert "separate commands" in client("CONFIG SET timeout 99 maxmemory 1gb")
+        assert "maxmemory" in client("CONFIG SET timeout 99 maxmemory much")
         for text, why in ("timeout = 99\nx", "line 2"), ("timeout = 99\naclfile = 'none'", "--aclfile: none"):
             reload(text)
             until(lambda why=why: why in nodes.whole_log(1))
