@@ -87,7 +87,7 @@ impl Newer<'_> {
 
     /// At level 1, both builds run the rest of a transaction that meets a limit. Every node must agree on that.
     pub(crate) fn has_transactions_of_level(&self, level: u64, id: u64) {
-        self.send(id, "SET old:job 1\r\nMULTI\r\nSETRANGE old:long 9000000 x\r\nDEL old:job\r\nEXEC");
+        self.send(id, "SET old:job 1\r\nMULTI\r\nSETRANGE old:long 200000000 x\r\nDEL old:job\r\nEXEC");
         for other in self.0.ids() {
             assert_eq!(
                 self.send(other, "EXISTS old:job"),
