@@ -97,7 +97,7 @@ impl Site {
     }
 
     pub(super) fn check(&mut self, table: &Table) -> Result<(), Failure> {
-        let checked = self.client.read(&[b"SHARD", b"SETUP", &table.encode()[..], b"CHECK"]);
+        let checked = self.client.read(&[&b"SHARD"[..], b"SETUP", &table.encode(), b"CHECK"]);
         checked.map(drop).map_err(|error| self.refuse(error.to_string().trim_start_matches("ERR ")))
     }
 
