@@ -119,7 +119,7 @@ pub enum Event<S: StateMachine> {
     },
     /// Save a snapshot of the applied state now, unless one is being saved.
     TakeSnapshot,
-    /// Prepare for a stop: give the leadership away, now and whenever it returns, and serve on as a follower.
+    /// Prepare for a stop: give the leadership away, and twice more if it returns, and serve on as a follower.
     Drain,
     /// Stop cleanly: refuse new requests, then answer with `Action::Stopped`.
     Stop,

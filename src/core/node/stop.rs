@@ -16,11 +16,15 @@ use crate::time::Micros;
 /// and one for those that wait for the next leader.
 const STOP_TIMEOUTS: u64 = 2;
 
+/// The most transfers of one drain. Nodes that drain together would pass the leadership around without end.
+const MAX_TRIES: u8 = 3;
+
 /// A drain in progress.
 #[derive(Debug, Default)]
 pub(super) struct Draining {
     /// The last term in which this node has tried to give its leadership away.
     tried_in: Term,
+    tries: u8,
     transfer: Option<Tag>,
 }
 
@@ -60,11 +64,16 @@ impl<S: StateMachine> Node<S> {
 
     #[inline]
     pub(super) fn advance_drain(&mut self) {
-        if self.draining.as_ref().is_some_and(|it| it.tried_in < self.term)
+        if let Some(Draining { tried_in, tries: tries @ ..MAX_TRIES, .. }) = self.draining
+            && tried_in < self.term
             && self.replica().is_some_and(|it| it.raft().has_successor())
             && self.is_running()
         {
-            self.draining = Some(Draining { tried_in: self.term, transfer: Some(self.begin_transfer()) });
+            self.draining = Some(Draining {
+                tried_in: self.term,
+                tries: tries + 1,
+                transfer: Some(self.begin_transfer()),
+            });
         }
     }
 

@@ -295,3 +295,14 @@ fn a_node_is_cut_off_after_a_request_timeout_without_a_leader() {
     assert_eq!(states_after(true, 3_000_000), (false, true));
     assert_eq!(states_after(false, 5_000_000), (true, false));
 }
+
+/// Counterexample: nodes that were stopped together passed the leadership around until they ended.
+#[test]
+fn nodes_that_all_drain_settle_on_a_leader() {
+    let mut world = World::running(3);
+    let before = world.node(1).term;
+    (1..=3).for_each(|id| world.tell(id, Event::Drain));
+    world.run_for(3_000_000);
+    let terms = world.node(1).term - before;
+    assert!((1..=9).contains(&terms), "{terms} terms");
+}
