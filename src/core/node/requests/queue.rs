@@ -103,7 +103,7 @@ impl Queue {
 
 impl<S: StateMachine> Node<S> {
     /// Whether so many bytes of requests wait for their turn that the driver should leave long commands in their
-    /// sockets for now. They would only use up their time here, and above 256 MiB they are refused.
+    /// sockets. They would only use up their time here, and a full queue refuses them.
     pub fn is_congested(&self) -> bool {
         self.queued_bytes() > self.allowance.soft(budget::CONGESTED)
     }

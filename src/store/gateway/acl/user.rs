@@ -50,7 +50,7 @@ pub(crate) struct Denial<'a> {
 }
 
 impl Denial<'_> {
-    /// What the user is told. It names no key, which a script may have found.
+    /// The error for the client. It omits the key, because a script may have found a name that the user must not see.
     pub(crate) fn text(&self, user: &[u8]) -> String {
         match self.key {
             Some(_) if self.command.channels.is_some() => "No permissions to access a channel".into(),
