@@ -215,6 +215,7 @@ impl Sessions {
 
     /// Keeps the reply of a command that was admitted and has run, then raises the floor to `ack`.
     pub(super) fn keep(&mut self, id: SessionId, seq: u64, ack: u64, reply: &[u8]) {
+        planted!("session-forgets-a-refusal" => if reply.starts_with(b"-") { return });
         let Some(session) = self.live.get_mut(&id) else { return };
         let session = Arc::make_mut(session);
         if planted!("only-last-reply-is-kept") {

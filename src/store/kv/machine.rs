@@ -78,7 +78,9 @@ impl StateMachine for KvStore {
 
     fn prolongs(command: &[u8]) -> bool {
         match command.split_first() {
-            None | Some((&(NOMINATION | news::WRITE), _)) => false,
+            None | Some((&NOMINATION, _)) => false,
+            // A key that lives at the release of its slot lives on at the target.
+            Some((&news::WRITE, all)) => matches!(news::Kind::split(all), Some((news::Kind::Order, _))),
             Some((&pipeline::WRITES, commands)) => fields(commands).any(Self::prolongs),
             Some(_) => {
                 table::find(command).is_none_or(|(_, operation, arguments)| (operation.prolongs)(arguments))

@@ -108,7 +108,8 @@ pub(crate) use pipeline::{hides_entries, is_pop, join, removes_items};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
 pub use selection::parse_in;
-pub(crate) use shard::serving::ONE_DATABASE;
+pub(crate) use shard::serving::{ONE_DATABASE, awaited_move};
+pub(crate) use store::Parcel;
 pub(crate) use store::{Classes, Libraries, Library, Sha, Shelf, Sources, sha_of};
 pub use store::{
     Item, KeyScanner, KeyType, KvRestorer, KvStore, KvView, Scanner, StoredConsumer, StoredElement,

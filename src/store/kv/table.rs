@@ -360,7 +360,7 @@ mod tests {
         let (mut store, at) = (KvStore::newest(1), Context::at(1, 1));
         let bytes = |(Call::Write(it) | Call::Read(it)): Call| it;
         // No key of an example is in the first 16 slots.
-        store.apply(at, &bytes(crate::shard::tests::table(1000, 0).setup()), &mut Vec::new());
+        store.apply(at, &bytes(crate::shard::tests::table(1000).setup(0).call()), &mut Vec::new());
         let digest = store.digest();
         for (_, line, call) in examples() {
             let (words, packed): (Vec<_>, _) =
@@ -384,10 +384,7 @@ mod tests {
                 let [mut once, mut logged, mut whole, mut in_pieces] = Default::default();
                 store.apply(at, &way, &mut once);
                 store.apply_in_pieces(at, &way, true, &mut logged);
-                assert!(
-                    once.starts_with(b"-ELSEWHERE ") && logged.starts_with(b"-MOVED "),
-                    "{line}: {way:?}"
-                );
+                assert!(once.starts_with(b"-MOVED ") && logged.starts_with(b"-MOVED "), "{line}: {way:?}");
                 if kv::scripted::is_read(&way) {
                     store.query_or_share(at, &way, &mut whole);
                     store.query_in_pieces(at, &way, &mut in_pieces);

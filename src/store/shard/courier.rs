@@ -1,4 +1,4 @@
-//! What a leader tells the other groups: its row, and the messages that were published here.
+//! What a leader tells the other groups: its row, its slots, and the messages that were published here.
 //!
 //! It sends only what its group has committed, and a receiver drops what it has already. So each letter may be lost or
 //! repeated, and two couriers of one group do no harm. Each group has one letter under way, and delays no other.
@@ -7,9 +7,10 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::letter::{Failures, Letter, UNLIKE};
 use super::news::{self, Kind, News, Position, REPLACED, Report};
-use super::table::MAX_TEXT;
 use super::{Group, GroupId, Table};
+use crate::codec::resp::Value;
 use crate::command::Call;
 use crate::kv::KvStore;
 use crate::raft::LogIndex;
@@ -17,12 +18,6 @@ use crate::time::Micros;
 
 /// One group in turn is asked after this time whether it is there, and knows the row.
 const ROUND: Micros = 1_000_000;
-
-/// The pause after a failure. It is a whole round once the group counts as unreached.
-const PAUSE: Micros = 50_000;
-
-/// A group that has failed for so long counts as unreached, and misses messages. An election is far shorter.
-const PATIENCE: Micros = 3_000_000;
 
 /// A report is repeated after this time at the earliest.
 const REPORT: Micros = 250_000;
@@ -50,61 +45,51 @@ struct Route {
     sent: Option<((LogIndex, Position), bool)>,
     is_due: bool,
     has_answered: bool,
-    /// The failures since the last success. Each tries another member.
-    failures: usize,
-    failing_since: Micros,
+    /// Once they last, the group counts as unreached, and misses messages.
+    failures: Failures,
     paused_until: Micros,
-    unreached: Option<String>,
-}
-
-/// A request to another group. Each needs one call of [`Courier::answered`], after a timeout at the latest.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Letter {
-    /// The group.
-    pub to: GroupId,
-    /// The client address of one of its nodes.
-    pub address: String,
-    news: Vec<u8>,
-    writes: bool,
-}
-
-impl Letter {
-    /// The command for that address.
-    pub fn words(&self) -> Vec<&[u8]> {
-        [&b"SHARD"[..], b"LEARN", &self.news, b"CHECK"][..4 - usize::from(self.writes)].to_vec()
-    }
-
-    /// The same as a command of the store.
-    pub fn call(&self) -> Call {
-        Kind::Learn.call(&self.news, self.writes)
-    }
 }
 
 impl Courier {
-    /// A write for the own log, if its table differs from the present `row`. Call it about ten times a second.
-    pub fn report(&mut self, now: Micros, table: &Table, mut row: Group) -> Option<Call> {
-        let known = table.groups.get(&table.own)?;
+    /// A write for the own log, if its table differs from the present `row`, or from the
+    /// [stall](super::Mover::stall) of the mover. Call it about ten times a second.
+    pub fn report(
+        &mut self,
+        now: Micros,
+        table: &Table,
+        mut row: Group,
+        stall: Option<&str>,
+    ) -> Option<Call> {
+        let known = table.groups.get(&table.own).filter(|_| !table.is_removed)?;
+        let stall = stall.map(String::from);
         (row.generation, row.index) = known.version();
         self.outdated = (row != *known).then_some(known.index);
         let why = |id: &GroupId| match self.routes.get(id) {
-            Some(route) if route.has_answered || route.unreached.is_some() => route.unreached.clone(),
+            Some(route) if route.has_answered || route.failures.lasting.is_some() => {
+                route.failures.lasting.clone()
+            }
             _ => table.unreached.get(id).cloned(),
         };
         let unreached = table.groups.keys().filter_map(|id| Some((*id, why(id)?))).collect();
         if now < self.report_at
-            || (row == *known && row.index > 0 && unreached == table.unreached && !self.is_replaced)
+            || (row == *known
+                && row.index > 0
+                && unreached == table.unreached
+                && stall == table.moves.stall
+                && !self.is_replaced)
         {
             return None;
         }
         self.report_at = now + REPORT;
         Some(
-            Kind::Report.call(&news::encode(&Report { row, unreached, is_replaced: self.is_replaced }), true),
+            Kind::Report
+                .call(&news::encode(&Report { row, unreached, stall, is_replaced: self.is_replaced }), true),
         )
     }
 
     /// The letters to send now. Call it whenever the store has changed, after each answer, and with each report.
     pub fn letters(&mut self, now: Micros, store: &KvStore) -> Vec<Letter> {
-        let Some(table) = store.shard_table() else { return Vec::new() };
+        let Some(table) = store.shard_table().filter(|it| !it.is_removed) else { return Vec::new() };
         let (row, mut letters) = (&table.groups[&table.own], Vec::new());
         let others = || table.groups.iter().filter(|(id, _)| **id != table.own);
         if now >= self.turn.1
@@ -117,7 +102,7 @@ impl Courier {
             if route.sent.is_some() || now < route.paused_until {
                 continue;
             }
-            if route.unreached.is_some() {
+            if route.failures.lasting.is_some() {
                 route.told.1 = store.relayed_after(route.told.1).next_back().map_or(route.told.1, |it| it.0);
             }
             let mut bytes = 0;
@@ -131,35 +116,37 @@ impl Courier {
             let writes = told.1 != route.told.1 || (told != route.told && self.outdated != Some(row.index));
             if writes || route.is_due {
                 route.sent = Some((told, writes));
-                let address =
-                    group.addresses().nth(route.failures % group.members.len()).unwrap_or_default().into();
-                let news =
-                    news::encode(&News { id: table.id, from: table.own, to, row: row.clone(), messages });
-                letters.push(Letter { to, address, news, writes });
+                let news = News {
+                    to: table.address_of(to),
+                    from: table.own,
+                    slots: table.held().collect(),
+                    row: row.clone(),
+                    messages,
+                };
+                letters.push(Letter {
+                    to,
+                    address: route.failures.address_in(group),
+                    kind: Kind::Learn,
+                    body: news::encode(&news),
+                    writes,
+                });
             }
         }
         letters
     }
 
-    /// Takes the integer with which a group has answered its letter, or the text of the failure.
-    pub fn answered(&mut self, now: Micros, from: GroupId, answer: Result<i64, &str>) {
+    /// Takes the reply of a group to its letter, or the text of the failure.
+    pub fn answered(&mut self, now: Micros, from: GroupId, answer: Result<Value, String>) {
         let Some(route) = self.routes.get_mut(&from) else { return };
         let Some(((index, position), has_written)) = route.sent.take() else { return };
-        match answer {
+        match answer.and_then(|it| if let Value::Integer(it) = it { Ok(it) } else { Err(UNLIKE.into()) }) {
             Ok(is_news) => {
                 let told = (if has_written || is_news == 0 { index } else { 0 }, position);
                 *route = Route { told, has_answered: true, ..Route::default() };
             }
             Err(text) => {
                 self.is_replaced |= text.split(' ').next() == Some(REPLACED);
-                route.failing_since = if route.failures == 0 { now } else { route.failing_since };
-                // The text stays, because each change of it would be an entry.
-                if now >= route.failing_since + PATIENCE && route.unreached.is_none() {
-                    route.unreached =
-                        Some(text.chars().filter(|it| matches!(it, ' '..='~')).take(MAX_TEXT).collect());
-                }
-                route.paused_until = now + if route.unreached.is_some() { ROUND } else { PAUSE };
-                (route.failures, route.is_due) = (route.failures + 1, true);
+                (route.paused_until, route.is_due) = (route.failures.add(now, &text), true);
             }
         }
     }

@@ -1,25 +1,47 @@
 //! Shards: several clusters, called *groups*, divide the 16,384 hash slots and look like one Redis Cluster.
 //!
 //! ```text
-//!  operator ─ SETUP ─► log ─► Table ─► the store checks each key; the gateway shows the maps
-//!                       ▲       │
-//!                REPORT └─ Courier ─ LEARN ─► the logs of the other groups
+//!  Survey ─ ORDER ─► log ─► Table ─► the store checks each key; the gateway shows the maps
+//!                     ▲       │
+//!              REPORT ├─ Courier ─ LEARN ────────► the logs of all other groups
+//!               ORDER └─ Mover ─── OFFER, PIECE ─► the log of the target
 //! ```
 //!
-//! There is no controller. A group's own log says which slots it holds. What it knows of the members of other groups is
-//! a hint: a wrong one costs a redirect, and never a write. `kv/shard/` has the store's part.
+//! There is no controller. A group's own log says which slots it holds, and only the holder gives a slot away.
+//! What it knows of other groups is a hint: a wrong one costs a redirect, and never a write.
+//! `kv/shard/` has the store's part.
 
+mod balance;
 mod courier;
+mod letter;
+mod mover;
+mod moves;
 pub(crate) mod news;
+mod order;
+mod slots;
+mod survey;
 mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use bytes::Bytes;
 
-pub use self::courier::{Courier, Letter};
+pub use self::balance::Sizes;
+pub use self::courier::Courier;
+pub use self::letter::Letter;
+pub use self::mover::{Errand, Mover};
+pub(crate) use self::moves::Cursor;
+pub use self::moves::{Move, Moves, Plan};
+pub(crate) use self::order::Change;
+pub use self::order::Order;
+pub(crate) use self::slots::{Claim, slot_at};
+pub use self::slots::{Epoch, Slots};
+pub use self::survey::Survey;
 pub use self::table::{Group, GroupId, MAX_GROUPS, Member, Table};
 pub use crate::slot::of_key as slot_of;
+
+pub(crate) const MALFORMED: &str =
+    "ERR the argument of SHARD is malformed: use the 'quorate shard' of this build";
 
 /// The keys among the words of a command of the store.
 pub fn keys_of(words: &[Bytes]) -> impl Iterator<Item = &Bytes> {

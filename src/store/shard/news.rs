@@ -6,9 +6,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{Group, GroupId};
+use super::{Cursor, Epoch, Group, GroupId, Move, Slots};
 use crate::command::Call;
 use crate::raft::LogIndex;
+use crate::time::Millis;
 
 pub(crate) const WRITE: u8 = 0x48;
 pub(crate) const READ: u8 = 0xca;
@@ -16,15 +17,19 @@ pub(crate) const READ: u8 = 0xca;
 /// The code of the error for a group that was restored elsewhere.
 pub(crate) const REPLACED: &str = "REPLACED";
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// A whole table, a [`Report`], and [`News`].
-    Setup,
+    /// An order, a [`Report`], [`News`], an [`Offer`], and a [`Piece`] with its bytes behind it.
+    Order,
     Report,
     Learn,
+    Offer,
+    Piece,
     /// Queries: for the table; for a slot and `None` its number of keys, and otherwise so many of them.
     Table,
     Keys,
+    /// A query for the bytes of slots, from a place on.
+    Sizes,
 }
 
 impl Kind {
@@ -35,10 +40,51 @@ impl Kind {
     pub(crate) fn split(packed: &[u8]) -> Option<(Self, &[u8])> {
         let (kind, body) = packed.split_first()?;
         Some((
-            *[Self::Setup, Self::Report, Self::Learn, Self::Table, Self::Keys].get(usize::from(*kind))?,
+            *[
+                Self::Order,
+                Self::Report,
+                Self::Learn,
+                Self::Offer,
+                Self::Piece,
+                Self::Table,
+                Self::Keys,
+                Self::Sizes,
+            ]
+            .get(usize::from(*kind))?,
             body,
         ))
     }
+}
+
+/// The receiver, and the era of the sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Address {
+    pub(crate) id: u128,
+    pub(crate) group: GroupId,
+    pub(crate) era: Epoch,
+}
+
+/// Asks the target before slots pause.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Offer {
+    pub(crate) to: Address,
+    pub(crate) bytes: u64,
+    /// The source's level of the store, and the digests of its row.
+    pub(crate) level: u64,
+    pub(crate) digests: [u64; 3],
+}
+
+/// A part of a parcel of keys.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Piece {
+    pub(crate) to: Address,
+    pub(crate) from: GroupId,
+    pub(crate) of: Move,
+    pub(crate) cursor: Cursor,
+    /// In the last piece: the last place that the parcel covers.
+    pub(crate) last: Option<u64>,
+    /// The source's log time, and its offset of Unix time.
+    pub(crate) time: (Millis, i64),
 }
 
 /// From a leader to its own group.
@@ -46,15 +92,16 @@ impl Kind {
 pub(crate) struct Report {
     pub(crate) row: Group,
     pub(crate) unreached: BTreeMap<GroupId, String>,
+    pub(crate) stall: Option<String>,
     pub(crate) is_replaced: bool,
 }
 
 /// From a leader to another group.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct News {
-    pub(crate) id: u128,
     pub(crate) from: GroupId,
-    pub(crate) to: GroupId,
+    pub(crate) to: Address,
+    pub(crate) slots: Vec<(Slots, Epoch)>,
     pub(crate) row: Group,
     pub(crate) messages: Vec<Relayed>,
 }

@@ -7,9 +7,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::news::{self, Kind};
+use super::Moves;
+use super::news::{self, Address};
+use super::slots::{Claim, Claims, Epoch, Slots};
 use crate::checksum;
-use crate::command::Call;
 use crate::gateway::{is_separator, serves, split_address};
 use crate::kv::KvStore;
 use crate::node::Status;
@@ -17,7 +18,7 @@ use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::Catalog;
 use crate::slot::SLOTS;
 
-/// The number of a group, from 0.
+/// The number of a group, from 0. None is given twice.
 pub type GroupId = u16;
 
 /// The most groups. Each leader talks to all others.
@@ -37,8 +38,18 @@ pub struct Table {
     pub(crate) seed: u128,
     /// The group whose table this is.
     pub own: GroupId,
-    /// The first slot of each range, with its holder.
-    ranges: Vec<(u16, GroupId)>,
+    pub(crate) claims: Claims,
+    /// The slots that leave this group, or arrive.
+    pub moves: Moves,
+    /// The epoch that the last repair has given to all slots, and that of the last one that has begun.
+    pub(crate) era: Epoch,
+    pub(super) promised: Epoch,
+    /// The number of the next new group.
+    pub(super) next: GroupId,
+    /// The group that is being removed.
+    pub retiring: Option<GroupId>,
+    /// Whether this group has been removed. It only redirects clients then.
+    pub is_removed: bool,
     /// A row for each group.
     pub groups: BTreeMap<GroupId, Group>,
     /// The groups that its leader cannot reach, each with the last error.
@@ -51,9 +62,9 @@ pub struct Table {
 pub struct Group {
     /// The id of its cluster. A restore makes another one, which serves nothing until it stands here.
     pub cluster: u128,
-    /// How often that id was replaced.
+    /// Grows whenever that id is replaced.
     pub generation: u64,
-    /// The entry of its own log that has written the row, or 0 for an operator.
+    /// The entry of its own log that has written the row or has brought it slots, or 0 for an operator.
     pub index: LogIndex,
     /// Its leader, which is among the members.
     pub leader: NodeId,
@@ -62,7 +73,7 @@ pub struct Group {
     /// Its nodes.
     pub members: BTreeMap<NodeId, Member>,
     /// Of its users, its functions and its settings.
-    digests: [u64; 3],
+    pub(crate) digests: [u64; 3],
 }
 
 /// A node of a group.
@@ -124,20 +135,25 @@ impl Table {
         let (count, groups): (_, BTreeMap<_, _>) = (groups.len(), (0..GroupId::MAX).zip(groups).collect());
         // Rounded as by `redis-cli --cluster create`.
         let first = |group: &GroupId| {
-            (((usize::from(*group) * usize::from(SLOTS) + count / 2) / count) as u16, *group)
+            (((usize::from(*group) * usize::from(SLOTS) + count / 2) / count) as u16, Claim(*group, 0))
         };
         Self {
             id,
             seed,
             own: 0,
-            ranges: groups.keys().map(first).collect(),
+            claims: Claims(groups.keys().map(first).collect()),
+            moves: Moves::default(),
+            era: 0,
+            promised: 0,
+            next: count as GroupId,
+            retiring: None,
+            is_removed: false,
             groups,
             unreached: BTreeMap::new(),
         }
     }
 
-    /// The argument of `SHARD SETUP`.
-    pub fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         news::encode(self)
     }
 
@@ -146,48 +162,87 @@ impl Table {
         news::decode(bytes).filter(Self::is_valid)
     }
 
-    /// `SHARD SETUP` as a command of the store.
-    pub fn setup(&self) -> Call {
-        Kind::Setup.call(&self.encode(), true)
-    }
-
     pub(crate) fn is_valid(&self) -> bool {
-        matches!(self.ranges[..], [(0, _), ..])
-            && self.ranges.is_sorted_by(|one, next| one.0 < next.0 && next.0 < SLOTS)
+        let Moves { plan, outgoing, incoming, stall, .. } = &self.moves;
+        let named = self.claims.0.iter().map(|(_, it)| it.0).chain(self.unreached.keys().copied());
+        self.claims.is_valid()
+            && named.chain([self.own]).chain(outgoing.map(|it| it.to)).all(|id| self.groups.contains_key(&id))
+            && self.groups.len() <= MAX_GROUPS
+            && self.groups.iter().all(|(id, it)| *id < self.next && it.is_valid())
+            && super::moves::is_ordered(plan)
+            && incoming.values().map(|it| &it.0).chain(outgoing).all(|it| it.slots.is_valid())
             && self
-                .ranges
-                .iter()
-                .map(|it| &it.1)
-                .chain([&self.own])
-                .chain(self.unreached.keys())
-                .all(|it| self.groups.contains_key(it))
-            && self.groups.iter().all(|(id, it)| usize::from(*id) < MAX_GROUPS && it.is_valid())
-            && self.unreached.values().all(|it| it.len() <= MAX_TEXT && !it.contains(char::is_control))
+                .unreached
+                .values()
+                .chain(stall)
+                .all(|it| it.len() <= MAX_TEXT && !it.contains(char::is_control))
     }
 
-    /// The first and the last slot of each range, with its holder.
-    pub fn ranges(&self) -> impl Iterator<Item = ([u16; 2], GroupId)> {
-        let ends = self.ranges.iter().skip(1).map(|it| it.0).chain([SLOTS]);
-        self.ranges.iter().zip(ends).map(|(&(first, holder), end)| ([first, end - 1], holder))
+    /// All slots in ranges, each with its holder.
+    pub fn ranges(&self) -> impl Iterator<Item = (Slots, GroupId)> {
+        super::slots::joined(self.claims.within(Slots::ALL).map(|(slots, it)| (slots, it.0))).into_iter()
+    }
+
+    /// The slots of this group, also those that are leaving.
+    pub fn held(&self) -> impl Iterator<Item = (Slots, Epoch)> {
+        self.claims.within(Slots::ALL).filter(|(_, it)| it.0 == self.own).map(|(slots, it)| (slots, it.1))
     }
 
     /// The ranges of one group, such as `0-99 200-299`.
     pub fn slots_of(&self, group: GroupId) -> String {
         let own = self.ranges().filter(|it| it.1 == group);
-        own.map(|([first, last], _)| format!("{first}-{last}")).collect::<Vec<_>>().join(" ")
+        own.map(|(slots, _)| format!("{slots}")).collect::<Vec<_>>().join(" ")
     }
 
     /// The group that holds a slot.
+    #[inline]
     pub fn holder(&self, slot: u16) -> GroupId {
-        self.ranges[self.ranges.partition_point(|it| it.0 <= slot) - 1].1
+        self.claims.of(slot).0
     }
 
-    /// The error with this `code` that sends a client to another group. `None` if this one holds the slot.
+    /// The error that sends a client to another group. `None` if this one holds the slot.
     #[inline]
-    pub(crate) fn redirect(&self, code: &str, slot: u16) -> Option<String> {
-        let holder = Some(self.holder(slot)).filter(|it| *it != self.own)?;
-        let (host, port) = split_address(self.groups[&holder].addresses().next().unwrap_or_default());
-        Some(format!("{code} {slot} {host}:{port}"))
+    pub(crate) fn redirect(&self, slot: u16) -> Option<String> {
+        Some(self.holder(slot)).filter(|it| *it != self.own).map(|holder| self.moved(slot, holder))
+    }
+
+    pub(crate) fn moved(&self, slot: u16, to: GroupId) -> String {
+        let (host, port) = split_address(self.groups[&to].addresses().next().unwrap_or_default());
+        format!("MOVED {slot} {host}:{port}")
+    }
+
+    /// Whether a repair has begun, and has not ended.
+    pub fn is_frozen(&self) -> bool {
+        self.promised > self.era
+    }
+
+    /// Whether a group was removed, or given up.
+    pub(crate) fn has_forgotten(&self, id: GroupId) -> bool {
+        if id == self.own { self.is_removed } else { id < self.next && !self.groups.contains_key(&id) }
+    }
+
+    pub(super) fn take_later_rows(&mut self, other: &Self) {
+        for (id, row) in &mut self.groups {
+            other.groups.get(id).filter(|it| it.version() > row.version()).inspect(|it| row.clone_from(it));
+        }
+    }
+
+    pub(super) fn address_of(&self, group: GroupId) -> Address {
+        Address { id: self.id, group, era: self.era }
+    }
+
+    pub(crate) fn check_receiver(&self, to: &Address) -> Result<(), &'static str> {
+        let other = "ERR it is a group of another sharded cluster, or has another number there";
+        ((to.id, to.group) == (self.id, self.own)).then_some(()).ok_or(other)
+    }
+
+    /// Slots change hands only between groups that have seen the same repairs.
+    pub(crate) fn check_era(&self, to: &Address) -> Result<(), &'static str> {
+        self.check_receiver(to)?;
+        let is_frozen = self.is_frozen() && !planted!("slots-move-during-a-repair");
+        (to.era == self.era && !is_frozen)
+            .then_some(())
+            .ok_or("ERR a repair has not ended: repeat 'quorate shard repair'")
     }
 
     /// Whether the cluster with this id is the group, and not a restored copy of it.
@@ -195,10 +250,18 @@ impl Table {
         self.groups.get(&self.own).is_some_and(|it| it.cluster == cluster)
     }
 
-    /// What is wrong with the other groups, a sentence each.
+    /// What is wrong with moves and with the other groups, a sentence each.
     pub fn warnings(&self) -> Vec<String> {
+        if self.is_removed {
+            return alloc::vec!["this group has been removed: stop its nodes".into()];
+        }
         let mut all: Vec<_> =
             self.unreached.iter().map(|(id, why)| format!("group {id} cannot be reached: {why}")).collect();
+        all.extend(self.stuck());
+        all.extend(
+            self.retiring
+                .map(|id| format!("group {id} is being removed: 'quorate shard remove {id}' ends that")),
+        );
         let mut reported = self.groups.iter().filter(|(_, it)| it.index > 0);
         let Some((first, model)) = reported.next() else { return all };
         for (id, row) in reported {

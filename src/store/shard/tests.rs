@@ -1,8 +1,11 @@
-//! Groups without consensus: each is one store with its courier.
+//! Groups without consensus: each is one store with its courier and its mover.
+
+mod moves;
 
 use bytes::BytesMut;
 
 use super::*;
+use crate::codec::resp::Value;
 use crate::command::Call;
 use crate::kv::{Effects, KvStore};
 use crate::pubsub::Scope;
@@ -18,15 +21,14 @@ fn row(group: usize, leader: u64) -> Group {
     Group::new(1 + group as u128, NodeId(leader), addresses)
 }
 
-pub(crate) fn table(groups: usize, own: usize) -> Table {
-    let mut table = Table::new(7, 8, (0..groups).map(|it| row(it, 1)).collect());
-    table.own = own as GroupId;
-    table
+pub(crate) fn table(groups: usize) -> Table {
+    Table::new(7, 8, (0..groups).map(|it| row(it, 1)).collect())
 }
 
 struct Site {
     store: KvStore,
     courier: Courier,
+    mover: Mover,
     row: Group,
     entries: u64,
     is_down: bool,
@@ -34,15 +36,24 @@ struct Site {
 
 impl Site {
     fn run(&mut self, call: Call) -> String {
+        String::from_utf8_lossy(&self.reply(call)).trim_end().into()
+    }
+
+    fn reply(&mut self, call: Call) -> Bytes {
         let mut out = Vec::new();
         self.entries += u64::from(matches!(call, Call::Write(_)));
         let (Call::Write(packed) | Call::Read(packed)) = call;
-        self.store.apply_in_pieces(Context::at(self.entries, 1), &packed, true, &mut out);
-        String::from_utf8_lossy(&out).trim_end().into()
+        self.store.apply_in_pieces(
+            Context::at(self.entries, 1_000_000 * self.row.cluster as u64),
+            &packed,
+            true,
+            &mut out,
+        );
+        out.into()
     }
 
-    fn say(&mut self, line: &'static str) -> String {
-        let words: Vec<_> = line.split(' ').map(Bytes::from).collect();
+    fn say(&mut self, line: &str) -> String {
+        let words: Vec<_> = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
         self.run(
             crate::kv::CommandInfo::find(&words[0]).unwrap().encode(&words, 2, &mut BytesMut::new()).unwrap(),
         )
@@ -65,7 +76,14 @@ impl Site {
 fn site(group: usize) -> Site {
     let mut store = KvStore::newest(group as u128);
     store.keep_published(Some(b""));
-    Site { store, courier: Courier::default(), row: row(group, 1), entries: 0, is_down: false }
+    Site {
+        store,
+        courier: Courier::default(),
+        mover: Mover::new(4096),
+        row: row(group, 1),
+        entries: 0,
+        is_down: false,
+    }
 }
 
 struct World {
@@ -79,7 +97,8 @@ struct World {
 impl World {
     fn new(groups: usize) -> Self {
         let mut sites: Vec<_> = (0..groups).map(site).collect();
-        (0..groups).for_each(|own| assert_eq!(sites[own].run(table(groups, own).setup()), ":1"));
+        (0..groups)
+            .for_each(|own| assert_eq!(sites[own].run(table(groups).setup(own as GroupId).call()), ":1"));
         Self { sites, now: 0, loss: 0, rng: Rng::new(1) }
     }
 
@@ -90,25 +109,60 @@ impl World {
             self.now += STEP;
             for from in 0..self.sites.len() {
                 let Some(it) = self.sites.get_mut(from).filter(|it| !it.is_down) else { continue };
-                let report = it.courier.report(self.now, it.store.shard_table().unwrap(), it.row.clone());
+                let report = it.courier.report(
+                    self.now,
+                    it.store.shard_table().unwrap(),
+                    it.row.clone(),
+                    it.mover.stall(),
+                );
                 let letters = it.courier.letters(self.now, &it.store);
                 if let Some(report) = report {
                     it.run(report);
                 }
+                match it.mover.step(self.now, &it.store) {
+                    Some(Errand::Call(call)) => drop(it.run(call)),
+                    Some(Errand::Letter(letter)) => {
+                        let answer = self.carry(&letter);
+                        self.sites[from].mover.answered(self.now, answer);
+                    }
+                    None => {}
+                }
                 for letter in letters {
-                    let to = &mut self.sites[usize::from(letter.to)];
-                    let reply =
-                        (!to.is_down && !self.rng.chance(self.loss, 100)).then(|| to.run(letter.call()));
-                    let reply = reply.filter(|_| !self.rng.chance(self.loss, 100)).unwrap_or("-lost".into());
-                    self.sites[from].courier.answered(
-                        self.now,
-                        letter.to,
-                        reply[1..].parse().or(Err(&reply[1..])),
-                    );
+                    let answer = self.carry(&letter);
+                    self.sites[from].courier.answered(self.now, letter.to, answer);
                 }
             }
         }
         self.sites.iter().map(|it| it.entries).sum::<u64>() - before
+    }
+
+    fn carry(&mut self, letter: &Letter) -> Result<Value, String> {
+        let to = &mut self.sites[usize::from(letter.to)];
+        let reply = (!to.is_down && !self.rng.chance(self.loss, 100)).then(|| to.reply(letter.call()));
+        match Value::parse(&reply.filter(|_| !self.rng.chance(self.loss, 100)).ok_or("lost")?).unwrap() {
+            Value::Error(text) => Err(String::from_utf8_lossy(&text).into()),
+            reply => Ok(reply),
+        }
+    }
+
+    fn survey(&self) -> Survey {
+        let mut survey = Survey::default();
+        self.sites
+            .iter()
+            .filter(|it| !it.is_down)
+            .for_each(|it| survey.enter(it.table().clone(), it.row.clone()));
+        survey
+    }
+
+    fn send(&mut self, orders: Vec<Order>) {
+        orders.iter().for_each(|it| assert_eq!(self.sites[usize::from(it.to())].run(it.call()), ":1"));
+    }
+
+    /// Gives up the groups that are down.
+    fn repair(&mut self) {
+        let (era, orders) = self.survey().freeze(0);
+        self.send(orders);
+        self.send(self.survey().repair(era, &self.survey().missing()).unwrap());
     }
 
     fn agrees(&self) -> bool {
@@ -122,7 +176,7 @@ fn a_new_leader_is_known_to_100_groups_after_two_steps_and_one_entry_in_each() {
     assert_eq!((world.run_for(2 * STEP), world.agrees(), world.run_for(1_500_000)), (100 * 100, true, 0));
     (world.sites[42].row, world.sites[42].courier) = (row(42, 2), Courier::default());
     assert_eq!((world.run_for(2 * STEP), world.agrees()), (100, true));
-    assert_eq!(world.sites[0].table().redirect("MOVED", 6900).unwrap(), "MOVED 6900 g42:2");
+    assert_eq!(world.sites[0].table().redirect(6900).unwrap(), "MOVED 6900 g42:2");
 }
 
 #[test]
@@ -151,10 +205,11 @@ fn messages_arrive_once_and_in_order_through_losses_failovers_and_snapshots() {
 
 #[test]
 fn a_group_that_was_replaced_gives_up_its_slots() {
-    let (mut world, mut repaired) = (World::new(2), table(2, 0));
-    repaired.groups.entry(1).and_modify(|it| (it.cluster, it.generation) = (99, 1));
-    world.sites[0].run(repaired.setup());
-    world.sites[0].run(table(2, 0).setup());
+    let mut world = World::new(2);
+    let original = world.sites[1].store.fork_state().unwrap();
+    world.sites[1].row.cluster = 99;
+    world.repair();
+    (world.sites[1].store, world.sites[1].row.cluster) = (original, 2);
     world.run_for(1_000_000);
     assert!(!world.sites[1].table().is_of(2) && world.sites[0].table().groups[&1].cluster == 99);
 }
@@ -165,12 +220,12 @@ fn a_wrong_setup_changes_nothing() {
     it.say("set a 1");
     let digest = it.store.digest();
     assert!(
-        it.run(table(2, 0).setup()).contains("it has keys")
-            && it.run(table(1, 1).setup()).contains("malformed")
+        it.run(table(2).setup(0).call()).contains("it has keys")
+            && it.run(table(1).setup(1).call()).contains("malformed")
     );
     assert_eq!(it.store.digest(), digest);
-    assert_eq!([it.run(table(1, 0).setup()), it.say("incr a")], [":1", ":2"]);
-    assert!(it.run(table(2, 0).setup()).contains("another sharded cluster"));
+    assert_eq!([it.run(table(1).setup(0).call()), it.say("incr a")], [":1", ":2"]);
+    assert!(it.run(table(2).setup(1).call()).contains("another sharded cluster"));
     for line in ["move a 1", "swapdb 0 1", "copy a b db 1", "sort l by w*", "sort l get {m}*"] {
         assert!(it.say(line).contains("luster mode"), "{line}");
     }
@@ -184,7 +239,7 @@ fn no_changed_byte_of_a_table_or_a_letter_panics() {
     world.run_for(STEP);
     let letter = Courier::default().letters(0, &world.sites[1].store).remove(0);
     for (is_new, Call::Write(whole) | Call::Read(whole)) in
-        [(true, table(2, 0).setup()), (false, letter.call())]
+        [(true, table(2).setup(0).call()), (false, letter.call())]
     {
         for bit in 8..8 * whole.len() {
             let (mut bytes, mut it) =

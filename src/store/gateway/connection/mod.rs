@@ -291,6 +291,8 @@ pub struct Connection {
     pub(super) refusals: Refusals,
     /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
     long: Option<Box<pieces::LongReplies>>,
+    /// While the next reply waits for a slot to move: when to look again.
+    redirect_due: Option<Micros>,
     output: Output,
     /// While so many bytes of output wait, no input is read. Small before the login.
     output_limit: usize,

@@ -302,6 +302,14 @@ impl Queue {
         Some((protocol, stamp, reply))
     }
 
+    /// Undoes the last [`pop`](Self::pop).
+    #[cold]
+    pub(super) fn put_back(&mut self, protocol: Protocol, stamp: Stamp, reply: Reply) {
+        self.answered(protocol, stamp, reply);
+        self.places.rotate_right(1);
+        self.first = self.first.wrapping_sub(1);
+    }
+
     pub(super) fn len(&self) -> usize {
         self.places.len()
     }

@@ -5,14 +5,20 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
+use super::Stamp;
 use super::{Connection, Step};
 use crate::command::{Group, Needs};
+use crate::gateway::reply::Reply;
 use crate::gateway::table::Row;
-use crate::kv::ONE_DATABASE;
+use crate::kv::{ONE_DATABASE, awaited_move};
 use crate::shard::Table;
 use crate::slot;
+use crate::time::Micros;
 
 pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+/// The longest that a command waits for its slot to arrive elsewhere.
+const LONGEST_WAIT: Micros = 10_000_000;
 
 impl Connection {
     pub(super) fn check_slots(
@@ -24,7 +30,8 @@ impl Connection {
     ) -> Result<(), String> {
         let carried = self.commands.carried(row, arguments);
         let (row, arguments) = carried.unwrap_or((row, arguments));
-        let uses_data = row.server().is_none() || matches!(row.name, "exec" | "watch" | "shard|learn");
+        let uses_data = row.server().is_none()
+            || matches!(row.name, "exec" | "watch" | "shard|learn" | "shard|offer" | "shard|piece");
         if let Some(why) = step.context.process.shard_refusal().filter(|_| uses_data) {
             return Err(format!("CLUSTERDOWN {why}"));
         }
@@ -44,12 +51,46 @@ impl Connection {
         if let Some(it) = &mut self.transaction {
             it.crosses_slots |= *it.first_slot.get_or_insert(slot) != slot;
         }
-        // The store sees these too late, or never.
-        let redirect = match row.group {
-            Group::Scripting | Group::Pubsub if carried.is_some() => table.redirect("ELSEWHERE", slot),
-            Group::Pubsub => table.redirect("MOVED", slot),
-            _ => self.transaction.as_ref().and_then(|_| table.redirect("MOVED", slot)),
+        // The store sees these too late, or never. A session may have the reply from before a move.
+        let is_checked = match carried {
+            Some(_) => planted!("slot-is-checked-before-the-session"),
+            None => row.group == Group::Pubsub || self.transaction.is_some(),
         };
-        redirect.map_or(Ok(()), Err)
+        let redirect = table.redirect(slot).filter(|_| is_checked);
+        redirect.map_or(Ok(()), |it| Err(if carried.is_some() { elsewhere(&it) } else { it }))
     }
+
+    /// Turns the store's refusal into a redirect. Returns `false` while the slot is still on its way: libraries fail
+    /// on TRYAGAIN, and the target would send them back.
+    #[cold]
+    pub(super) fn settle_redirect(
+        &mut self,
+        table: &Table,
+        stamp: Stamp,
+        reply: &mut Reply,
+        now: Micros,
+    ) -> bool {
+        let Reply::Canonical(error) = reply else { return true };
+        let (error, waited) =
+            (str::from_utf8(&error[1..]).unwrap_or_default().trim_end(), now.saturating_sub(stamp.parsed));
+        self.redirect_due = None;
+        let moved = match awaited_move(error) {
+            Some((slot, epoch)) if table.claims.of(slot).1 >= epoch => table.moved(slot, table.holder(slot)),
+            Some(_) if waited < LONGEST_WAIT && !planted!("redirect-does-not-wait") => {
+                // Few connections wait, so this costs less than waking all after each move.
+                self.redirect_due = Some(now + (waited / 16).clamp(1_000, 50_000));
+                return false;
+            }
+            None if error.starts_with("MOVED ") => error.into(),
+            Some(_) | None => return true,
+        };
+        let is_once = stamp.command.and_then(|id| self.commands.row(id)).is_some_and(|it| it.name == "once");
+        *reply = Reply::error(&if is_once { elsewhere(&moved) } else { moved });
+        true
+    }
+}
+
+/// A session keeps a refusal, so the same write must not be sent on.
+fn elsewhere(moved: &str) -> String {
+    moved.replacen("MOVED", "ELSEWHERE", 1)
 }

@@ -104,6 +104,7 @@ impl Connection {
             is_blocked: false,
             phase: Phase::Open,
             drain: None,
+            redirect_due: None,
             uses_data: false,
             stopped_by_output: false,
             has_written: false,
@@ -135,7 +136,10 @@ impl Connection {
                 self.check_redirect(gone, step);
             }
             Event::Wake if self.is_stalled(step.now) => self.close(step),
-            Event::Wake => self.on_wake(step.now),
+            Event::Wake => {
+                self.leave_moved_channels(step);
+                self.on_wake(step.now)
+            }
             // A long reply may take any time.
             Event::Kill if self.long.is_some() => self.close(step),
             Event::Kill => self.close_after_replies(),
@@ -521,8 +525,13 @@ impl Connection {
 
     /// Moves the replies that are next in order to the output.
     fn flush(&mut self, step: &mut Step<'_>) {
-        while let Some((protocol, mut stamp, reply)) = self.queue.pop() {
+        while let Some((protocol, mut stamp, mut reply)) = self.queue.pop() {
             if reply.is_error() {
+                if let Some(table) = &step.context.process.shards
+                    && !self.settle_redirect(table, stamp, &mut reply, step.now.mono)
+                {
+                    return self.queue.put_back(protocol, stamp, reply);
+                }
                 step.context.process.command_stats.count_error(reply.bytes());
                 stamp.rejected |= reply.bytes().starts_with(b"-NOPERM ")
                     || reply.bytes().trim_ascii_end().ends_with(crate::kv::OOM.as_bytes());
@@ -573,6 +582,7 @@ impl Connection {
     pub(super) fn deadline(&self) -> Option<Micros> {
         match self.phase {
             Phase::Closed => return None,
+            _ if self.redirect_due.is_some() => return self.redirect_due,
             _ if self.long.is_some() => return self.wake_for_piece(),
             Phase::Closing => {}
             // Input that waited for the output is parsed at once.
@@ -608,7 +618,7 @@ impl Connection {
     fn on_wake(&mut self, now: Now) {
         let late =
             self.queue.pending().is_empty() && self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
-        if late && self.held.is_none() && self.phase == Phase::Open {
+        if late && self.redirect_due.is_none() && self.held.is_none() && self.phase == Phase::Open {
             self.current = Stamp::default();
             if self.login.is_in_reserve && self.login.user().is_none() {
                 let error = self.close_over_limit();

@@ -212,16 +212,20 @@ impl Process {
         self.update_guard();
     }
 
-    /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store).
+    /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store). Returns whether
+    /// all connections need [`Event::Wake`](super::Event::Wake), because shard channels may have left.
     #[inline]
-    pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &crate::kv::KvStore) {
+    pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &crate::kv::KvStore) -> bool {
         if let Some(table) = store.shard_table()
             && self.shards.as_ref().is_none_or(|known| !alloc::sync::Arc::ptr_eq(known, table))
         {
+            let has_other_slots = self.shards.as_ref().is_none_or(|known| known.held().ne(table.held()));
             (self.shards, self.is_stray) =
                 (Some(table.clone()), node.status().cluster.is_none_or(|id| !table.is_of(id)));
             self.update_guard();
+            return has_other_slots && self.topics[crate::pubsub::Scope::Shard as usize] > 0;
         }
+        false
     }
 
     /// The table, if the node belongs to a group of a sharded cluster.

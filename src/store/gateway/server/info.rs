@@ -351,6 +351,9 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
     write!(to, "member_addresses:{}\r\n", addresses.join(","))?;
     if let Some(table) = &process.shards {
         write!(to, "shard_group:{}\r\nshard_keys:{}\r\n", table.own, node.size.keys)?;
+        let planned: usize = table.moves.remaining().map(|it| it.0.iter().len()).sum();
+        write!(to, "shard_moving:{}\r\nshard_slots_planned:{planned}\r\n", u8::from(table.moves.are_open()))?;
+        write!(to, "shard_stuck:{}\r\n", u8::from(table.stuck().is_some()))?;
         for (id, row) in &table.groups {
             let nodes: Vec<_> = row.addresses().collect();
             write!(to, "group{id}:slots={},nodes={}\r\n", table.slots_of(*id), nodes.join(" "))?;

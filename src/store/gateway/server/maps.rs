@@ -107,7 +107,9 @@ impl<'a> Map<'a> {
         let mut all: BTreeMap<_, _> =
             table.iter().flat_map(|it| it.groups.keys().map(|id| (*id, Shard::other(it, *id)))).collect();
         all.insert(group, Shard::own(context.node, group));
-        for (range, holder) in table.map_or(vec![([0, SLOTS - 1], 0)], |it| it.ranges().collect()) {
+        for (range, holder) in table.map_or(vec![([0, SLOTS - 1], 0)], |it| {
+            it.ranges().map(|(it, holder)| ([it.0, it.1], holder)).collect()
+        }) {
             all.get_mut(&holder)
                 .filter(|it| it.master.is_some())
                 .into_iter()

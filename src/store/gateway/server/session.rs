@@ -91,11 +91,14 @@ fn id_in(word: &[u8]) -> Result<SessionId, CommandError> {
 /// The id within this group. A client of another group's session is sent there: only that knows what has run.
 fn own(id: SessionId, step: &Step<'_>) -> Result<SessionId, Reply> {
     let Some(table) = step.context.process.shards.as_ref().filter(|_| id > 0) else { return Ok(id) };
-    let Some(([slot, _], _)) = table.ranges().find(|(_, group)| u64::from(*group) == id >> GROUP_SHIFT)
-    else {
-        return Ok(0);
-    };
-    table.redirect("MOVED", slot).map_or(Ok(id % (1 << GROUP_SHIFT)), |text| Err(Reply::error(&text)))
+    match table.groups.keys().copied().find(|it| u64::from(*it) == id >> GROUP_SHIFT) {
+        Some(group) if group == table.own => Ok(id % (1 << GROUP_SHIFT)),
+        Some(group) => {
+            let slot = table.ranges().find(|it| it.1 == group).map_or(0, |it| it.0.0);
+            Err(Reply::error(&table.moved(slot, group)))
+        }
+        None => Ok(0),
+    }
 }
 
 fn closing(owner: Owner, id: SessionId) -> Answer {

@@ -6,9 +6,9 @@ use bytes::Bytes;
 
 use super::{Answer, Handler, Requires, ServerCommand, argument, container, help, ok, rest};
 use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
-use crate::gateway::connection::{NodeRequest, Response};
+use crate::gateway::connection::{Connection, NodeRequest, Response, Step};
 use crate::kv::level;
-use crate::shard::news::Kind;
+use crate::shard::news::{self, Kind};
 
 const ADMIN: &[&str] = &["admin", "noscript"];
 
@@ -18,14 +18,20 @@ pub(super) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.
         |_, arguments, _| change(Kind::Learn, arguments)).routine(),
     describe("shard|local", 2, &["noscript", "fast"], "", "Let commands of this connection span the slots of this group.")
         .also_in(Categories::CONNECTION).runs(|connection, _, _| { connection.modes.crosses_slots = true; ok() }),
-    row(describe("shard|setup", -3, ADMIN, "table [CHECK]", "Become a group, or take the rows of restored groups."),
-        |_, arguments, _| change(Kind::Setup, arguments)),
+    row(describe("shard|offer", 3, &["admin", "denyoom", "noscript"], "offer", "Say whether slots may move here."),
+        |_, arguments, _| change(Kind::Offer, arguments)).routine(),
+    row(describe("shard|order", -3, ADMIN, "order [CHECK]", "Become a group, plan moves, or change the list of groups."),
+        |_, arguments, _| change(Kind::Order, arguments)),
+    row(describe("shard|piece", 3, ADMIN, "piece", "Take keys of slots that move here."),
+        |_, arguments, _| change(Kind::Piece, arguments)).routine(),
+    row(describe("shard|sizes", 3, ADMIN, "cursor:int", "Return the next cursor, and slots with bytes of their keys."),
+        sizes).routine(),
     row(describe("shard|table", 2, ADMIN, "", "Return the table of this group."),
         |_, _, _| request(Kind::Table, &[], false)).routine(),
     command::help("shard|help").runs(help),
 ]).requiring(Requires::Scripts).unreserved();
 
-/// A table has the secret of the hashes, and news have the messages of users.
+/// A table has the secret of the hashes, and letters have the data of users.
 const fn row(info: CommandInfo, handler: Handler) -> ServerCommand {
     info.from_level(level::SHARDS).runs(handler).not_in_multi().redacted_by(|_, _, _| Vec::new())
 }
@@ -36,6 +42,11 @@ fn change(kind: Kind, arguments: &[Bytes]) -> Answer {
         [word] if word.eq_ignore_ascii_case(b"check") => request(kind, argument(arguments, 2), false),
         _ => Err(CommandError::Syntax.into()),
     }
+}
+
+fn sizes(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    let place = str::from_utf8(argument(arguments, 2)).ok().and_then(|it| it.parse::<u64>().ok());
+    request(Kind::Sizes, &news::encode(&place.ok_or(CommandError::Text("ERR invalid cursor"))?), false)
 }
 
 pub(super) fn request(kind: Kind, body: &[u8], writes: bool) -> Answer {

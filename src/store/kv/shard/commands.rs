@@ -1,42 +1,92 @@
-//! SETUP, REPORT and LEARN, which answer whether the table has changed, and the queries for the table and for a slot.
+//! The writes and queries of SHARD. ORDER, REPORT and LEARN answer whether the table has changed.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::Sharding;
-use crate::kv::encoding::meter::{FIND, NEXT};
+use super::{Sharding, arrival};
+use crate::kv::encoding::meter::{FIND, NEXT, STORE};
 use crate::kv::store::{DbIndex, KeyHasher};
 use crate::kv::{KvStore, reply};
 use crate::pubsub::{MAX_NAME, Scope};
 use crate::raft::LogIndex;
-use crate::shard::Table;
-use crate::shard::news::{self, Kind, News, REPLACED, Report};
+use crate::shard::news::{self, Kind, News, Piece, REPLACED, Report};
+use crate::shard::{Change, Claim, MALFORMED, Order, Slots, Table};
+use crate::time::Millis;
 
-const MALFORMED: &str = "ERR the argument of SHARD is malformed: use the 'quorate shard' of this build";
+const NO_GROUP: &str =
+    "ERR this cluster is no group of a sharded cluster: run 'quorate shard create' or 'add'";
 
-/// The next table if that is another one, and the news that have brought it.
-type Change = (Option<Table>, Option<News>);
+/// One entry removes at most so many keys of other groups.
+const SWEPT: usize = 4096;
+
+/// SHARD SIZES adds up keys of about so many bytes.
+const PAGE: u64 = 1 << 20;
+
+/// What an entry does besides changing the table.
+enum Effect {
+    None,
+    Publish(News),
+    Sweep,
+}
 
 #[cold]
 pub(in crate::kv) fn write(store: &mut KvStore, index: LogIndex, packed: &[u8], out: &mut Vec<u8>) {
-    let (table, news) = match judge(store, index, packed) {
-        Ok(change) => change,
-        Err(text) => return reply::error(out, text.as_bytes()),
+    let done = match Kind::split(packed) {
+        Some((kind @ (Kind::Offer | Kind::Piece), body)) => receive(store, index, kind, body)
+            .map(|it| reply::bulk(out, &news::encode(&it)))
+            .map_err(Into::into),
+        _ => judge(store, index, packed).map(|(table, effect)| {
+            reply::count(out, table.is_some().into());
+            table.into_iter().for_each(|it| install(store, index, it));
+            match effect {
+                Effect::None => {}
+                Effect::Publish(news) => publish(store, &news),
+                Effect::Sweep => {
+                    store.sweep(&store.shard_table().map(|it| it.foreign()).unwrap_or_default(), SWEPT)
+                }
+            }
+        }),
     };
-    reply::count(out, table.is_some().into());
-    if let Some(table) = table {
-        if store.sharding.is_none() {
-            store.hasher = KeyHasher::new(table.seed);
-            store.hasher.by_slot = true;
-            // Waiters and caches of keys that are not served any more must learn that.
-            store.events.change_all();
-        }
-        store.sharding =
-            Some(Sharding::new(table, store.sharding.take().map(|it| it.heard).unwrap_or_default()));
+    done.unwrap_or_else(|text| reply::error(out, text.as_bytes()));
+}
+
+fn receive(store: &mut KvStore, index: LogIndex, kind: Kind, mut body: &[u8]) -> arrival::Receipt {
+    let old = store.shard_table().ok_or(NO_GROUP)?;
+    if kind == Kind::Offer {
+        return arrival::judge(store, old, &news::decode(body).ok_or(MALFORMED)?);
     }
-    let Some((news, sharding)) = news.zip(store.sharding.as_mut()) else { return };
+    let (mut table, piece) = (Table::clone(old), ciborium::from_reader(&mut body).or(Err(MALFORMED))?);
+    arrival::take(store, &mut table, index, &piece, body).inspect(|_| install(store, index, table))
+}
+
+fn install(store: &mut KvStore, index: LogIndex, new: Table) {
+    let Some(Sharding { table: old, heard, .. }) = store.sharding.take() else {
+        store.hasher = KeyHasher::new(new.seed);
+        store.hasher.by_slot = true;
+        store.events.change_all();
+        return store.sharding = Some(Sharding::new(new, Arc::default()));
+    };
+    if old.era != new.era {
+        old.moves.incoming.iter().for_each(|(from, (_, cursor))| store.discard_pieces(*from, cursor.pieces));
+    }
+    // Waiters and caches of keys that are not served any more must learn that.
+    let is_release = new.moves.outgoing.is_some() && old.moves.outgoing.is_none();
+    if old.era != new.era || (is_release && !planted!("release-wakes-no-waiter")) {
+        store.events.change_all();
+    }
+    for (slots, epoch) in new.held().filter(|_| !planted!("watch-overlooks-another-group")) {
+        old.claims
+            .within(slots)
+            .filter(|(_, it)| it.1 < epoch)
+            .for_each(|(it, _)| store.note_arrival(index, it));
+    }
+    store.sharding = Some(Sharding::new(new, heard));
+}
+
+fn publish(store: &mut KvStore, news: &News) {
+    let Some(sharding) = &mut store.sharding else { return };
     for message in news.messages.iter().filter(|it| it.1.len() <= MAX_NAME) {
         let last = Arc::make_mut(&mut sharding.heard).entry(news.from).or_default();
         if (news.row.generation, message.0) > *last {
@@ -52,6 +102,15 @@ pub(in crate::kv) fn read(store: &KvStore, packed: &[u8], out: &mut Vec<u8>) {
     match (Kind::split(packed), asked_keys(store, packed)) {
         (Some((Kind::Table, _)), _) => {
             reply::bulk_or_null(out, store.shard_table().map(|it| it.encode()).as_deref())
+        }
+        (Some((Kind::Sizes, body)), _) => {
+            let (sizes, next) = store.sizes(news::decode(body).unwrap_or(0)..=u64::MAX, PAGE);
+            reply::array(out, 1 + 2 * sizes.len());
+            reply::bulk(out, format!("{}", next.unwrap_or(0)).as_bytes());
+            sizes
+                .into_iter()
+                .flat_map(|(slot, bytes)| [slot.into(), bytes])
+                .for_each(|it| reply::integer(out, it.cast_signed()));
         }
         (_, Some((_, count, None))) => reply::count(out, count),
         (_, Some((first, count, Some(most)))) => {
@@ -70,7 +129,17 @@ pub(in crate::kv) fn read(store: &KvStore, packed: &[u8], out: &mut Vec<u8>) {
 
 pub(in crate::kv) fn work(store: &KvStore, packed: &[u8]) -> u64 {
     let listed = asked_keys(store, packed).and_then(|(_, count, most)| Some(most?.min(count))).unwrap_or(0);
-    listed as u64 * NEXT
+    let keys = match Kind::split(packed) {
+        Some((Kind::Piece, body))
+            if ciborium::from_reader(body)
+                .is_ok_and(|it: Piece| it.last.is_some() && it.cursor.pieces > 0) =>
+        {
+            2 * store.bytes_of_pieces()
+        }
+        Some((Kind::Order | Kind::Sizes, _)) => SWEPT as u64 * STORE / 4,
+        _ => 0,
+    };
+    keys + listed as u64 * NEXT
         + 4 * packed.len() as u64
         + 4 * FIND * store.shard_table().map_or(0, |it| it.groups.len() as u64)
 }
@@ -79,36 +148,37 @@ pub(in crate::kv) fn work(store: &KvStore, packed: &[u8]) -> u64 {
 fn asked_keys(store: &KvStore, packed: &[u8]) -> Option<(u64, usize, Option<usize>)> {
     let (_, body) = Kind::split(packed).filter(|(kind, _)| *kind == Kind::Keys)?;
     let ((slot, most), db): ((u16, _), _) = (news::decode(body)?, store.db(DbIndex::DEFAULT));
-    let first = u64::from(slot) << 50;
-    Some((first, first.checked_add(1 << 50).map_or(db.len(), |end| db.rank(end)) - db.rank(first), most))
+    let (first, last) = Slots(slot, slot).places().into_inner();
+    Some((first, last.checked_add(1).map_or(db.len(), |end| db.rank(end)) - db.rank(first), most))
 }
 
-fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<Change, String> {
-    let change = match (Kind::split(packed).ok_or(MALFORMED)?, store.shard_table()) {
-        ((Kind::Setup, body), old) => {
-            let new = Table::decode(body).ok_or(MALFORMED)?;
-            (
-                Some(match old {
-                    Some(old) => repair(old, &new),
-                    None => set_up(store, new),
-                }?),
-                None,
-            )
+/// Returns the next table, if that is another one.
+fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<(Option<Table>, Effect), String> {
+    let (old, now) = (store.shard_table().map(Arc::as_ref), store.time.log_ms);
+    let (new, effect) = match Kind::split(packed).ok_or(MALFORMED)? {
+        (Kind::Order, body) => {
+            let order: Order = news::decode(body).ok_or(MALFORMED)?;
+            let new = match (old.cloned(), &order.1) {
+                (_, Change::Setup(it)) if it.moves.are_open() => return Err(MALFORMED.into()),
+                (Some(mut table), _) => table.obey(&order, now).map(|()| table)?,
+                (None, Change::Setup(it)) => set_up(store, Table::clone(it))?,
+                (None, _) => return Err(NO_GROUP.into()),
+            };
+            (Some(new), if matches!(order.1, Change::Sweep(..)) { Effect::Sweep } else { Effect::None })
         }
-        (_, None) => {
-            return Err(
-                "ERR this cluster is no group of a sharded cluster: run 'quorate shard create' or 'repair'"
-                    .into(),
-            );
+        (Kind::Report, body) => {
+            (report(old.ok_or(NO_GROUP)?, index, news::decode(body).ok_or(MALFORMED)?), Effect::None)
         }
-        ((Kind::Report, body), Some(old)) => (report(old, index, news::decode(body).ok_or(MALFORMED)?), None),
-        ((Kind::Learn, body), Some(old)) => {
+        (Kind::Learn, body) => {
             let news = news::decode(body).ok_or(MALFORMED)?;
-            (learn(old, &news)?, Some(news))
+            (learn(old.ok_or(NO_GROUP)?, &news, now)?, Effect::Publish(news))
         }
-        ((Kind::Table | Kind::Keys, _), _) => return Err(MALFORMED.into()),
+        (Kind::Offer | Kind::Piece | Kind::Table | Kind::Keys | Kind::Sizes, _) => {
+            return Err(MALFORMED.into());
+        }
     };
-    if change.0.as_ref().is_none_or(Table::is_valid) { Ok(change) } else { Err(MALFORMED.into()) }
+    let new = new.filter(|it| Some(it) != old);
+    if new.as_ref().is_none_or(Table::is_valid) { Ok((new, effect)) } else { Err(MALFORMED.into()) }
 }
 
 fn set_up(store: &KvStore, mut table: Table) -> Result<Table, &'static str> {
@@ -117,7 +187,7 @@ fn set_up(store: &KvStore, mut table: Table) -> Result<Table, &'static str> {
     }
     if table.groups.len() > 1 {
         return Err(
-            "ERR it has keys: save them by 'quorate snapshot save', send FLUSHALL, and import the backup afterwards",
+            "ERR it has keys: only the first group may, so name it alone to 'quorate shard create', and add empty ones",
         );
     }
     if store.db(DbIndex::DEFAULT).len() < store.len() {
@@ -132,21 +202,11 @@ fn set_up(store: &KvStore, mut table: Table) -> Result<Table, &'static str> {
     Ok(table)
 }
 
-/// Takes only later rows, so an operator's late or repeated command takes nothing back.
-fn repair(old: &Table, new: &Table) -> Result<Table, &'static str> {
-    if (old.id, old.own) != (new.id, new.own) || old.ranges().ne(new.ranges()) {
-        return Err(
-            "ERR it is a group of another sharded cluster, or has another number there: use a new, empty cluster",
-        );
-    }
-    let mut table = old.clone();
-    for (id, row) in &mut table.groups {
-        new.groups.get(id).filter(|it| it.generation > row.generation).inspect(|it| row.clone_from(it));
-    }
-    Ok(table)
-}
-
-fn report(old: &Table, index: LogIndex, Report { mut row, unreached, is_replaced }: Report) -> Option<Table> {
+fn report(
+    old: &Table,
+    index: LogIndex,
+    Report { mut row, mut unreached, stall, is_replaced }: Report,
+) -> Option<Table> {
     let mut table = old.is_of(row.cluster).then(|| old.clone())?;
     let known = table.groups.get_mut(&old.own).filter(|it| it.term <= row.term)?;
     (row.generation, row.index) = known.version();
@@ -154,22 +214,29 @@ fn report(old: &Table, index: LogIndex, Report { mut row, unreached, is_replaced
     if row != *known || row.index == 0 {
         row.index = index;
     }
-    (*known, table.unreached) = (row, unreached);
+    unreached.retain(|id, _| old.groups.contains_key(id));
+    (*known, table.unreached, table.moves.stall) = (row, unreached, stall);
     Some(table)
 }
 
-fn learn(old: &Table, news: &News) -> Result<Option<Table>, String> {
-    let known = old
-        .groups
-        .get(&news.from)
-        .filter(|_| (news.id, news.to) == (old.id, old.own) && news.from != old.own);
-    let known = known.ok_or("ERR this address belongs to another group: run 'quorate shard repair'")?;
-    if news.row.generation < known.generation && news.row.cluster != known.cluster {
-        return Err(format!("{REPLACED} group {} was restored elsewhere", news.from));
+fn learn(old: &Table, news: &News, now: Millis) -> Result<Option<Table>, String> {
+    old.check_receiver(&news.to)?;
+    let known = old.groups.get(&news.from).filter(|_| news.from != old.own);
+    if known.is_some_and(|it| news.row.generation < it.generation && news.row.cluster != it.cluster)
+        || (news.to.era < old.era && old.has_forgotten(news.from))
+    {
+        return Err(format!("{REPLACED} group {} was restored elsewhere, or given up", news.from));
     }
-    Ok((news.row.version() > known.version()).then(|| {
-        let mut table = old.clone();
-        table.groups.insert(news.from, news.row.clone());
-        table
-    }))
+    let known = known.ok_or("ERR it does not know this group: run 'quorate shard repair'")?;
+    let mut new = None;
+    if news.row.version() > known.version() {
+        new.get_or_insert_with(|| old.clone()).groups.insert(news.from, news.row.clone());
+    }
+    for &(slots, epoch) in news.slots.iter().filter(|_| old.check_era(&news.to).is_ok()) {
+        let claim = Claim(news.from, epoch);
+        if old.claims.within(slots).any(|(_, it)| it != claim) {
+            new.get_or_insert_with(|| old.clone()).learn(slots, claim, now);
+        }
+    }
+    Ok(new)
 }

@@ -1,5 +1,6 @@
 //! The store's part of [shards](crate::shard): its table, and the messages that pass between groups.
 
+mod arrival;
 pub(super) mod commands;
 pub(super) mod serving;
 
@@ -29,6 +30,11 @@ pub(super) struct Sharding {
 impl Sharding {
     fn new(table: Table, heard: Arc<BTreeMap<GroupId, (u64, Position)>>) -> Self {
         Self { digest_of_table: checksum::wide(&table.encode(), 0), table: table.into(), heard }
+    }
+
+    /// Whether a key belongs to this group, and is not arriving or left behind.
+    pub(super) fn holds(&self, key: &[u8]) -> bool {
+        self.table.holder(crate::slot::of_key(key)) == self.table.own
     }
 
     pub(super) fn digest(&self) -> u128 {
@@ -61,6 +67,15 @@ impl KvStore {
     /// Its table, if it is a group of a sharded cluster.
     pub fn shard_table(&self) -> Option<&Arc<Table>> {
         self.sharding.as_ref().map(|it| &it.table)
+    }
+
+    pub(crate) fn level(&self) -> u64 {
+        self.level
+    }
+
+    /// The place of the first key that a move or a repair has left behind.
+    pub(crate) fn first_foreign_key(&self) -> Option<u64> {
+        self.shard_table()?.foreign().into_iter().find_map(|it| self.first_key_in(it))
     }
 
     /// Keeps a message for the other groups.

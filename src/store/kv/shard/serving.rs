@@ -10,6 +10,15 @@ use crate::slot;
 
 pub(crate) const ONE_DATABASE: &str = "ERR SELECT is not allowed in cluster mode";
 
+/// What stands before the slot and before the epoch in the refusal for a leaving slot.
+const MOVING: (&str, &str) = ("TRYAGAIN slot ", " is moving, and nothing was done; epoch ");
+
+/// The slot and the epoch of such a refusal.
+pub(crate) fn awaited_move(error: &str) -> Option<(u16, crate::shard::Epoch)> {
+    let (slot, epoch) = error.strip_prefix(MOVING.0)?.split_once(MOVING.1)?;
+    slot.parse().ok().zip(epoch.parse().ok())
+}
+
 impl KvStore {
     /// Whether a command may run in this group. If not, its reply is appended. A pipeline may: each of its commands is
     /// checked by itself. So may the effects of a script, which the leader has checked with the same table.
@@ -27,29 +36,37 @@ impl KvStore {
     #[inline(never)]
     pub(in crate::kv) fn refusal(&self, packed: &[u8]) -> Option<String> {
         let table = self.shard_table()?;
-        // A session keeps the refusal, so the same write must not be sent on.
-        let (code, mut redirect) = (if self.ceilings.is_kept { "ELSEWHERE" } else { "MOVED" }, None);
+        let (mut redirect, may_flush) = (None, !table.moves.are_open());
         let visit = &mut |key: &[u8]| {
-            if redirect.is_none() {
-                redirect = table.redirect(code, slot::of_key(key));
+            let slot = slot::of_key(key);
+            if redirect.is_none() && !table.serves(slot) {
+                let leaving = table.leaving(slot).filter(|_| !planted!("leaving-slot-is-served"));
+                redirect = leaving
+                    .map(|it| alloc::format!("{}{slot}{}{}", MOVING.0, MOVING.1, it.epoch))
+                    .or_else(|| table.redirect(slot));
             }
         };
         let checked = match packed.split_first()? {
-            (&transaction::WATCH, query) => keys(query, visit),
+            (&transaction::WATCH, query) => keys(query, may_flush, visit),
             (opcode, all) if matches!(opcode & !READ_BIT, transaction::WRITES | scripted::TRANSACTION) => {
                 let (watched, mut commands) = transaction::parts(all)?;
                 watched.for_each(&mut *visit);
-                commands.try_for_each(|it| keys(it, visit))
+                commands.try_for_each(|it| keys(it, may_flush, visit))
             }
-            _ => keys(packed, visit),
+            _ => keys(packed, may_flush, visit),
         };
         redirect.or(checked.err().map(Into::into))
     }
 }
 
 /// Visits the keys of one command, or those that a script declares. Fails if no group can run it.
-fn keys(packed: &[u8], visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+fn keys(packed: &[u8], may_flush: bool, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
     if let Some((_, operation, arguments)) = table::find(packed) {
+        if !may_flush && operation.name.starts_with("FLUSH") {
+            return Err(
+                "ERR slots are moving, so a flush would miss keys: wait, or run 'quorate shard move --cancel'",
+            );
+        }
         (operation.keys)(arguments, visit)?;
     } else {
         let mut words = scripted::each_word(packed);

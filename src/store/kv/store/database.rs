@@ -28,6 +28,9 @@ impl DbIndex {
     /// The database of every command that names none.
     pub(crate) const DEFAULT: Self = Self(0);
 
+    /// In a group of a sharded cluster, where pieces of arriving keys wait.
+    pub(super) const TRANSIT: Self = Self(1);
+
     /// `None` if there is no such database.
     pub(crate) fn new(number: impl TryInto<u8>) -> Option<Self> {
         number.try_into().ok().filter(|number| usize::from(*number) < DATABASES).map(Self)
@@ -259,6 +262,8 @@ impl<'a> Db<'a> {
         let place = self.store.hasher.place(key);
         let expired = self.database().and_then(|it| Some(it.version_of(it.tree.get(place, key)?)));
         let newest = self.store.tombstones.newest(self.index, place).max(expired.unwrap_or(0));
+        let arrival = |_| self.store.tombstones.newest(DbIndex::TRANSIT, crate::shard::slot_at(place).into());
+        let newest = newest.max(self.store.sharding.as_ref().map_or(0, arrival));
         self.peek(key).is_none() && (newest <= since || planted!("watch-overlooks-a-removed-key"))
     }
 
@@ -267,9 +272,10 @@ impl<'a> Db<'a> {
         self.store.is_all_or_nothing
     }
 
-    /// Whether `entry` has not expired.
+    /// Whether `entry` has not expired, and is not of another group.
     pub(crate) fn is_live(self, entry: Entry<'_>) -> bool {
         entry.0.is_live(self.store.time)
+            && self.store.sharding.as_ref().is_none_or(|it| it.holds(entry.key()))
     }
 
     /// The keys from `place` on, in order and with their places. Includes expired keys.

@@ -17,6 +17,7 @@ mod hasher;
 mod idle;
 mod libraries;
 mod memo;
+mod parcel;
 mod record;
 mod removal;
 mod snapshot;
@@ -46,6 +47,8 @@ pub(super) use eviction::NOMINATION;
 use eviction::{Eviction, Recency};
 pub(super) use hasher::{KeyHasher, Placed};
 pub(crate) use libraries::{Libraries, Library};
+pub(super) use parcel::Assembled;
+pub(crate) use parcel::Parcel;
 pub(super) use record::PAGED_FROM;
 pub(super) use removal::Garbage;
 pub use snapshot::{

@@ -292,7 +292,31 @@ impl Connection {
         self.subscriber.take_if(|it| it.topics.iter().all(BTreeMap::is_empty));
         match next {
             Some(scope) => self.next_round(self.change_subscriptions(scope, false, &[]), step),
-            None => self.review_subscriptions(),
+            None => {
+                self.review_subscriptions();
+                self.leave_moved_channels(step);
+            }
+        }
+    }
+
+    /// Ends the subscriptions of shard channels whose slots have left. Libraries then subscribe at the new holder.
+    pub(in crate::gateway) fn leave_moved_channels(&mut self, step: &mut Step<'_>) {
+        let subscriber = self.subscriber.as_ref().filter(|it| it.held.is_none() && !self.modes.crosses_slots);
+        let Some((subscriber, table)) = subscriber.zip(step.context.process.shard_table()) else { return };
+        let all = subscriber.topics[Scope::Shard as usize].keys();
+        let names: Vec<_> =
+            all.filter(|it| table.holder(crate::slot::of_key(it)) != table.own).cloned().collect();
+        if !names.is_empty() {
+            let change = Change {
+                scope: Scope::Shard,
+                names,
+                listens: false,
+                is_node_notified: false,
+                last: LogIndex::MAX,
+                goes_on: false,
+            };
+            let confirmations = self.change_at_once(change, step);
+            self.queue.answered(self.protocol, Stamp::default(), confirmations);
         }
     }
 

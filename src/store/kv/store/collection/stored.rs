@@ -37,6 +37,14 @@ impl Large {
         checksum::wide(words(all).as_flattened(), seed)
     }
 
+    /// The same for a log whose time is ahead by `shift` milliseconds.
+    pub(in crate::kv::store) fn shifted(&self, shift: i64) -> Box<Self> {
+        Box::new(Self {
+            base: if self.base == 0 { 0 } else { self.base.saturating_add_signed(shift) },
+            ..self.clone()
+        })
+    }
+
     pub(in crate::kv::store) fn into_leaves(self) -> IntoLeaves {
         self.elements.into_leaves().followed_by(self.index.into_leaves())
     }

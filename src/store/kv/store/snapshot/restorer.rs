@@ -247,7 +247,9 @@ impl KvRestorer {
         database.digest = database.digest.wrapping_add(digest);
         *records_left -= 1;
         if let Some(passed) = &mut self.passed {
-            passed.push((DbIndex::new(self.current).unwrap_or_default(), record));
+            if self.sharding.as_ref().is_none_or(|it| self.current == 0 && it.holds(record.key())) {
+                passed.push((DbIndex::new(self.current).unwrap_or_default(), record));
+            }
             return Ok(self.next_record());
         }
         database.bytes += record.counted();

@@ -204,7 +204,11 @@ impl KvStore {
 
     fn keys_of(&self, index: DbIndex) -> impl Iterator<Item = StoredKey<'_>> {
         let records = self.databases.get(index.get()).into_iter().flat_map(|it| it.tree.range(0));
-        records.filter_map(move |(_, record)| StoredKey::of(index, record, self.time))
+        let is_held =
+            move |key| self.sharding.as_ref().is_none_or(|it| index == DbIndex::DEFAULT && it.holds(key));
+        records
+            .filter(move |(_, it)| is_held(it.key()))
+            .filter_map(move |(_, record)| StoredKey::of(index, record, self.time))
     }
 }
 

@@ -1,0 +1,269 @@
+//! Drives the plan of a group, at its leader.
+//!
+//! The table says what is to be done, so the next leader goes on. A mover reads only committed keys of released slots,
+//! which no client can change. So one that was deposed does no harm.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use super::letter::{Failures, Letter};
+use super::moves::Cursor;
+use super::news::{self, Kind, Offer, Piece};
+use super::order::Change;
+use super::slots::slot_at;
+use super::{GroupId, Move, Order, Slots, Table};
+use crate::codec::resp::Value;
+use crate::command::Call;
+use crate::kv::{KvStore, Parcel};
+use crate::time::Micros;
+
+/// An order that the table does not show is repeated after this time.
+const REPEAT: Micros = 250_000;
+
+/// The longest rest between two moves.
+const LONGEST_REST: Micros = 1_000_000;
+
+/// What a [`Mover`] asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Errand {
+    /// A command for its own group. The reply does not matter.
+    Call(Call),
+    /// A request to the target.
+    Letter(Letter),
+}
+
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    /// Adds up the head of the plan: the bytes of the keys before a place.
+    Measuring {
+        head: (Slots, GroupId),
+        place: u64,
+        bytes: u64,
+    },
+    Offering(Slots, GroupId),
+    Releasing(Slots, GroupId),
+    Sending(Box<Sending>),
+    Delivered(Move),
+}
+
+#[derive(Debug)]
+struct Sending {
+    of: Move,
+    cursor: Cursor,
+    parcel: Parcel,
+    /// The piece at the cursor, and the next one, which is empty behind the last.
+    pieces: [Vec<u8>; 2],
+}
+
+/// The state machine that moves the slots of a group. Make a new one for each term.
+#[derive(Debug)]
+pub struct Mover {
+    piece_bytes: usize,
+    stage: Stage,
+    /// The table with which nothing was left to do.
+    settled: Option<Arc<Table>>,
+    last_order: Option<(Order, Micros)>,
+    awaits_answer: bool,
+    paused_until: Micros,
+    wake_at: Option<Micros>,
+    failures: Failures,
+    /// Whether a read has to advance the time of the store, by which lifetimes travel.
+    lacks_time: bool,
+    /// When the present move began.
+    began: Option<Micros>,
+    sent_bytes: u64,
+}
+
+impl Default for Mover {
+    fn default() -> Self {
+        Self::new(256 << 10)
+    }
+}
+
+impl Mover {
+    /// A move has about `piece_bytes`, or one larger slot, and so has each of its entries.
+    pub fn new(piece_bytes: usize) -> Self {
+        let (stage, settled, last_order, wake_at, failures, began) = Default::default();
+        Self {
+            piece_bytes,
+            stage,
+            settled,
+            last_order,
+            awaits_answer: false,
+            paused_until: 0,
+            wake_at,
+            failures,
+            lacks_time: false,
+            began,
+            sent_bytes: 0,
+        }
+    }
+
+    /// When it needs a step, if nothing else happens.
+    pub fn wake_at(&self) -> Option<Micros> {
+        self.wake_at
+    }
+
+    /// Why the target has taken nothing for seconds.
+    pub fn stall(&self) -> Option<&str> {
+        self.failures.lasting.as_deref()
+    }
+
+    /// Call it whenever the store has changed, after each answer, and at [`wake_at`](Self::wake_at).
+    pub fn step(&mut self, now: Micros, store: &KvStore) -> Option<Errand> {
+        self.wake_at = Some(self.paused_until).filter(|until| now < *until);
+        if core::mem::take(&mut self.lacks_time) {
+            return Some(Errand::Call(Kind::Table.call(&[], false)));
+        }
+        let table = store
+            .shard_table()
+            .filter(|it| !self.settled.as_ref().is_some_and(|old| Arc::ptr_eq(old, it)))?;
+        if self.awaits_answer || self.wake_at.is_some() || table.is_frozen() {
+            return None;
+        }
+        self.sent_bytes = self.sent_bytes.max(table.moves.sent_bytes);
+        if let Some(outgoing) = table.moves.outgoing {
+            self.began.get_or_insert(now);
+            return self.send(now, store, table, outgoing);
+        }
+        if let Some(place) = store.first_foreign_key() {
+            return self.order(now, table.order(Change::Sweep(place, self.sent_bytes)));
+        }
+        if let Some(began) = self.began.take() {
+            // Clients of other slots wait too, behind a paused reply on their connection.
+            (self.paused_until, self.stage) = (now + (now - began).min(LONGEST_REST), Stage::Idle);
+            (self.wake_at, self.failures) = (Some(self.paused_until), Failures::default());
+            return None;
+        }
+        let Some(&head) = table.moves.plan.first() else {
+            (self.settled, self.stage, self.failures) =
+                (Some(table.clone()), Stage::Idle, Failures::default());
+            return None;
+        };
+        match self.stage {
+            Stage::Releasing(slots, to) if (slots.0, to) == (head.0.0, head.1) && slots.1 <= head.0.1 => {
+                self.order(now, table.order(Change::Release(slots, to)))
+            }
+            Stage::Measuring { head: known, place, bytes } if known == head => {
+                self.measure(now, store, table, head, (place, bytes))
+            }
+            _ => self.measure(now, store, table, head, (*head.0.places().start(), 0)),
+        }
+    }
+
+    fn order(&mut self, now: Micros, order: Order) -> Option<Errand> {
+        self.last_order.take_if(|(last, due)| *last != order || *due <= now);
+        let errand = self.last_order.is_none().then(|| Errand::Call(order.call()));
+        self.wake_at = Some(self.last_order.get_or_insert((order, now + REPEAT)).1);
+        errand
+    }
+
+    fn post(&mut self, table: &Table, to: GroupId, kind: Kind, body: Vec<u8>) -> Option<Errand> {
+        let address = self.failures.address_in(table.groups.get(&to)?);
+        self.awaits_answer = true;
+        Some(Errand::Letter(Letter { to, address, kind, body, writes: true }))
+    }
+
+    /// Chooses the slots of the next move, a page of keys in each step, and offers them.
+    fn measure(
+        &mut self,
+        now: Micros,
+        store: &KvStore,
+        table: &Table,
+        head: (Slots, GroupId),
+        (place, mut bytes): (u64, u64),
+    ) -> Option<Errand> {
+        let ((mut slots, to), most) = (head, self.piece_bytes as u64);
+        // Only the first slot with keys takes several pages.
+        slots.1 = if bytes > 0 { slot_at(place) } else { slots.1 };
+        let (sizes, mut next) = store.sizes(place..=*slots.places().end(), most);
+        for (nth, (slot, size)) in sizes.into_iter().enumerate() {
+            if nth > 0 && bytes + size >= most {
+                (slots.1, next) = (slot - 1, None);
+                break;
+            }
+            bytes += size;
+            if next.is_some_and(|it| slot_at(it) > slot) && bytes >= most {
+                (slots.1, next) = (slot, None);
+            }
+        }
+        if let Some(place) = next {
+            (self.stage, self.wake_at) = (Stage::Measuring { head, place, bytes }, Some(now));
+            return None;
+        }
+        self.stage = Stage::Offering(slots, to);
+        let offer = Offer {
+            to: table.address_of(to),
+            bytes,
+            level: store.level(),
+            digests: table.groups[&table.own].digests,
+        };
+        self.post(table, to, Kind::Offer, news::encode(&offer))
+    }
+
+    fn send(&mut self, now: Micros, store: &KvStore, table: &Table, of: Move) -> Option<Errand> {
+        let mut sending = match core::mem::take(&mut self.stage) {
+            Stage::Delivered(it) if it == of => {
+                self.stage = Stage::Delivered(of);
+                return self.order(now, table.order(Change::Handover(of)));
+            }
+            Stage::Sending(it) if it.of == of && it.cursor.pieces > 0 => it,
+            Stage::Sending(it) if it.of == of => self.pack(store, of, it.cursor.place),
+            _ => self.pack(store, of, *of.slots.places().start()),
+        };
+        let Sending { cursor, parcel, pieces: [bytes, next], .. } = &mut *sending;
+        if next.is_empty() {
+            *next = parcel.read(self.piece_bytes);
+        }
+        let last = next.is_empty().then_some(parcel.last);
+        let piece = Piece {
+            to: table.address_of(of.to),
+            from: table.own,
+            of,
+            cursor: *cursor,
+            last,
+            time: store.clock(),
+        };
+        let body = [&news::encode(&piece)[..], bytes].concat();
+        self.stage = Stage::Sending(sending);
+        self.post(table, of.to, Kind::Piece, body)
+    }
+
+    fn pack(&self, store: &KvStore, of: Move, place: u64) -> Box<Sending> {
+        let mut parcel = store.pack(place..=*of.slots.places().end(), self.piece_bytes as u64);
+        // The last key of a parcel exceeds the size, and is mostly not worth another round trip.
+        let pieces = [parcel.read(self.piece_bytes + self.piece_bytes / 2), Vec::new()];
+        Box::new(Sending { of, cursor: Cursor::at(place), parcel, pieces })
+    }
+
+    /// Takes the reply to its letter, or the text of the failure.
+    pub fn answered(&mut self, now: Micros, answer: Result<Value, String>) {
+        self.awaits_answer = false;
+        let receipt = answer
+            .and_then(|it| it.text().and_then(|it| news::decode(it)).ok_or(super::letter::UNLIKE.into()));
+        let receipt: Option<Cursor> = match receipt {
+            Ok(receipt) => receipt,
+            Err(why) => return (self.paused_until, self.lacks_time) = (self.failures.add(now, &why), true),
+        };
+        self.failures.end();
+        match &mut self.stage {
+            Stage::Offering(slots, to) => self.stage = Stage::Releasing(*slots, *to),
+            Stage::Sending(it) => {
+                self.sent_bytes = self.sent_bytes.saturating_add(it.pieces[0].len() as u64);
+                let next = Cursor { pieces: it.cursor.pieces + 1, ..it.cursor };
+                match receipt {
+                    None => self.stage = Stage::Delivered(it.of),
+                    Some(cursor) if cursor == next => {
+                        (it.cursor, it.pieces[0]) = (next, core::mem::take(&mut it.pieces[1]))
+                    }
+                    Some(cursor) => it.cursor = Cursor::at(cursor.place),
+                }
+            }
+            Stage::Idle | Stage::Measuring { .. } | Stage::Releasing(..) | Stage::Delivered(_) => {}
+        }
+    }
+}

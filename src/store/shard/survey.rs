@@ -1,0 +1,165 @@
+//! Adds, removes and repairs groups. Each function derives the next orders from the tables of all groups.
+//!
+//! An operator sends them in their order, reads the tables again, and goes on until none is left. So a command keeps no
+//! state, and can be repeated after any failure. The lowest group comes first, so one of two operators loses there.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::vec::Vec;
+use alloc::{format, vec};
+
+use super::order::Change;
+use super::slots::{Claim, Claims};
+use super::{Epoch, Group, GroupId, Order, Slots, Table};
+
+/// The groups that an operator has reached. An error of its functions is a sentence for that operator.
+#[derive(Debug, Clone, Default)]
+pub struct Survey {
+    /// The table of each, by a linearizable read.
+    tables: BTreeMap<GroupId, Table>,
+    /// Where each is in fact.
+    found: BTreeMap<GroupId, Group>,
+}
+
+impl Survey {
+    /// Enters the table of the cluster that `row` describes.
+    pub fn enter(&mut self, table: Table, row: Group) {
+        self.found.insert(table.own, row);
+        self.tables.insert(table.own, table);
+    }
+
+    /// The tables, without those of removed groups.
+    pub fn tables(&self) -> impl DoubleEndedIterator<Item = &Table> + Clone {
+        self.tables.values().filter(|it| !it.is_removed)
+    }
+
+    /// The latest row of each group, without those that have been removed.
+    pub fn rows(&self) -> BTreeMap<GroupId, &Group> {
+        let mut rows = BTreeMap::<_, &Group>::new();
+        for (id, row) in self.tables.values().flat_map(|it| &it.groups) {
+            let known = rows.entry(*id).or_insert(row);
+            *known = if row.version() > known.version() { row } else { known };
+        }
+        let era = self.tables.values().map(|it| it.era).max();
+        rows.retain(|id, _| !self.tables.values().any(|it| Some(it.era) == era && it.has_forgotten(*id)));
+        rows
+    }
+
+    /// The groups whose tables are missing.
+    pub fn missing(&self) -> BTreeSet<GroupId> {
+        self.rows().into_keys().filter(|id| !self.tables.contains_key(id)).collect()
+    }
+
+    /// Fails unless all groups are there, and none needs a repair. Returns the table of the lowest.
+    pub fn check(&self) -> Result<&Table, String> {
+        self.check_without(None)
+    }
+
+    fn check_without(&self, new: Option<GroupId>) -> Result<&Table, String> {
+        let first = self.check_presence(&new.into_iter().collect())?;
+        match self
+            .tables()
+            .find(|it| it.is_frozen() || it.era != first.era || !it.is_of(self.found[&it.own].cluster))
+        {
+            Some(it) => Err(format!("group {} waits for 'quorate shard repair'", it.own)),
+            None => Ok(first),
+        }
+    }
+
+    fn check_presence(&self, excused: &BTreeSet<GroupId>) -> Result<&Table, String> {
+        match self.missing().difference(excused).next() {
+            Some(id) => Err(format!(
+                "group {id} is not at its addresses: start it, or repeat its 'quorate shard add'. Name a restored copy \
+                 to 'quorate shard repair', or give it up by 'quorate shard repair --accept-loss'"
+            )),
+            None => self.tables().next().ok_or_else(|| "no group answers".into()),
+        }
+    }
+
+    /// The next orders that make an empty cluster a group without slots. The last one is for that cluster.
+    pub fn add(&self, row: &Group) -> Result<Vec<Order>, String> {
+        let begun = self.rows().into_iter().find(|(_, it)| it.cluster == row.cluster).map(|(id, _)| id);
+        let first = self.check_without(begun)?;
+        let id = begun.unwrap_or(first.next);
+        let lacking = self.tables().filter(|it| !it.groups.contains_key(&id));
+        let joins: Vec<_> = lacking.map(|it| it.order(Change::Join(id, row.clone()))).collect();
+        Ok(if joins.is_empty() && !self.tables.contains_key(&id) { vec![first.setup(id)] } else { joins })
+    }
+
+    /// The next orders that remove a group. `None` while it has slots or gets some, which then need a plan.
+    pub fn remove(&self, id: GroupId) -> Result<Option<Vec<Order>>, String> {
+        let next = self.check()?.next;
+        if id >= next {
+            return Err(format!("there has never been a group {id}; see 'quorate shard status'"));
+        }
+        let knowing = self.tables().filter(|it| it.groups.contains_key(&id));
+        if knowing.clone().any(|it| it.retiring != Some(id)) {
+            return Ok(Some(knowing.map(|it| it.order(Change::Retire(id, next))).collect()));
+        }
+        if knowing.clone().any(|it| it.relies_on(id)) {
+            return Ok(None);
+        }
+        // The group itself comes first. The lowest comes last, and keeps other operators out until then.
+        let mut orders: Vec<_> = knowing.rev().map(|it| it.order(Change::Forget(id))).collect();
+        orders.sort_by_key(|it| it.to() != id);
+        Ok(Some(orders))
+    }
+
+    /// The first half of a repair: its era, and the orders that stop all moves. `random` tells two operators apart.
+    pub fn freeze(&self, random: u32) -> (Epoch, Vec<Order>) {
+        let last = self.tables().map(|it| it.promised).max().unwrap_or(0);
+        // No slot moves four billion times within an era.
+        let era = last.saturating_add(1 << 32 | u64::from(random));
+        (era, self.tables().map(|it| it.order(Change::Freeze(era))).collect())
+    }
+
+    /// The slots that no group holds by its own word. It is exact only after a freeze.
+    pub fn orphans(&self) -> Vec<Slots> {
+        let each = Slots::ALL.iter().zip(self.holders()).filter(|(_, holder)| holder.is_none());
+        super::slots::joined(each.map(|(it, _)| (Slots(it, it), ()))).into_iter().map(|it| it.0).collect()
+    }
+
+    /// For each slot, the newest claim that a group makes for itself. The source of an open move has all its keys.
+    fn holders(&self) -> Vec<Option<Claim>> {
+        let mut all = vec![None::<Claim>; Slots::ALL.iter().len()];
+        for (table, (slots, epoch)) in self.tables().flat_map(|table| table.held().map(move |it| (table, it)))
+        {
+            for known in &mut all[slots.0.into()..=slots.1.into()] {
+                if known.is_none_or(|it| it.1 < epoch || planted!("repair-ignores-epochs")) {
+                    *known = Some(Claim(table.own, epoch));
+                }
+            }
+        }
+        all
+    }
+
+    /// The second half, from tables that were read after the freeze. The groups in `lost` may be missing, and are
+    /// forgotten. [Orphans](Self::orphans) are shared among all groups.
+    pub fn repair(&self, era: Epoch, lost: &BTreeSet<GroupId>) -> Result<Vec<Order>, String> {
+        let mut new = self.check_presence(lost)?.clone();
+        if self.tables().any(|it| it.promised != era || !it.is_frozen()) {
+            return Err("another repair has begun, or a group was added: repeat the command".into());
+        }
+        new.groups = self.tables().map(|it| (it.own, it.groups[&it.own].clone())).collect();
+        self.tables().for_each(|it| new.take_later_rows(it));
+        for (id, row) in &mut new.groups {
+            // Groups that have all moved at once cannot tell each other.
+            let found = &self.found[id];
+            if found.cluster != row.cluster
+                || found.addresses().all(|new| row.addresses().all(|old| old != new))
+            {
+                *row = found.clone();
+                row.generation = era;
+            }
+        }
+        let (holders, ids): (_, Vec<_>) = (self.holders(), new.groups.keys().copied().collect());
+        let share = holders.iter().filter(|it| it.is_none()).count().div_ceil(ids.len());
+        let mut heirs = ids.iter().flat_map(|id| core::iter::repeat_n(*id, share));
+        let holders = holders.iter().filter_map(|it| it.map(|it| it.0).or_else(|| heirs.next()));
+        new.claims = Claims((0..).zip(holders.map(|it| Claim(it, era))).collect());
+        new.claims.0.dedup_by_key(|it| it.1);
+        (new.era, new.retiring) = (era, None);
+        new.next = self.tables.values().map(|it| it.next).max().unwrap_or(new.next);
+        Ok(ids.iter().map(|id| new.setup(*id)).collect())
+    }
+}
