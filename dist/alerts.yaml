@@ -1,4 +1,4 @@
-# Rules for Prometheus, with one job per cluster. src/docs/running/operations.md has causes and cures.
+# Rules for Prometheus, with one job per cluster or group. src/docs/running/operations.md has causes and cures.
 groups:
   - name: quorate
     rules:
@@ -37,6 +37,20 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations: {summary: "node {{ $labels.node }} of {{ $labels.job }} is behind"}
+      - alert: QuorateGroupUnreachable
+        expr: max by (job) (quorate_shard_groups_unreachable) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.job }} cannot reach another group; 'quorate shard status' says why"}
+      - alert: QuorateMoveStuck
+        expr: max by (job) (quorate_shard_move_stuck) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "slots cannot leave {{ $labels.job }}, and may not be served"
+          description: >-
+            The target is down, full, or has other users or functions, or a repair has not ended: 'quorate shard status'
+            says which. Mend that. If the target is lost for good, run 'quorate shard repair --accept-loss'.
       - alert: QuorateSlowSync
         expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

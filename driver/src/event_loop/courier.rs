@@ -1,4 +1,4 @@
-//! Runs the [`Courier`] of a leader. Each other group has a thread, so that a dead one delays no other.
+//! Runs the [`Courier`] and the [`Mover`] of a leader. Each line has a thread, so that a dead group delays no other.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::{io, thread};
 use quorate::codec::resp::Value;
 use quorate::kv::{Call, KvStore};
 use quorate::replica::{Request, StateMachine};
-use quorate::shard::{Courier, Group, GroupId, Letter};
+use quorate::shard::{Courier, Errand, Group, GroupId, Letter, Mover};
 use quorate::time::Micros;
 
 use super::EventLoop;
@@ -30,68 +30,100 @@ const PATIENCE: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct Post {
     courier: Courier,
+    mover: Mover,
     /// Tells its answers from those for an earlier one.
     since: Micros,
     report_at: Micros,
-    lines: BTreeMap<GroupId, Sender<Letter>>,
+    lines: BTreeMap<Line, Sender<Letter>>,
+    /// When the mover needs a step.
+    pub(super) due: Option<Micros>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Line {
+    News(GroupId),
+    Keys,
+}
+
+impl Post {
+    fn answered(&mut self, now: Micros, line: Line, answer: Result<Value, String>) {
+        if answer.is_err() {
+            // The next thread has the present settings.
+            self.lines.remove(&line);
+        }
+        match line {
+            Line::News(from) => self.courier.answered(now, from, answer),
+            Line::Keys => self.mover.answered(now, answer),
+        }
+    }
 }
 
 #[derive(Debug)]
-pub(crate) struct Answer(Micros, GroupId, Result<i64, String>);
+pub(crate) struct Answer(Micros, Line, Result<Value, String>);
 
 impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline(never)]
     pub(super) fn step_courier(&mut self) {
         let (now, leads) = (self.now.mono, self.node.leads() && self.process.shard_refusal().is_none());
         let Some(replica) = self.node.replica().filter(|_| leads) else { return self.post = None };
+        self.post.iter_mut().for_each(|it| it.due = None);
         let store = (&replica.state().state as &dyn Any)
             .downcast_ref::<KvStore>()
             .filter(|_| !replica.is_state_lent());
         let Some((store, table)) = store.and_then(|it| Some((it, it.shard_table()?))) else { return };
         let post = self.post.get_or_insert_with(|| Post {
             courier: Courier::default(),
+            mover: Mover::default(),
+            due: None,
             since: now,
             report_at: 0,
             lines: BTreeMap::new(),
         });
-        let mut report = None;
+        let (mut calls, mut letters) = (Vec::new(), Vec::new());
         if now >= post.report_at {
             post.report_at = now + REPORT;
-            report =
-                post.courier.report(now, table, Group::led_by(&self.node.status(), replica.catalog(), store));
+            post.lines.retain(|line, _| !matches!(line, Line::News(id) if !table.groups.contains_key(id)));
+            let row = Group::led_by(&self.node.status(), replica.catalog(), store);
+            calls.extend(post.courier.report(now, table, row, post.mover.stall()));
         }
-        for letter @ Letter { to, .. } in post.courier.letters(now, store) {
-            let line = post.lines.entry(to).or_insert_with(|| {
-                let ((line, letters), since, settings, mailbox) =
-                    (channel(), post.since, self.settings.clone(), self.mailbox.clone());
+        letters.extend(post.courier.letters(now, store).into_iter().map(|it| (Line::News(it.to), it)));
+        match post.mover.step(now, store) {
+            Some(Errand::Call(call)) => calls.push(call),
+            Some(Errand::Letter(letter)) => letters.push((Line::Keys, letter)),
+            None => {}
+        }
+        post.due = post.mover.wake_at();
+        for (line, letter) in letters {
+            let sender = post.lines.entry(line).or_insert_with(|| {
+                let ((sender, letters), name, settings, mailbox) =
+                    (channel(), (post.since, line), self.settings.clone(), self.mailbox.clone());
                 _ = thread::Builder::new()
                     .name("courier".into())
-                    .spawn(move || carry(letters, since, &settings, &mailbox));
-                line
+                    .spawn(move || carry(letters, name, &settings, &mailbox));
+                sender
             });
-            if line.send(letter).is_err() {
-                post.lines.remove(&to);
-                post.courier.answered(now, to, Err("the system refuses a thread"));
+            if sender.send(letter).is_err() {
+                post.answered(now, line, Err("the system refuses a thread".into()));
             }
         }
-        if let Some(Call::Write(command)) = report {
+        for call in calls {
             // The table shows whether it was done.
-            drop(crate::Handle::new(self.calls.inbox(), self.commands).request(Request::Write(command)));
+            drop(crate::Handle::new(self.calls.inbox(), self.commands).request(match call {
+                Call::Write(command) => Request::Write(command),
+                Call::Read(query) => Request::Read(query),
+            }));
         }
     }
 
-    pub(super) fn take_answer(&mut self, Answer(since, from, answer): Answer) {
-        let Some(post) = self.post.as_mut().filter(|it| it.since == since) else { return };
-        if answer.is_err() {
-            // The next thread has the present settings.
-            post.lines.remove(&from);
+    pub(super) fn take_answer(&mut self, Answer(since, line, answer): Answer) {
+        if let Some(post) = self.post.as_mut().filter(|it| it.since == since) {
+            post.answered(self.now.mono, line, answer);
+            self.step_courier();
         }
-        post.courier.answered(self.now.mono, from, answer.as_ref().copied().map_err(String::as_str));
-        self.step_courier();
     }
 }
 
-fn carry(letters: Receiver<Letter>, since: Micros, settings: &Settings, mailbox: &Mailbox) {
+fn carry(letters: Receiver<Letter>, (since, line): (Micros, Line), settings: &Settings, mailbox: &Mailbox) {
     let mut open: Option<(String, BlockingConnection)> = None;
     let mut ask = |letter: &Letter| {
         let (_, connection) = match &mut open {
@@ -102,9 +134,8 @@ fn carry(letters: Receiver<Letter>, since: Micros, settings: &Settings, mailbox:
         match connection
             .ask(&words, Instant::now() + PATIENCE + Duration::from_micros(words[2].len() as u64))?
         {
-            Value::Integer(answer) => Ok(answer),
             Value::Error(text) => Err(ServerError::new(text).into()),
-            _ => Err(io::Error::other("it does not answer as Quorate does")),
+            reply => io::Result::Ok(reply),
         }
     };
     for letter in letters {
@@ -114,7 +145,7 @@ fn carry(letters: Receiver<Letter>, since: Micros, settings: &Settings, mailbox:
                 false => error.to_string(),
             }
         });
-        mailbox.post(Message::Courier(Answer(since, letter.to, answer)));
+        mailbox.post(Message::Courier(Answer(since, line, answer)));
     }
 }
 

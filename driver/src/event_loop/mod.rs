@@ -299,6 +299,7 @@ where
             self.peers.wake_at(),
             self.clients.wake_at(),
             calls,
+            self.post.as_ref().and_then(|it| it.due),
             self.stop.map(|it| it.until),
         ];
         let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
@@ -393,6 +394,9 @@ where
             self.take_pulse();
         }
         self.step_node();
+        if self.process.shard_table().is_some() {
+            self.step_courier();
+        }
         if self.clients.has_notices() {
             let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
             self.clients.relay(self.now, &context, &mut self.events);
@@ -425,10 +429,7 @@ where
             }
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
-            self.follow_store();
-            if self.process.shard_table().is_some() {
-                self.step_courier();
-            }
+            let have_channels_left = self.follow_store();
             if let Some(new) = self.node.leader()
                 && let Some(old) = self.seen.leader.replace(new).filter(|old| *old != new)
             {
@@ -442,6 +443,9 @@ where
             }
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());
             self.perform();
+            if have_channels_left {
+                self.notify_clients(|| gateway::Event::Wake);
+            }
         }
     }
 

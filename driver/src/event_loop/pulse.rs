@@ -130,12 +130,16 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 
     /// Shows the store to the connections. Also names the entry of each flush, which is what `recover --until` needs.
-    pub(super) fn follow_store(&mut self) {
-        let Some(replica) = self.node.replica() else { return };
-        let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else { return };
+    /// Returns whether shard channels may have left.
+    pub(super) fn follow_store(&mut self) -> bool {
+        let Some(replica) = self.node.replica() else { return false };
+        let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else {
+            return false;
+        };
+        let mut have_channels_left = false;
         if !replica.is_state_lent() {
             self.process.follow_store(store);
-            self.process.follow_shards(&self.node, store);
+            have_channels_left = self.process.follow_shards(&self.node, store);
             self.process.discards = self.jobs.discards();
         }
         let logged = *self.pulse.flushed.get_or_insert_with(|| replica.status().commit);
@@ -145,5 +149,6 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             self.stderr.audit(format_args!("audit: applied command=\"{command}\" index={index}"));
             self.pulse.flushed = Some(*index);
         }
+        have_channels_left
     }
 }

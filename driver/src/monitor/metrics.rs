@@ -39,6 +39,14 @@ const NODE: &[Row<Facts>] = &[
         |it| it.gauges.last_backup / 1000),
     ("quorate_shard_groups_unreachable", "Other groups that the leader of this one cannot reach.",
         |it| it.process.shard_table().map_or(0, |table| table.unreached.len() as u64)),
+    ("quorate_shard_slots", "Slots that this group holds.",
+        |it| it.process.shard_table().map_or(0, |table| table.held().map(|it| it.0.iter().len() as u64).sum())),
+    ("quorate_shard_slots_planned", "Slots that have yet to leave this group.",
+        |it| it.process.shard_table().map_or(0, |table| table.moves.remaining().map(|it| it.0.iter().len() as u64).sum())),
+    ("quorate_shard_move_stuck", "Whether slots cannot leave this group. Its status says why.",
+        |it| it.process.shard_table().is_some_and(|table| table.stuck().is_some()).into()),
+    ("quorate_shard_sent_bytes_total", "Bytes that this group has moved to others.",
+        |it| it.process.shard_table().map_or(0, |table| table.moves.sent_bytes)),
     ("quorate_keys", "Keys.", |it| it.node.size.keys),
     ("quorate_keys_with_deadline", "Keys that expire.", |it| it.node.size.mortal),
     ("quorate_data_bytes", "The size of the data that maxmemory limits.", |it| it.process.usage.bytes.unwrap_or(0)),
@@ -145,6 +153,12 @@ impl Page {
             "Whether a write that adds data would fail at this node.",
             "reason",
             reasons,
+        );
+        let pause = process.shard_table().map_or(0, |it| it.moves.pause_ms.saturating_mul(1000));
+        self.one(
+            "quorate_shard_pause_seconds",
+            "How long the slots of this group's last move have paused.",
+            seconds(pause),
         );
         self.one("quorate_disk_full", "Whether this node's log has no space.", u8::from(process.disk_full));
         self.family("quorate_peer_round_trip_seconds", "The round trip to each connected node.");

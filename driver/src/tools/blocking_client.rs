@@ -154,10 +154,15 @@ impl Client {
 
     /// Runs a command exactly once, and waits for its reply. An error reply becomes an `Err`.
     pub fn write<A: AsRef<[u8]>>(&mut self, command: &[A]) -> Result<Value, ClerkError> {
-        let result = self.call(CallKind::Write, command);
-        let has_moved =
-            matches!(&result, Err(ClerkError::Command(text)) if self.change_group(text).is_some());
-        if has_moved { self.call(CallKind::Write, command) } else { result }
+        let mut result = self.call(CallKind::Write, command);
+        // The slot may have moved on from the group that a hint names.
+        for _ in 0..8 {
+            if !matches!(&result, Err(ClerkError::Command(text)) if self.change_group(text).is_some()) {
+                break;
+            }
+            result = self.call(CallKind::Write, command);
+        }
+        result
     }
 
     /// After `ELSEWHERE slot address` the write has certainly not run. It needs a session of the slot's group.

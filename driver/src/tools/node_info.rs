@@ -22,6 +22,16 @@ pub(crate) struct GroupInfo {
 }
 
 impl GroupInfo {
+    pub(crate) fn of(table: &quorate::shard::Table) -> Vec<Self> {
+        let rows = table.groups.iter();
+        rows.map(|(&id, row)| Self {
+            id: id.into(),
+            slots: table.slots_of(id),
+            nodes: row.addresses().map(Into::into).collect(),
+        })
+        .collect()
+    }
+
     pub(crate) fn ranges(&self) -> impl Iterator<Item = std::ops::RangeInclusive<usize>> {
         self.slots
             .split(' ')

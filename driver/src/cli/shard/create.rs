@@ -1,12 +1,13 @@
 //! `quorate shard create`: checks all clusters, and only then changes any.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate::codec::resp::Value;
 use quorate::shard::{MAX_GROUPS, Table};
 
-use super::site::{self, GREETING, Site};
+use super::groups::Groups;
+use super::site::{GREETING, Site};
 use crate::cli::Failure;
 use crate::cli::connect_flags::ConnectFlags;
 use crate::flags::Usage;
@@ -28,19 +29,32 @@ pub(in crate::cli) fn create(targets: &[ConnectFlags], takes_data: bool) -> Resu
         return Err(Usage(format!("a sharded cluster has at most {MAX_GROUPS} groups")).into());
     }
     let mut sites = targets.iter().map(Site::open).collect::<Result<Vec<_>, _>>()?;
-    let mut table = plan(&sites)?;
+    let table = plan(&sites)?;
     if let [only @ Site { table: None, .. }] = &mut sites[..]
         && !takes_data
         && only.ask(&[b"DBSIZE"])? != Value::Integer(0)
     {
-        return Err(only.refuse("it has keys, and as a group it refuses other databases and commands across slots for good: give --yes"));
+        return Err(only.refuse("it has keys, and as a group it refuses other databases and commands across slots for good: see --dry-run, and give --yes"));
     }
-    check_logins(&mut sites)?;
-    site::for_each(&mut sites, &mut table, Site::check)?;
+    check_logins(sites.iter_mut().collect())?;
+    for (own, site) in (0..).zip(&mut sites).filter(|(_, it)| it.table.is_none()) {
+        site.objection(&table.setup(own)).map_or(Ok(()), |why| Err(site.refuse(why)))?;
+    }
     if let [first, others @ ..] = &mut sites[..] {
         others.iter_mut().filter(|it| it.table.is_none()).try_for_each(|it| copy_records(first, it))?;
     }
-    site::install(&mut sites, &mut table)
+    (0..)
+        .zip(&mut sites)
+        .filter(|(_, it)| it.table.is_none())
+        .try_for_each(|(own, site)| site.obey(&table.setup(own)))?;
+    Groups::open(targets)?.conclude()
+}
+
+/// Says what would break if a cluster became a group.
+pub(super) fn dry_run(target: &ConnectFlags, time: Duration) -> Result<(), Failure> {
+    let mut site = Site::open(target)?;
+    let objection = site.objection(&plan(std::slice::from_ref(&site))?.setup(0));
+    super::trial::run(&mut site, time, objection.into_iter().collect())
 }
 
 /// A new table, or that of an earlier attempt with the same clusters.
@@ -57,13 +71,12 @@ fn plan(sites: &[Site]) -> Result<Table, Failure> {
     }
     let random = || random_u128().map_err(Failure::not_done);
     let new = Table::new(random()?, random()?, sites.iter().map(|it| it.row.clone()).collect());
-    let mut table = sites.iter().find_map(|it| it.table.clone()).unwrap_or(new);
-    table.unreached.clear();
-    Ok(table)
+    Ok(sites.iter().find_map(|it| it.table.clone()).unwrap_or(new))
 }
 
-pub(super) fn check_logins(sites: &mut [Site]) -> Result<(), Failure> {
-    if sites.len() < 2 || !sites.iter().map(Site::needs_login).collect::<Result<Vec<_>, _>>()?.contains(&true)
+pub(super) fn check_logins(sites: Vec<&mut Site>) -> Result<(), Failure> {
+    if sites.len() < 2
+        || !sites.iter().map(|it| it.needs_login()).collect::<Result<Vec<_>, _>>()?.contains(&true)
     {
         return Ok(());
     }

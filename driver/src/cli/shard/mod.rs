@@ -1,8 +1,11 @@
-//! `quorate shard`: makes groups of clusters, shows them, and takes restored ones back.
+//! `quorate shard`: makes groups of clusters, moves slots between them, and shows them.
 
 mod create;
-mod repair;
+mod groups;
+mod members;
+mod moving;
 mod site;
+mod trial;
 
 use std::time::Duration;
 
@@ -13,74 +16,132 @@ use super::arguments::Arguments;
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, printable, say};
 use crate::address;
-use crate::flags::{LOCAL_NODES, Usage};
+use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::tools::crawl::Crawl;
 use crate::tools::node_info::{GroupInfo, NodeInfo};
+use quorate::shard::{GroupId, Slots};
 
 const HELP: &str = "\
-usage: quorate shard create ADDRESS… [--yes] [FLAGS]
-       quorate shard status [--connect HOST:PORT,…] [FLAGS]
-       quorate shard repair ADDRESS… [--accept-loss] [FLAGS]
+usage: quorate shard create ADDRESS… [--yes | --dry-run [--seconds N]] [FLAGS]
+       quorate shard add ADDRESS [FLAGS]
+       quorate shard balance [--dry-run] [--long-pause] [FLAGS]
+       quorate shard move FIRST[-LAST] --to GROUP [--dry-run] [--long-pause] [FLAGS]
+       quorate shard move --cancel [FLAGS]
+       quorate shard remove GROUP [--dry-run] [--long-pause] [FLAGS]
+       quorate shard repair [ADDRESS…] [--accept-loss] [FLAGS]
+       quorate shard status [FLAGS]
 
-'create' makes running, empty clusters the groups 0, 1, … of one Redis Cluster, with equal shares of
-the slots. It takes a client address of each, and gives all the users, functions and settings of the
-first. 'status' shows each group. 'repair' takes an address of each group that was restored or
-recovered, and lets it serve again. Both can be repeated.
+  create   makes running, empty clusters the groups 0, 1, … of one Redis Cluster, with equal shares of
+           the slots, and the users, functions and settings of the first. A single one may have data
+  add      makes an empty cluster one more group, without slots
+  balance  moves slots until all groups have about the same number of bytes
+  move     moves these slots, or drops the plans
+  remove   moves all slots of a group to the others, and forgets it
+  repair   lets restored or recovered groups serve again, and ends all moves. Name each such group
+  status   shows each group
 
+An ADDRESS is that of any node of a cluster, for clients. Each command can be repeated. A plan goes on
+without the command.
+
+  --dry-run       only show the plan; for 'create', what would break among the data and the commands
+  --seconds N     for how long that watches the commands (10)
   --yes           let a single cluster with data become a group; it then has the rules of Redis Cluster
-  --accept-loss   let an empty cluster take the slots of a group that is lost; name a living one too
+  --long-pause    also move slots above 8 MiB, whose clients wait meanwhile
+  --accept-loss   give up groups that are stopped for good, and serve their slots without their keys
   --connect LIST  client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
-  --timeout-ms N  when to give up (15000)
+  --timeout-ms N  when to give up on a group, or on watching a stuck move (15000)
 
 Exit codes: 0 done, or all groups serve; 2 a flag or a cluster cannot be used, and nothing was changed;
-3 not all was done, or a group does not serve.
+3 not all was done, a group does not serve, or the dry run of 'create' has found an obstacle.
 ";
 
+/// Each with its flags.
+const COMMANDS: [(&str, &[&str]); 7] = [
+    ("shard create", &["yes", "dry-run", "seconds="]),
+    ("shard add", &[]),
+    ("shard balance", &["dry-run", "long-pause"]),
+    ("shard move", &["to=", "cancel", "dry-run", "long-pause"]),
+    ("shard remove", &["dry-run", "long-pause"]),
+    ("shard repair", &["accept-loss"]),
+    ("shard status", &[]),
+];
+
 pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
-    let (command, flags): (_, &[_]) = match parser.value().unwrap_or_default().to_str() {
-        Some("create") => ("shard create", &["yes"]),
-        Some("repair") => ("shard repair", &["accept-loss"]),
-        Some("status") => ("shard status", &[]),
-        Some("--help" | "-h") => {
-            print_help(HELP);
-            return Ok(());
-        }
-        _ => {
-            return Err(
-                Usage("shard takes create, status or repair; see 'quorate shard --help'".into()).into()
-            );
-        }
-    };
+    let name = parser.value().unwrap_or_default().to_string_lossy().into_owned();
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 600_000);
-    let Some(arguments) = Arguments::parse(command, parser, flags, Some(&mut target))? else {
+    let arguments = match COMMANDS.iter().find(|it| it.0.strip_prefix("shard ") == Some(&name)) {
+        Some((command, flags)) => Arguments::parse(command, parser, flags, Some(&mut target))?,
+        None if name == "--help" || name == "-h" => None,
+        None => return Err(Usage(
+            "shard takes create, add, balance, move, remove, repair or status; see 'quorate shard --help'"
+                .into(),
+        )
+        .into()),
+    };
+    let Some(arguments) = arguments else {
         print_help(HELP);
         return Ok(());
     };
-    let named = arguments
-        .operands
-        .iter()
-        .map(|it| address::connect("connect", &it.to_string_lossy()).map(|it| target.at(it)));
-    let (named, consents) =
-        (named.collect::<Result<Vec<_>, _>>()?, flags.iter().any(|it| arguments.flag(it).is_some()));
-    match (command, named.first()) {
-        ("shard status", given) => match &given.unwrap_or(&target).groups()?[..] {
+    let has = |flag| arguments.flag(flag).is_some();
+    let terms = moving::Terms { is_dry_run: has("dry-run"), takes_long_pauses: has("long-pause") };
+    let operands: Vec<_> = arguments.operands.iter().map(|it| it.to_string_lossy()).collect();
+    let named = || match &operands[..] {
+        [] => Ok(vec![target.clone()]),
+        all => all.iter().map(|it| address::connect("connect", it).map(|it| target.at(it))).collect(),
+    };
+    match (&*name, &operands[..]) {
+        ("create", [_]) if terms.is_dry_run => {
+            let seconds =
+                arguments.flag("seconds").map_or(Ok(10), |it| flags::number("seconds", it, 1..=86_400))?;
+            create::dry_run(&named()?[0], Duration::from_secs(seconds))
+        }
+        ("create", [_, ..]) if !terms.is_dry_run && !has("seconds") => create(&named()?, has("yes")),
+        ("add", [_]) => members::add(&target, &named()?[0]),
+        ("balance", []) => moving::balance(&target, terms),
+        ("move", []) if has("cancel") && !terms.is_dry_run => moving::cancel(&target),
+        ("move", [range]) if !has("cancel") => moving::move_slots(
+            &target,
+            slots(range)?,
+            group(&arguments.required("to")?.to_string_lossy())?,
+            terms,
+        ),
+        ("remove", [number]) => members::remove(&target, group(number)?, terms),
+        ("repair", _) => members::repair(&named()?, has("accept-loss")),
+        ("status", [] | [_]) => match &named()?[0].groups()?[..] {
             [] => Err(Failure::not_done(
                 "no node of a sharded cluster answers there; 'quorate status' shows what does",
             )),
             groups => show(&target, groups),
         },
-        (_, None) => Err(Usage(format!("{command} takes a client address of each cluster")).into()),
-        ("shard create", _) => create(&named, consents),
-        _ => repair::repair(&named, consents),
+        _ => {
+            let forms = HELP
+                .lines()
+                .filter_map(|it| it.get(7..))
+                .filter(|it| it.starts_with(&format!("quorate shard {name} ")));
+            Err(Usage(format!("usage: {}", forms.collect::<Vec<_>>().join(", or "))).into())
+        }
     }
 }
 
-/// Prints a line for each group, and their warnings. Fails unless each has a leader and takes writes.
+fn slots(text: &str) -> Result<Slots, Usage> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    let slots = first.parse().ok().zip(last.parse().ok()).map(|(first, last)| Slots(first, last));
+    slots
+        .filter(|it| it.is_valid())
+        .ok_or_else(|| Usage(format!("{text:?} is no slot or range within 0-16383")))
+}
+
+fn group(text: &str) -> Result<GroupId, Usage> {
+    text.parse().map_err(|_| Usage(format!("{text:?} is no number of a group; see 'quorate shard status'")))
+}
+
+/// Prints a line for each group, and their warnings. Fails unless each takes writes, and no move is stuck.
 pub(super) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Result<(), Failure> {
     let (connector, mut warnings, mut failed) = (target.credentials.connector()?, Vec::new(), Vec::new());
+    let width = groups.iter().map(|it| it.slots.len()).max().unwrap_or(0).clamp(11, 48);
     let line = |[group, slots, leader, nodes, keys, bytes, version]: [&str; 7]| {
         say(printable(
-            format!("{group:5}  {slots:11}  {leader:24}  {nodes:5}  {keys:>10}  {bytes:>12}  {version}")
+            format!("{group:5}  {slots:width$}  {leader:24}  {nodes:5}  {keys:>10}  {bytes:>12}  {version}")
                 .trim_end(),
         ));
     };
@@ -102,6 +163,10 @@ pub(super) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Result<(), Fa
             of("cluster_version"),
         ]);
         let refusal = if info.leads() { info.text("writes_refused") } else { Some("no leader answers") };
+        let refusal = refusal.or((of("shard_stuck") == "1").then_some("its move is stuck"));
+        if let Some(planned @ 1..) = info.number("shard_slots_planned") {
+            say(format_args!("       {planned} slots have yet to leave"));
+        }
         failed.extend(refusal.map(|why| format!("group {id}: {why}")));
         for text in (0..).map_while(|n| info.text(&format!("warning{n}"))) {
             if warnings.iter().all(|(_, known)| known != text) {

@@ -1,13 +1,12 @@
 //! One cluster that is a group, or is to become one.
 
 use std::fmt::Display;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::client::ClerkError;
 use quorate::codec::resp::Value;
 use quorate::raft::NodeId;
-use quorate::shard::{Group, Table};
+use quorate::shard::{Group, Order, Table};
 
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, call, printable};
@@ -71,6 +70,10 @@ impl Site {
             Some(Group::new(cluster_of(info)?, NodeId(info.leader()?), members))
         });
         let row = row.ok_or_else(|| refusal(target, "it has no leader, or this user may not run INFO"))?;
+        // A command may outlive the node that it was given.
+        let client = target
+            .at(target.connect.iter().cloned().chain(row.addresses().map(Into::into)).collect())
+            .client()?;
         Ok(Self { target: target.clone(), client, nodes, row, table })
     }
 
@@ -96,48 +99,21 @@ impl Site {
         Ok(self.target.client()?.with_connector(connector).read(&["SHARD", "TABLE"]).is_err())
     }
 
-    pub(super) fn check(&mut self, table: &Table) -> Result<(), Failure> {
-        let checked = self.client.read(&[&b"SHARD"[..], b"SETUP", &table.encode(), b"CHECK"]);
-        checked.map(drop).map_err(|error| self.refuse(error.to_string().trim_start_matches("ERR ")))
+    pub(super) fn read_table(&mut self) -> Result<Table, Failure> {
+        let reply = self.ask(&[b"SHARD", b"TABLE"])?;
+        reply
+            .text()
+            .and_then(|it| Table::decode(it))
+            .ok_or_else(|| Failure::not_done("a group has lost its table"))
     }
 
-    /// Waits until its leader has reported, and each other group's has.
-    fn await_rows(&mut self) -> Result<(), Failure> {
-        let end = Instant::now() + self.target.timeout;
-        loop {
-            let table = self.ask(&[b"SHARD", b"TABLE"])?.text().and_then(|it| Table::decode(it));
-            if table
-                .as_ref()
-                .is_some_and(|it| it.unreached.is_empty() && it.groups.values().all(|row| row.index > 0))
-            {
-                return Ok(());
-            }
-            if Instant::now() > end {
-                let why = table.map(|it| it.warnings().join("; ")).unwrap_or_default();
-                return Err(Failure::not_done(format!(
-                    "the groups serve, but do not hear each other; 'quorate shard status' shows why. {why}"
-                )));
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
+    /// Why it would refuse an order.
+    pub(super) fn objection(&mut self, order: &Order) -> Option<String> {
+        let checked = self.client.read(&[&b"SHARD"[..], b"ORDER", &order.encode(), b"CHECK"]);
+        checked.err().map(|error| error.to_string().trim_start_matches("ERR ").into())
     }
-}
 
-/// Calls `visit` with each group and its own table.
-pub(super) fn for_each(
-    sites: &mut [Site],
-    table: &mut Table,
-    visit: impl Fn(&mut Site, &Table) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    table.groups.clone().into_keys().zip(sites).try_for_each(|(own, site)| {
-        table.own = own;
-        visit(site, table)
-    })
-}
-
-/// Writes a table that all groups have [checked](Site::check), and shows the result.
-pub(super) fn install(sites: &mut [Site], table: &mut Table) -> Result<(), Failure> {
-    for_each(sites, table, |site, table| site.ask(&[b"SHARD", b"SETUP", &table.encode()]).map(drop))?;
-    sites.iter_mut().try_for_each(Site::await_rows)?;
-    super::show(&sites[0].target, &sites[0].target.groups()?)
+    pub(super) fn obey(&mut self, order: &Order) -> Result<(), Failure> {
+        self.ask(&[b"SHARD", b"ORDER", &order.encode()]).map(drop)
+    }
 }

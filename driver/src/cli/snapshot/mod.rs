@@ -135,6 +135,14 @@ fn save_all(
                 group.id
             )));
         }
+        // Otherwise two files might have the same slot, or none.
+        if info.number("shard_moving") == Some(1)
+            || !info.groups().iter().any(|it| (it.id, &it.slots) == (group.id, &group.slots))
+        {
+            return Err(Failure::not_done(
+                "slots are moving, so nothing was saved: repeat the command when the plan has ended",
+            ));
+        }
         saved.push((output, format!("saved {} from {address}\n{}", file.display(), contents.table())));
     }
     saved.into_iter().try_for_each(|(output, text)| output.commit().map(|()| say(text)))

@@ -35,7 +35,7 @@ usage: quorate COMMAND [FLAGS]
   transfer  transfer leadership
   upgrade   enable the features of a new build after all nodes have it
   config    show or set the limit of memory
-  shard     make several clusters one Redis Cluster; show or repair it
+  shard     make several clusters one Redis Cluster; grow, shrink or repair it
   snapshot  save, check or restore a backup
   import    copy a running Redis, its RDB or AOF, or JSON into the cluster
   verify    compare the cluster with a running Redis or a dump

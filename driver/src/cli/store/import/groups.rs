@@ -34,8 +34,15 @@ impl Groups {
         for (at, group) in groups.iter().enumerate() {
             group.ranges().for_each(|range| holders.get_mut(range).unwrap_or_default().fill(at));
         }
-        let links =
+        let mut links: Vec<_> =
             groups.into_iter().map(|it| Link::new(&target.at(it.nodes), true)).collect::<Done<_>>()?;
+        for link in &mut links {
+            if info_of(&link.try_ask(0, &[b"INFO", b"quorate"])?).number("shard_moving") == Some(1) {
+                return Err(Failure::not_done(
+                    "slots of the cluster are moving: repeat the command when the plan has ended",
+                ));
+            }
+        }
         Ok(Self { links, holders })
     }
 

@@ -27,7 +27,7 @@ time. The same seed always gives the same run.
 usage: quorate sim [--seed N] [--runs N] [FLAGS]     random runs
        quorate sim --lab [--seeds N] [NAME …]        the tests of the MIT lab
        quorate sim --lifetimes [--seeds N]           whether keys live as long as was asked, with wrong clocks
-       quorate sim --shards [--seeds N]              two to four groups under all faults, with one history
+       quorate sim --shards [--seeds N]              slots move between groups under all faults
        quorate sim --server [--seeds N]              the whole server: users, scripts, subscribers, limits and
                                                      restores (--scripts is the same)
        quorate sim --exhaustive [--nodes N]          every interleaving of a few cores

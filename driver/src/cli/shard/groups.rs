@@ -1,0 +1,131 @@
+//! All groups of a sharded cluster, found from some of their addresses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate::codec::resp::Value;
+use quorate::shard::{Group, GroupId, Order, Sizes, Survey};
+
+use super::site::{GREETING, Site, cluster_of};
+use crate::cli::connect_flags::ConnectFlags;
+use crate::cli::{Failure, printable};
+use crate::flags::Usage;
+use crate::tools::crawl::Crawl;
+
+pub(super) struct Groups {
+    pub(super) flags: ConnectFlags,
+    pub(super) sites: BTreeMap<GroupId, Site>,
+    pub(super) survey: Survey,
+    /// The groups whose `add` has not reached their own cluster. They have no slots.
+    pub(super) unborn: BTreeSet<GroupId>,
+}
+
+/// The failure for a sentence of a [`Survey`], before any order.
+pub(super) fn refused(why: impl std::fmt::Display) -> Failure {
+    Usage(printable(&format!("{why}; nothing was changed"))).into()
+}
+
+impl Groups {
+    /// `named` has at least one address. Each is of another group.
+    pub(super) fn open(named: &[ConnectFlags]) -> Result<Self, Failure> {
+        let (mut sites, mut id) = (BTreeMap::new(), None);
+        for site in named.iter().map(Site::open) {
+            let site = site?;
+            let no_group = || site.refuse("it is no group: 'quorate shard create' makes it the first one");
+            let table = site.table.as_ref().ok_or_else(no_group)?;
+            if *id.get_or_insert(table.id) != table.id {
+                return Err(site.refuse("it is a group of another sharded cluster"));
+            }
+            if let Some(twin) = sites.insert(table.own, site) {
+                return Err(twin.refuse("this group is named twice"));
+            }
+        }
+        let mut groups =
+            Self { flags: named[0].clone(), sites, survey: Survey::default(), unborn: BTreeSet::new() };
+        groups.look().map(|()| groups)
+    }
+
+    /// Reads all tables again, and connects to the groups that they name.
+    pub(super) fn look(&mut self) -> Result<(), Failure> {
+        let mut sought = BTreeSet::new();
+        (self.survey, self.unborn) = Default::default();
+        for site in self.sites.values_mut() {
+            self.survey.enter(site.read_table()?, site.row.clone());
+        }
+        while let Some(id) = self.survey.missing().into_iter().find(|id| sought.insert(*id)) {
+            let Some(site) = self.find(self.survey.rows()[&id])?.and_then(|it| Site::open(&it).ok()) else {
+                continue;
+            };
+            match site.table.clone() {
+                Some(table) => {
+                    self.survey.enter(table, site.row.clone());
+                    self.sites.insert(id, site);
+                }
+                None => drop(self.unborn.insert(id)),
+            }
+        }
+        Ok(())
+    }
+
+    /// A node of the cluster that a row names, if one answers.
+    pub(super) fn find(&self, row: &Group) -> Result<Option<ConnectFlags>, Failure> {
+        let (connector, addresses): (_, Vec<_>) =
+            (self.flags.credentials.connector()?, row.addresses().map(Into::into).collect());
+        let node = Crawl::new(&connector, &addresses, GREETING)
+            .find(|it| it.answer.as_ref().is_ok_and(|(info, _)| cluster_of(info) == Some(row.cluster)));
+        Ok(node.map(|it| self.flags.at(vec![it.address])))
+    }
+
+    /// Sends orders one after the other, and looks again.
+    pub(super) fn send(&mut self, orders: &[Order]) -> Result<(), Failure> {
+        for order in orders {
+            self.sites.get_mut(&order.to()).into_iter().try_for_each(|site| site.obey(order))?;
+        }
+        self.look()
+    }
+
+    /// Adds up all keys, page by page.
+    pub(super) fn sizes(&mut self) -> Result<Sizes, Failure> {
+        let mut sizes = Sizes::new();
+        for table in self.survey.tables() {
+            let mut cursor = Some(bytes::Bytes::from("0"));
+            while let Some((from, site)) = cursor.take().zip(self.sites.get_mut(&table.own)) {
+                let Value::Array(page) = site.ask(&[b"SHARD", b"SIZES", &from])? else { break };
+                cursor = page.first().and_then(Value::text).filter(|it| *it != "0").cloned();
+                for pair in page.rchunks_exact(2) {
+                    if let [Value::Integer(slot), Value::Integer(bytes)] = *pair
+                        && table.holder(slot as u16) == table.own
+                    {
+                        *sizes.entry(slot as u16).or_default() += bytes as u64;
+                    }
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// Waits until all groups have heard of each other, and shows them.
+    pub(super) fn conclude(mut self) -> Result<(), Failure> {
+        let end = Instant::now() + self.flags.timeout;
+        loop {
+            let first = self.survey.check().map_err(Failure::not_done)?;
+            let deaf = self.survey.tables().find(|it| {
+                !it.unreached.is_empty()
+                    || it.groups.values().any(|row| row.index == 0)
+                    || it.ranges().ne(first.ranges())
+            });
+            let Some(deaf) = deaf else {
+                return super::show(&self.flags, &crate::tools::node_info::GroupInfo::of(first));
+            };
+            if Instant::now() > end {
+                let why = printable(&deaf.warnings().join("; "));
+                return Err(Failure::not_done(format!(
+                    "the groups serve, but do not hear each other; 'quorate shard status' shows why. {why}"
+                )));
+            }
+            thread::sleep(Duration::from_millis(50));
+            self.look()?;
+        }
+    }
+}
