@@ -144,9 +144,18 @@ impl<S: StateMachine> Cluster<S> {
         process.shared.relays = true;
         let was_cut_off = process.shared.cut_off;
         process.shared.follow(&process.node);
+        let state = process
+            .node
+            .replica()
+            .filter(|it| !it.is_state_lent())
+            .map(|it| it.state() as &dyn core::any::Any);
+        let wakes = state
+            .and_then(|it| it.downcast_ref())
+            .is_some_and(|it| process.shared.follow_shards(&process.node, it));
         let users = process.shared.access.generation();
         if core::mem::replace(&mut process.users_seen, users) != users
             || process.shared.cut_off != was_cut_off
+            || wakes
         {
             self.gateways_of(node).into_iter().for_each(|id| self.step_gateway(id, gateway::Event::Wake));
         }

@@ -32,6 +32,9 @@ pub(super) const RARE: &[(&str, &str)] = &[
 /// For the core, all interleavings of a few nodes follow. Without a bug these are all runs, and
 /// they must find nothing.
 pub fn grounds(bug: Option<&Bug>) -> &'static [Profile<'static>] {
+    if bug.is_some_and(|bug| bug.expects == "shards") {
+        return &[Profile { name: "shards", run: &shards }];
+    }
     let all = &[
         Profile { name: "any", run: &|seed| outcome(&any(seed)) },
         Profile { name: "duel", run: &|seed| outcome(&duel(seed)) },
@@ -65,6 +68,11 @@ fn exhaustive(seed: u64) -> Outcome {
     };
     let found = explore(&bounds, &mut |_| ControlFlow::Continue(()));
     Outcome { violation: found.violation.map(|example| example.broken), simulated: 0 }
+}
+
+fn shards(seed: u64) -> Outcome {
+    let violation = crate::sim::shards::run(seed).err();
+    Outcome { simulated: violation.as_ref().map_or(0, |it| it.at), violation: violation.map(|it| it.what) }
 }
 
 fn outcome(plan: &Plan) -> Outcome {

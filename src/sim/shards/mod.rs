@@ -1,57 +1,34 @@
-//! Two to four groups on one clock, each under the faults and the changes of members of a [`Plan`] of its own.
+//! Up to four groups on one clock, each under the faults and the changes of members of a [`Plan`](super::Plan) of its own.
 //!
-//! Clients ask any node of any group for any key, and all replies form one history. Letters between groups are lost,
-//! delayed and repeated. When the faults have ended, every group must know the row of every other.
+//! Two operators move slots, and add, remove and repair groups. Some groups are restored, or lost. All parties speak
+//! RESP with the gateways, and their requests are lost, delayed and repeated.
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `site` | one cluster, with its nemesis |
+//! | `world` | the clock, the connections and the tasks |
+//! | `post` | the couriers and the movers of all leaders |
+//! | `operators` | what `quorate shard` does, and the disasters |
+//! | `clients` | registers, jobs, lifetimes and watches, each with its judge |
 
-use std::collections::BTreeMap;
+mod clients;
+mod operators;
+mod post;
+mod site;
+mod world;
 
-use bytes::Bytes;
-
-use super::check::{HistoryOf, KvModel, KvOp, OpId, Verdict, linearizable};
-use super::faults::{Nemesis, Operator, usual_weather};
-use super::{Answer, Checked, Cluster, Plan, Queue, Tally};
-use crate::codec::resp::Value;
-use crate::kv::{self, Call, KvStore};
-use crate::node::RequestId;
-use crate::raft::{NodeId, Term};
-use crate::replica::{Outcome, Request, StateMachine};
-use crate::rng::Rng;
-use crate::shard::{Courier, Group, GroupId, Letter, Table, slot_of};
+use self::world::{Shared, World};
+use super::{Checked, Tally};
+use crate::kv::{self, Call};
+use crate::replica::{Context, StateMachine};
+use crate::shard::{Slots, Table};
 use crate::time::Micros;
 
-const SECOND: Micros = 1_000_000;
+const MS: Micros = 1_000;
+const SECOND: Micros = 1_000 * MS;
 
-/// The groups meet after this time, which is the least delay between them.
-const TICK: Micros = 20_000;
-
-/// Finds a courier: its group, its node and its term.
-type Sender = (usize, NodeId, Term);
-
-enum Asker {
-    /// With whether the asked group holds the key.
-    Client(OpId, bool),
-    Courier(Sender),
-}
-
-struct Site {
-    cluster: Cluster<KvStore>,
-    nemesis: Nemesis,
-    operator: Operator,
-    /// The open requests, each with the time at which it is given up.
-    open: Vec<(Option<RequestId>, Micros, Asker)>,
-}
-
-struct Run {
-    sites: Vec<Site>,
-    table: Table,
-    couriers: BTreeMap<Sender, Courier>,
-    /// A copy has no sender.
-    letters: Queue<(Option<Sender>, Letter)>,
-    history: HistoryOf<KvModel>,
-    tally: Tally,
-    rng: Rng,
-    now: Micros,
-}
+/// The faults end at this time.
+const STORM: Micros = 25 * SECOND;
 
 /// Runs one seed.
 ///
@@ -59,238 +36,105 @@ struct Run {
 ///
 /// A promise was broken.
 pub fn run(seed: u64) -> Checked<Tally> {
-    let (mut rng, mut sites, mut rows) = (Rng::stream(seed, 320), Vec::new(), Vec::new());
-    for _ in 0..2 + seed % 3 {
-        let plan = Plan::draw(rng.next_u64(), None, Some(3), 40);
-        let (mut cluster, weather) =
-            (Cluster::<KvStore>::new(plan.settings()), usual_weather(&plan, &mut rng));
-        cluster.start_all()?;
-        let is_raised = |it: &mut Cluster<KvStore>| {
-            it.leader().and_then(|id| it.replica(id)).is_some_and(|it| it.version().machine == KvStore::LEVEL)
-        };
-        cluster.run_until(30 * SECOND, is_raised)?;
-        let (nemesis, operator) =
-            (Nemesis::new(plan.seed, &plan.faults, weather), Operator::new(plan.seed, &plan.errands));
-        let site = Site { cluster, nemesis, operator, open: Vec::new() };
-        rows.extend(site.cluster.leader().and_then(|id| site.row(id)));
-        sites.push(site);
-    }
-    let mut table = Table::new(seed.into(), rng.next_u64().into(), rows);
-    for (own, site) in (0..).zip(&mut sites) {
-        table.own = own;
-        site.set_up(&table)?;
-    }
-    let now = sites.iter().map(|it| it.cluster.now()).max().unwrap_or(0);
-    let (couriers, letters, history, tally) = Default::default();
-    let mut run = Run { sites, table, couriers, letters, history, tally, rng, now };
-    match run.play() {
-        Err(_) if run.sites.iter_mut().any(|it| it.nemesis.excuse(&it.cluster).is_some()) => {
-            run.tally.add(super::census::met::UNNOTICED)
+    let world = World::new(seed)?;
+    let ended = play(&world);
+    let mut world = world.end();
+    match ended {
+        Err(_) if world.sites.iter_mut().any(site::Site::has_excuse) => {
+            world.tally.add(super::census::met::UNNOTICED)
         }
         ended => ended.map_err(|violation| super::Violation { seed, ..violation })?,
     }
-    Ok(run.tally)
+    Ok(world.tally)
 }
 
-impl Site {
-    fn ask(&mut self, node: NodeId, call: Call) -> RequestId {
-        self.cluster.request(
-            node,
-            match call {
-                Call::Write(it) => Request::Write(it),
-                Call::Read(it) => Request::Read(it),
-            },
-        )
-    }
-
-    fn set_up(&mut self, table: &Table) -> Checked<()> {
-        for _ in 0..20 {
-            let request = self.ask(self.cluster.leader().unwrap_or(NodeId(1)), table.setup());
-            if matches!(self.cluster.answer(request)?, Answer::Outcome(Outcome::Reply(it)) if it == ":1\r\n")
-            {
-                return Ok(());
-            }
-            self.cluster.run_for(SECOND)?;
-        }
-        Err(self.cluster.violation(NodeId(0), "liveness: a group cannot be set up".into()))
-    }
-
-    /// `None` unless the node believes that it leads.
-    fn row(&self, node: NodeId) -> Option<Group> {
-        let replica = self.cluster.replica(node).filter(|it| it.status().leader == Some(node))?;
-        Some(Group::led_by(&self.cluster.status(node)?, replica.catalog(), replica.state()))
-    }
-
-    fn pass_to(&mut self, end: Micros) -> Checked<()> {
-        while self.cluster.now() < end {
-            let next = [self.nemesis.next_at(), self.operator.next_at()]
-                .into_iter()
-                .flatten()
-                .fold(end, Micros::min);
-            if self.cluster.next_at().is_some_and(|at| at <= next) {
-                self.cluster.step()?;
-            } else {
-                self.cluster.pass_to(next);
-                self.nemesis.act(&mut self.cluster)?;
-                self.operator.act(&mut self.cluster, &mut self.nemesis)?;
-            }
+fn play(world: &Shared) -> Checked<()> {
+    let (book, mut post) = (clients::start(world), post::Post::default());
+    operators::start(world);
+    let mut run_until = |what: &str, holds: &dyn Fn(&World) -> bool| {
+        let end = world.now() + 240 * SECOND;
+        while !holds(&world.get()) {
+            world.tick()?;
+            post.step(world);
+            let world = world.get();
+            let late = (world.now > end)
+                .then(|| format!("liveness: {what}: {:?}", world.tables().collect::<Vec<_>>()));
+            served_twice(&world)
+                .or_else(|| version_ahead(&world))
+                .or_else(|| bound_for_nowhere(&world))
+                .or(late)
+                .map_or(Ok(()), |it| Err(world.violation(it)))?;
         }
         Ok(())
-    }
+    };
+    run_until("", &|it| it.now >= STORM)?;
+    world.get().sites.iter_mut().try_for_each(site::Site::mend)?;
+    world.spawn(operators::tidy_up(world.clone()));
+    run_until("the operators do not finish", &|it| it.operators == 0)?;
+    run_until("all is mended, and moves or hints do not settle", &is_settled)?;
+    world.get().is_ending = true;
+    run_until("clients do not finish", &|it| it.clients == 0)?;
+    let judged = book.judge(&world.get());
+    judged.map_err(|what| world.get().violation(what))
 }
 
-impl Run {
-    fn play(&mut self) -> Checked<()> {
-        while self.now < 35 * SECOND {
-            self.tick(true)?;
-        }
-        for it in &mut self.sites {
-            it.nemesis.end(&mut it.cluster)?;
-            it.operator.end(&mut it.cluster);
-        }
-        while !self.are_hints_right() {
-            self.tick(false)?;
-            if self.now > 95 * SECOND {
-                return self.fail("liveness: all is mended, and hints stay wrong".into());
-            }
-        }
-        match linearizable(&KvModel::default(), &self.history, 5_000_000) {
-            Verdict::Ok { .. } => Ok(()),
-            other => self.fail(format!("linearizability: {other:?}")),
-        }
-    }
+fn served_twice(world: &World) -> Option<String> {
+    let serving = |slot| world.tables().filter(|it| it.serves(slot)).count();
+    let slot = world
+        .tables()
+        .flat_map(Table::held)
+        .map(|it| it.0.0)
+        .chain(world.slots)
+        .find(|it| serving(*it) > 1)?;
+    Some(format!("slots: two groups serve slot {slot}"))
+}
 
-    fn fail(&self, what: String) -> Checked<()> {
-        Err(self.sites[0].cluster.violation(NodeId(0), what))
-    }
+fn bound_for_nowhere(world: &World) -> Option<String> {
+    let is_removed = |id| world.sites.iter().flat_map(|it| &it.table).any(|it| it.own == id && it.is_removed);
+    let (slots, to) = world.tables().flat_map(|it| it.moves.remaining()).find(|it| is_removed(it.1))?;
+    Some(format!("slots: {slots} are to move to group {to}, which was removed"))
+}
 
-    /// Among the groups that have not lost the disks of a majority.
-    fn are_hints_right(&self) -> bool {
-        let is_well = |(_, it): &(GroupId, &Site)| {
-            it.cluster.configurations().all(|voters| it.nemesis.disks().leave_a_majority(voters))
-        };
-        let well = || (0..).zip(&self.sites).filter(is_well);
-        well().all(|(_, it)| {
-            let table = it.cluster.leader().and_then(|id| it.cluster.replica(id)?.state().shard_table());
-            table.is_some_and(|table| {
-                well().all(|(id, other)| {
-                    let (hint, row) =
-                        (&table.groups[&id], other.cluster.leader().and_then(|it| other.row(it)));
-                    !table.unreached.contains_key(&id)
-                        && row.is_some_and(|it| {
-                            (it.leader, it.term, &it.members) == (hint.leader, hint.term, &hint.members)
-                        })
+/// WATCH would miss the write at that index.
+fn version_ahead(world: &World) -> Option<String> {
+    let key = clients::queue((world.now / world::TICK) as usize % clients::TAGS.len());
+    let Ok(Call::Read(query)) = kv::versions(&[key.clone().into()]) else { return None };
+    world.sites.iter().filter_map(site::Site::newest).find_map(|(_, replica)| {
+        let (applied, mut reply) = (replica.status().applied, Vec::new());
+        replica.state().query(Context::at(applied, 0), &query, &mut reply);
+        let version: u64 = str::from_utf8(&reply).ok()?.strip_prefix("*1\r\n:")?.trim_end().parse().ok()?;
+        (version > applied)
+            .then(|| format!("versions: {key} was written at {version}, in a log that ends at {applied}"))
+    })
+}
+
+/// Whether no move is open, each slot is served, no key is left behind, and all groups know all of that.
+fn is_settled(world: &World) -> bool {
+    let Some(first) = world.tables().next().filter(|_| world.now.is_multiple_of(100 * MS)) else {
+        return false;
+    };
+    let held: usize = world.tables().flat_map(Table::held).map(|it| it.0.iter().len()).sum();
+    held == Slots::ALL.iter().len()
+        && world.sites.iter().filter_map(|site| Some((site, site.serving()?))).all(|(site, table)| {
+            let (hint, row) =
+                (&first.groups.get(&table.own), site.cluster.leader().and_then(|it| site.row(it)));
+            !table.moves.are_open()
+                && table.warnings().is_empty()
+                && table.groups == first.groups
+                && table.ranges().eq(first.ranges())
+                && hint.zip(row).is_some_and(|(hint, it)| {
+                    (it.leader, it.term, &it.members) == (hint.leader, hint.term, &hint.members)
                 })
-            })
+                && site.newest().is_some_and(|(_, it)| it.state().len() == it.state().stored_keys().count())
         })
-    }
-
-    fn tick(&mut self, has_faults: bool) -> Checked<()> {
-        self.now += TICK;
-        for group in 0..self.sites.len() {
-            self.sites[group].pass_to(self.now)?;
-            self.take_answers(group)?;
-            self.sites[group]
-                .cluster
-                .nodes()
-                .into_iter()
-                .for_each(|node| _ = self.step_courier(group, node, has_faults));
-        }
-        while self.letters.next_at().is_some_and(|at| at <= self.now)
-            && let Some((_, (sender, letter))) = self.letters.pop()
-        {
-            let (site, is_lost) =
-                (&mut self.sites[usize::from(letter.to)], has_faults && self.rng.chance(1, 8));
-            let node = site
-                .cluster
-                .nodes()
-                .into_iter()
-                .find(|id| !is_lost && letter.address.starts_with(&format!("n{id}:")));
-            let request = node.map(|node| site.ask(node, letter.call()));
-            site.open.extend(sender.map(|it| (request, self.now + 2 * SECOND, Asker::Courier(it))));
-        }
-        self.ask_as_client();
-        Ok(())
-    }
-
-    fn step_courier(&mut self, group: usize, node: NodeId, has_faults: bool) -> Option<()> {
-        let site = &mut self.sites[group];
-        let (row, store) = (site.row(node)?, site.cluster.replica(node)?.state());
-        let sender = (group, node, row.term);
-        let courier = self.couriers.entry(sender).or_default();
-        let report = courier.report(self.now, store.shard_table()?, row);
-        for letter in courier.letters(self.now, store) {
-            if has_faults && self.rng.chance(1, 3) {
-                self.letters.push(self.now + self.rng.below(10 * SECOND), (None, letter.clone()));
-            }
-            self.letters.push(self.now + self.rng.below(3 * TICK), (Some(sender), letter));
-            self.tally.add("letters");
-        }
-        site.ask(node, report?);
-        self.tally.add("reports");
-        Some(())
-    }
-
-    fn ask_as_client(&mut self) {
-        // Keys change with time, so that none collects many unknown outcomes.
-        let key = self.now / (SECOND / 4) + self.rng.below(6);
-        let line = match self.rng.below(4) {
-            0 => format!("SET {key} {}", self.now),
-            1 => format!("INCR {key}"),
-            _ => format!("GET {key}"),
-        };
-        let words: Vec<_> = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
-        let (group, holder) =
-            (self.rng.below(self.sites.len() as u64) as usize, self.table.holder(slot_of(&words[1])));
-        let (nodes, site) = (self.sites[group].cluster.nodes(), &mut self.sites[group]);
-        let request = kv::parse(&words)
-            .ok()
-            .map(|call| site.ask(nodes[self.rng.below(nodes.len() as u64) as usize], call));
-        let op = self.history.ask(self.now, self.now, KvOp::Command(words));
-        site.open.push((request, self.now + 10 * SECOND, Asker::Client(op, usize::from(holder) == group)));
-    }
-
-    fn take_answers(&mut self, group: usize) -> Checked<()> {
-        for (request, end, asker) in std::mem::take(&mut self.sites[group].open) {
-            let outcome = request.and_then(|it| self.sites[group].cluster.take_answer(it));
-            let reply = if let Some(Answer::Outcome(Outcome::Reply(bytes))) = &outcome {
-                Value::parse(bytes).ok()
-            } else {
-                None
-            };
-            match (asker, reply) {
-                (asker, _) if outcome.is_none() && self.now < end => {
-                    self.sites[group].open.push((request, end, asker))
-                }
-                (Asker::Courier(sender), reply) => {
-                    let answer = if let Some(Value::Integer(it)) = reply { Ok(it) } else { Err("no answer") };
-                    self.couriers.entry(sender).or_default().answered(self.now, group as GroupId, answer);
-                }
-                (Asker::Client(_, holds), Some(reply)) if holds == (reply.error_code() == Some(b"MOVED")) => {
-                    return self.fail(format!("slots: group {group} answers {reply:?}"));
-                }
-                (Asker::Client(op, true), Some(reply)) => {
-                    self.history.replied(op, self.now, reply);
-                    self.tally.add("replies");
-                }
-                (Asker::Client(op, holds), _)
-                    if !holds || matches!(outcome, Some(Answer::Outcome(Outcome::Refused(_)))) =>
-                {
-                    self.history.not_done(op)
-                }
-                (Asker::Client(..), _) => self.tally.add("unknown outcomes"),
-            }
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn groups_serve_only_their_slots_and_learn_of_each_other() {
+    fn slots_move_under_all_faults() {
         let mut tally = super::Tally::default();
-        (0..6).for_each(|seed| tally.merge(&super::run(seed).unwrap()));
-        assert!(tally.of("replies") > 500 && tally.of("reports") > 30, "{tally:?}");
+        (0..2).for_each(|seed| tally.merge(&super::run(seed).unwrap()));
+        assert!(tally.of("moves") > 10 && tally.of("jobs: judged") > 50, "{tally:?}");
     }
 }

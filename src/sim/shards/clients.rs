@@ -1,0 +1,292 @@
+//! Clients in cluster mode. All their keys lie in a few slots, which move all the time.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::world::{Address, Shared, TICK, World, address};
+use super::{MS, SECOND, STORM};
+use crate::codec::resp::Value;
+use crate::sim::Clock;
+use crate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
+
+/// Those of the slots 8190 to 8193.
+pub(super) const TAGS: [&str; 4] = ["27836", "42163", "8209", "3616"];
+
+/// A restart of all nodes of a group may cost a lifetime 70 ms.
+const SLACK: u64 = 300 * MS;
+
+pub(super) fn queue(tag: usize) -> String {
+    format!("{{{}}}queue", TAGS[tag])
+}
+
+/// What clients have seen of one slot.
+#[derive(Default)]
+struct Page {
+    history: HistoryOf<KvModel>,
+    /// The jobs that were acknowledged, that workers got, and that the two lists have at the end.
+    pushed: Vec<Bytes>,
+    delivered: Vec<Bytes>,
+    stored: Vec<Bytes>,
+}
+
+pub(super) struct Book(Vec<Rc<RefCell<Page>>>);
+
+impl Book {
+    pub(super) fn judge(&self, world: &World) -> Result<(), String> {
+        for (tag, page) in self.0.iter().enumerate().filter(|(tag, _)| !world.spoilt.contains(tag)) {
+            let Page { history, pushed, delivered, stored } = &*page.borrow();
+            let repeats = |all: &[Bytes]| BTreeSet::from_iter(all).len() < all.len();
+            if repeats(delivered)
+                || repeats(stored)
+                || pushed.iter().chain(delivered).any(|it| !stored.contains(it))
+            {
+                return Err(format!("jobs: {} has lost one, or has delivered one twice", queue(tag)));
+            }
+            match linearizable(&KvModel::default(), history, 5_000_000) {
+                Verdict::Ok { .. } => {}
+                other => return Err(format!("linearizability: tag {tag}: {other:?}")),
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn start(world: &Shared) -> Book {
+    let book = Book(TAGS.map(|_| Rc::default()).into());
+    for (tag, role) in (0..TAGS.len()).flat_map(|tag| (0..7).map(move |role| (tag, role))) {
+        let client = Client { world: world.clone(), page: book.0[tag].clone(), tag, at: world.node_of(0) };
+        world.get().clients += 1;
+        world.spawn(client.live(role));
+    }
+    book
+}
+
+/// Why a command has no reply.
+#[derive(PartialEq)]
+enum Failure {
+    NotDone,
+    Unknown,
+}
+
+struct Client {
+    world: Shared,
+    page: Rc<RefCell<Page>>,
+    tag: usize,
+    at: Address,
+}
+
+impl Client {
+    async fn live(mut self, role: usize) {
+        while !self.world.get().is_ending {
+            self.world.sleep(TICK + self.world.below(300 * MS)).await;
+            _ = match role {
+                0 => self.work().await,
+                _ if self.world.now() > STORM => None,
+                1 => self.produce().await,
+                2 | 3 => self.expire().await,
+                4 => self.watch().await,
+                _ => {
+                    self.use_register(
+                        self.world.now() / (4 * SECOND) + self.world.below(2),
+                        self.world.below(8),
+                    )
+                    .await
+                }
+            };
+        }
+        if role == 0 {
+            self.read_all().await;
+        }
+        self.world.get().clients -= 1;
+    }
+
+    fn key(&self, name: impl std::fmt::Display) -> String {
+        format!("{{{}}}{name}", TAGS[self.tag])
+    }
+
+    fn fail(&self, what: String) {
+        if !self.world.get().spoilt.contains(&self.tag) {
+            self.world.fail(what);
+        }
+    }
+
+    /// Follows a redirect, and after another failure goes to any node of any group.
+    fn digest(&mut self, reply: Option<Value>) -> Result<Value, Failure> {
+        let error = match reply {
+            Some(Value::Error(text)) => String::from_utf8_lossy(&text).into_owned(),
+            Some(reply) => return Ok(reply),
+            None => "UNDETERMINED".into(),
+        };
+        let groups: Vec<_> =
+            (0..).zip(&self.world.get().sites).filter(|(_, it)| it.table.is_some()).map(|it| it.0).collect();
+        let named = error.rsplit(' ').next().and_then(address).inspect(|_| self.world.count("redirects"));
+        self.at = named.unwrap_or_else(|| self.world.node_of(self.world.any(&groups).unwrap_or(0)));
+        Err(if error.starts_with("UNDETERMINED") { Failure::Unknown } else { Failure::NotDone })
+    }
+
+    async fn run(&mut self, line: &str) -> Result<Value, Failure> {
+        for _ in 0..4 {
+            let reply = self.world.connect(self.at).say(line).await;
+            if matches!(&reply, Some(Value::Error(it)) if it.starts_with(b"TRYAGAIN slot"))
+                && self.world.get().has_true_clocks
+            {
+                self.fail(format!("redirects: {line} has not waited for its slot"));
+            }
+            match self.digest(reply) {
+                Err(Failure::NotDone) => {}
+                ended => return ended,
+            }
+        }
+        Err(Failure::NotDone)
+    }
+
+    /// Repeats a write within a session until its outcome is known.
+    async fn once(&mut self, line: &str) -> Result<Value, Failure> {
+        let reply = self.world.connect(self.at).say("SESSION OPEN").await;
+        let Ok(Value::Integer(session)) = self.digest(reply) else { return Err(Failure::NotDone) };
+        let line = format!("ONCE {session} 1 0 {line}");
+        for _ in 0..6 {
+            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            match self
+                .world
+                .send(self.world.node_of(self.at.0), &words)
+                .await
+                .filter(|_| !self.world.one_in(5))
+            {
+                Some(reply) if matches!(reply.error_code(), None | Some(b"ELSEWHERE")) => {
+                    return self.digest(Some(reply));
+                }
+                _ => self.world.linger().await,
+            }
+        }
+        Err(Failure::Unknown)
+    }
+
+    /// Keys change with time, so that none collects many unknown outcomes.
+    async fn use_register(&mut self, number: u64, kind: u64) -> Option<()> {
+        let (key, now) = (self.key(number), self.world.now());
+        let line = match kind {
+            0 => format!("SET {key} {now}"),
+            1 => format!("DEL {key}"),
+            2..5 => format!("INCR {key}"),
+            _ => format!("GET {key}"),
+        };
+        let words = line.split(' ').map(|it| Bytes::from(it.to_owned())).collect();
+        let op = self.page.borrow_mut().history.ask(now, now, KvOp::Command(words));
+        let ended = if matches!(kind, 3 | 4) { self.once(&line).await } else { self.run(&line).await };
+        let history = &mut self.page.borrow_mut().history;
+        match &ended {
+            Ok(reply) => history.replied(op, self.world.now(), reply.clone()),
+            Err(Failure::NotDone) => history.not_done(op),
+            Err(Failure::Unknown) => self.world.count("registers: unknown outcomes"),
+        }
+        ended.ok().map(|_| self.world.count("registers: replies"))
+    }
+
+    async fn produce(&mut self) -> Option<()> {
+        let job = format!("{:060}", self.world.now());
+        self.run(&format!("RPUSH {} {job}", queue(self.tag))).await.ok()?;
+        self.page.borrow_mut().pushed.push(job.into());
+        Some(())
+    }
+
+    /// Waits for a job without a timeout, for as long as its slot might be there.
+    async fn work(&mut self) -> Option<()> {
+        let socket = self.world.connect(self.at);
+        let mut reply =
+            socket.say(&format!("BLMOVE {} {} LEFT RIGHT 0", queue(self.tag), self.key("done"))).await;
+        while reply.is_none() && !socket.has_ended() {
+            let is_right = {
+                let it = self.world.get();
+                it.sites[self.at.0].serving().is_some_and(|table| table.serves(it.slots[self.tag]))
+            };
+            if is_right && self.world.get().is_ending {
+                break;
+            }
+            reply = socket.reply(100 * MS).await;
+        }
+        let job = self.digest(reply).ok()?;
+        self.page.borrow_mut().delivered.extend(job.text().cloned());
+        Some(())
+    }
+
+    /// Writes a key or a field with a lifetime or a date, and reads it until it has long been dead.
+    async fn expire(&mut self) -> Option<()> {
+        let (key, began, lasts) =
+            (self.key(self.world.below(u64::MAX)), self.world.now(), 50 + self.world.below(1500));
+        let (is_date, is_field) = (self.world.below(2) == 0, self.world.below(2) == 0);
+        let ahead =
+            self.world.get().sites[self.at.0].cluster.machine(self.at.1).clock.wall_ahead_ms.clamp(0, 6_000);
+        let date = Clock::default().read(began).wall + ahead as u64 + lasts;
+        let end = if is_date { format!("PXAT {date}") } else { format!("PX {lasts}") };
+        // One entry removes fewer fields than these.
+        let crowd: String = (0..24).map(|it| format!("{}.{it} 1 ", date % 1000)).collect();
+        let (write, read) = match is_field {
+            true => (
+                format!("HSETEX {} {end} FIELDS 25 {crowd}{key} 1", self.key("hash")),
+                format!("HGET {} {key}", self.key("hash")),
+            ),
+            false => (format!("SET {key} {began:0200} {end}"), format!("GET {key}")),
+        };
+        self.run(&write).await.ok()?;
+        let (mut was_dead, restores) = (false, self.world.get().tally.of("groups: restored"));
+        while self.world.now() < began + lasts * MS + SECOND / 2 {
+            let is_dead = self.run(&read).await.ok()? == Value::Null;
+            let lived = self.world.now() - began;
+            if is_dead && !is_date && lived + SLACK < lasts * MS && self.world.get().has_true_clocks {
+                self.fail(format!("lifetimes: dead {lived} us after {write}"));
+            }
+            // A backup has the time of its last entry.
+            if was_dead && !is_dead && restores == self.world.get().tally.of("groups: restored") {
+                self.fail(format!("lifetimes: alive again {lived} us after {write}"));
+            }
+            was_dead |= is_dead;
+            let is_near = lived.abs_diff(lasts * MS) < 200 * MS && !was_dead;
+            self.world.sleep(if is_near { 0 } else { self.world.below(250 * MS) }).await;
+        }
+        self.world.count("lifetimes: judged");
+        Some(())
+    }
+
+    /// Watches a missing key, which then comes and goes wherever its slot is.
+    async fn watch(&mut self) -> Option<()> {
+        let (key, socket) = (self.key(self.world.below(u64::MAX)), self.world.connect(self.at));
+        self.digest(socket.say(&format!("WATCH {key}")).await).ok()?;
+        self.world.sleep(self.world.below(SECOND)).await;
+        self.run(&format!("SET {key} 1")).await.ok()?;
+        self.run(&format!("DEL {key}")).await.ok()?;
+        self.world.sleep(self.world.below(2 * SECOND)).await;
+        socket.say("MULTI").await?;
+        socket.say(&format!("DEL {key}")).await?;
+        if let Value::Array(_) = socket.say("EXEC").await? {
+            self.fail(format!("watch: a write of {key} was missed"));
+        }
+        self.world.count("watches: judged");
+        Some(())
+    }
+
+    async fn read_all(&mut self) {
+        for number in 0..STORM / (4 * SECOND) + 2 {
+            while self.use_register(number, u64::MAX).await.is_none() {}
+        }
+        for list in [queue(self.tag), self.key("done")] {
+            let jobs = loop {
+                if let Ok(Value::Array(jobs)) = self.run(&format!("LRANGE {list} 0 -1")).await {
+                    break jobs;
+                }
+            };
+            let is_spoilt = self.world.get().spoilt.contains(&self.tag);
+            jobs.iter().for_each(|_| {
+                self.world.count(if is_spoilt {
+                    "jobs: in slots that a disaster has hit"
+                } else {
+                    "jobs: judged"
+                })
+            });
+            self.page.borrow_mut().stored.extend(jobs.iter().filter_map(Value::text).cloned());
+        }
+    }
+}

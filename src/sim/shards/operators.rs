@@ -1,0 +1,229 @@
+//! Two operators who do not know of each other, and whose commands are slow or killed. Also the disasters.
+
+use std::collections::BTreeSet;
+
+use super::world::{Shared, TICK};
+use super::{MS, SECOND, STORM};
+use crate::codec::resp::Value;
+use crate::shard::{Group, GroupId, Order, Sizes, Slots, Survey, Table};
+
+/// What an operator sees.
+#[derive(Default)]
+struct View {
+    survey: Survey,
+    /// The site of each group, and the clusters that are none.
+    sites: Vec<(GroupId, usize)>,
+    spares: Vec<(usize, Group)>,
+    /// The groups that are gone for good, or were never set up.
+    lost: BTreeSet<GroupId>,
+}
+
+pub(super) fn start(world: &Shared) {
+    // With the one who tidies up.
+    world.get().operators = 3;
+    (0..2).for_each(|_| world.spawn(operate(world.clone())));
+    world.spawn(disaster(world.clone()));
+}
+
+async fn operate(world: Shared) {
+    while world.now() < STORM {
+        world.sleep(TICK + world.below(400 * MS)).await;
+        let Some(view) = look(&world).await else { continue };
+        let (groups, needs_repair) = (view.sites.len(), view.survey.check().is_err());
+        _ = match world.below(20) {
+            0 | 1 => repair(&world, view).await,
+            2..10 if needs_repair => repair(&world, view).await,
+            draw if !view.spares.is_empty() && (draw < 5 || groups == 1) => add(&world, view).await,
+            5 | 6 if groups > 2 => remove(&world, view).await,
+            7 => plan(&world, &view, view.survey.balance(&sizes(&world), u64::MAX)).await,
+            _ => shuffle(&world, &view).await,
+        };
+    }
+    world.get().operators -= 1;
+}
+
+/// Ends what a killed command has begun, and repairs only after what needs that.
+pub(super) async fn tidy_up(world: Shared) {
+    loop {
+        world.sleep(100 * MS).await;
+        let hopeless = world.get().sites.iter().position(|it| !it.is_lost && it.is_beyond_help());
+        if let Some(site) = hopeless {
+            strike(&world, site, Some(0)).await;
+        }
+        let Some(view) = look(&world).await.filter(|_| world.get().operators == 1) else { continue };
+        _ = match view.survey.check() {
+            Err(_) => repair(&world, view).await,
+            Ok(_) if view.survey.tables().any(|it| it.retiring.is_some()) => remove(&world, view).await,
+            // Late copies of orders arrive until then.
+            Ok(_) if world.now() < STORM + 6 * SECOND => continue,
+            Ok(_) if view.survey.tables().any(|it| it.moves.are_open()) => continue,
+            Ok(_) => {
+                // No fault or repair wakes the waiters of these slots.
+                shuffle(&world, &view).await;
+                return world.get().operators = 0;
+            }
+        };
+    }
+}
+
+async fn look(world: &Shared) -> Option<View> {
+    let (mut view, count) = (View::default(), world.get().sites.len());
+    for site in (0..count).filter(|it| !world.get().sites[*it].is_lost) {
+        let at = world.node_of(site);
+        let row = world.get().sites[site].row(at.1);
+        let reply =
+            world.connect(at).ask(&["SHARD", "TABLE"], 300 * MS + world.now().saturating_sub(STORM)).await;
+        match row.zip(reply) {
+            Some((row, Value::Null)) => view.spares.push((site, row)),
+            Some((row, Value::Bulk(bytes))) => {
+                let table = Table::decode(&bytes)?;
+                // A group whose setup has come after a repair that gave it up.
+                if !table.is_of(0) {
+                    view.sites.push((table.own, site));
+                    view.survey.enter(table, row);
+                }
+            }
+            _ if world.now() > STORM => return None,
+            _ => {}
+        }
+    }
+    let is_lost = |row: &Group| {
+        let site = row.addresses().find_map(super::world::address).map_or(0, |it| it.0);
+        world.get().sites[site].is_lost || view.spares.iter().any(|it| it.0 == site)
+    };
+    view.lost = view.survey.rows().into_iter().filter(|(_, row)| is_lost(row)).map(|(id, _)| id).collect();
+    Some(view)
+}
+
+/// An order for an unknown group is for the first spare cluster.
+async fn send(world: &Shared, view: &View, orders: Vec<Order>) -> Option<()> {
+    for order in orders {
+        let site = view
+            .sites
+            .iter()
+            .find(|it| it.0 == order.to())
+            .map(|it| it.1)
+            .or(view.spares.first().map(|it| it.0))?;
+        if world.one_in(8) {
+            world.linger().await;
+        }
+        let reply = world.send(world.node_of(site), &[b"SHARD", b"ORDER", &order.encode()]).await;
+        reply.filter(|it| it.error_code().is_none())?;
+    }
+    Some(())
+}
+
+fn sizes(world: &Shared) -> Sizes {
+    let slots = world.get().slots;
+    slots.map(|it| (it, world.below(1 << 20))).into()
+}
+
+async fn plan(
+    world: &Shared,
+    view: &View,
+    plans: impl IntoIterator<Item = (GroupId, crate::shard::Plan)>,
+) -> Option<()> {
+    let order = |(from, plan)| Some(view.survey.tables().find(|it| it.own == from)?.replan(plan));
+    send(world, view, plans.into_iter().filter_map(order).collect()).await?;
+    world.count("plans");
+    Some(())
+}
+
+/// Moves the slots between two tags, or cancels all plans.
+async fn shuffle(world: &Shared, view: &View) -> Option<()> {
+    let all = world.get().slots;
+    let (one, other, (to, _)) = (world.any(&all)?, world.any(&all)?, world.any(&view.sites)?);
+    let moves = Vec::from_iter((world.below(12) > 0).then_some((Slots(one.min(other), one.max(other)), to)));
+    plan(world, view, view.sites.iter().map(|it| (it.0, moves.clone()))).await
+}
+
+async fn add(world: &Shared, view: View) -> Option<()> {
+    let spare = view.spares.first()?;
+    send(world, &view, view.survey.add(&spare.1).ok()?).await?;
+    let view = View { spares: vec![spare.clone()], ..look(world).await? };
+    send(world, &view, view.survey.add(&spare.1).ok()?).await?;
+    world.count("groups: added");
+    Some(())
+}
+
+async fn remove(world: &Shared, mut view: View) -> Option<()> {
+    let id = view.survey.tables().find_map(|it| it.retiring).or(world.any(&view.sites).map(|it| it.0))?;
+    for round in 0..30 {
+        match view.survey.remove(id).ok()? {
+            Some(orders) if orders.is_empty() => return (round > 0).then(|| world.count("groups: removed")),
+            Some(orders) => send(world, &view, orders).await?,
+            None if view.survey.tables().any(|it| it.own == id && it.moves.are_open()) => {
+                world.sleep(100 * MS).await
+            }
+            None => plan(world, &view, view.survey.drain(&sizes(world), id)).await?,
+        }
+        view = look(world).await?;
+    }
+    None
+}
+
+async fn repair(world: &Shared, view: View) -> Option<()> {
+    let (era, orders) = view
+        .survey
+        .missing()
+        .is_subset(&view.lost)
+        .then(|| view.survey.freeze(world.below(1 << 32) as u32))?;
+    send(world, &view, orders).await?;
+    let view = look(world).await?;
+    send(world, &view, view.survey.repair(era, &view.lost).ok()?).await?;
+    world.count("repairs");
+    Some(())
+}
+
+async fn disaster(world: Shared) -> Option<()> {
+    world.sleep(world.below(STORM - 8 * SECOND)).await;
+    let serving: Vec<_> =
+        (0..).zip(&world.get().sites).filter_map(|(site, it)| it.serving().map(|_| site)).collect();
+    let age = match world.below(6) {
+        0 => Some(0),
+        1 => Some(world.below(2 * SECOND)),
+        2 if serving.len() > 2 => None,
+        _ => return None,
+    };
+    strike(&world, world.any(&serving)?, age).await
+}
+
+/// A group loses all disks, and is restored from a backup of this age, if it has one.
+async fn strike(world: &Shared, site: usize, age: Option<u64>) -> Option<()> {
+    let backup = age.and_then(|_| world.get().sites[site].backup());
+    let is_last = world.get().tables().count() <= 2;
+    if backup.is_none() && is_last && world.now() < STORM {
+        return None;
+    }
+    let (end, mut applied) = (world.now() + age.unwrap_or(0), world.get().sites[site].applied);
+    if backup.is_none() {
+        applied = 0;
+    }
+    let mut held = BTreeSet::new();
+    loop {
+        let (table, slots) = {
+            let it = world.get();
+            (it.sites[site].table.clone(), it.slots)
+        };
+        held.extend(
+            (0..slots.len()).filter(|tag| table.as_ref().is_some_and(|it| it.holder(slots[*tag]) == it.own)),
+        );
+        if world.now() >= end {
+            break;
+        }
+        world.sleep(TICK).await;
+    }
+    world.count(if backup.is_some() { "groups: restored" } else { "groups: lost" });
+    let mut world = world.get();
+    if world.sites[site].applied > applied {
+        // A slot that has left since is whole at its target.
+        held.retain(|tag| {
+            (0..).zip(&world.sites).all(|(other, it)| {
+                other == site || !it.serving().is_some_and(|it| it.serves(world.slots[*tag]))
+            })
+        });
+        world.spoilt.append(&mut held);
+    }
+    world.broken = world.sites[site].destroy(backup).err().or(world.broken.take());
+    Some(())
+}

@@ -1,0 +1,112 @@
+//! Runs a courier and a mover for each node that believes that it leads, as the driver does.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use super::MS;
+use super::world::{Address, Shared, address, request_of};
+use crate::codec::resp::Value;
+use crate::kv::Call;
+use crate::raft::Term;
+use crate::shard::{Courier, Errand, Letter, Move, Mover};
+
+/// With the id of the cluster.
+type Office = Rc<RefCell<(Courier, Mover, u128)>>;
+
+#[derive(Default)]
+pub(super) struct Post {
+    offices: BTreeMap<Address, (Term, Office)>,
+    /// Until when the couriers of a site stand still, so that each stage of a move meets repairs and late letters.
+    naps: BTreeMap<usize, crate::time::Micros>,
+    outgoing: BTreeMap<usize, Move>,
+}
+
+impl Post {
+    pub(super) fn step(&mut self, world: &Shared) {
+        let sites: Vec<_> =
+            world.get().sites.iter().map(|it| (it.cluster.nodes(), it.table.clone())).collect();
+        for (site, (nodes, table)) in sites.into_iter().enumerate() {
+            if table
+                .and_then(|it| it.moves.outgoing)
+                .is_some_and(|it| self.outgoing.insert(site, it) != Some(it))
+            {
+                world.count("moves");
+            }
+            let nap = self.naps.entry(site).or_default();
+            if world.now() < *nap {
+                continue;
+            }
+            for at in nodes.into_iter().map(|node| (site, node)) {
+                // A new mover begins parcels anew, while pieces of the old one are under way.
+                if self.step_leader(world, at).is_none() || world.one_in(200) {
+                    self.offices.remove(&at);
+                }
+            }
+        }
+    }
+
+    fn step_leader(&mut self, world: &Shared, at @ (site, node): Address) -> Option<()> {
+        let state = world.get();
+        let (site, now) = (&state.sites[site], state.now);
+        let replica = site.cluster.replica(node).filter(|it| it.status().leader == Some(node))?;
+        let (store, term) = (replica.state(), replica.status().term);
+        let (known, office) = self.offices.entry(at).or_insert_with(|| {
+            let mover = Mover::new(300 << (state.seed % 5));
+            (
+                term,
+                Rc::new(RefCell::new((Courier::default(), mover, site.row(node).map_or(0, |it| it.cluster)))),
+            )
+        });
+        let (courier, mover, cluster) = &mut *office.borrow_mut();
+        let Some(table) = store.shard_table().filter(|it| it.is_of(*cluster)) else {
+            return (*known == term).then_some(());
+        };
+        let row = now.is_multiple_of(100 * MS).then(|| site.row(node)).flatten();
+        let report = row.and_then(|row| courier.report(now, table, row, mover.stall()));
+        let (letters, errand) = (courier.letters(now, store), mover.step(now, store));
+        drop(state);
+        if errand.is_some() && world.one_in(25) {
+            self.naps.insert(at.0, now + world.below(1_500 * MS));
+        }
+        report.into_iter().for_each(|call| propose(world, at, call));
+        letters
+            .into_iter()
+            .for_each(|letter| world.spawn(carry(world.clone(), office.clone(), letter, false)));
+        match errand {
+            Some(Errand::Call(call)) => propose(world, at, call),
+            Some(Errand::Letter(letter)) => world.spawn(carry(world.clone(), office.clone(), letter, true)),
+            None => {}
+        }
+        (*known == term).then_some(())
+    }
+}
+
+/// A deposed leader forwards its call, which may arrive much later.
+fn propose(world: &Shared, (site, node): Address, call: Call) {
+    let (later, request) = (world.clone(), request_of(call));
+    world.get().sites[site].cluster.request(node, request.clone());
+    if world.one_in(2) {
+        world.spawn(async move {
+            for _ in 0..4 {
+                later.linger().await;
+                later.get().sites[site].cluster.request(node, request.clone());
+            }
+        });
+    }
+}
+
+async fn carry(world: Shared, office: Office, letter: Letter, is_of_mover: bool) -> Option<()> {
+    world.count(if is_of_mover { "offers and pieces" } else { "news" });
+    let answer = match world.send(address(&letter.address)?, &letter.words()).await {
+        Some(Value::Error(text)) => Err(String::from_utf8_lossy(&text).into()),
+        reply => reply.ok_or("no answer".into()),
+    };
+    let (courier, mover, _) = &mut *office.borrow_mut();
+    if is_of_mover {
+        mover.answered(world.now(), answer)
+    } else {
+        courier.answered(world.now(), letter.to, answer)
+    }
+    Some(())
+}
