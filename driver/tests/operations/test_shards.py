@@ -194,8 +194,10 @@ def test_all_groups_are_restored_and_so_is_one_from_an_older_backup(tmp_path):
             groups[1].start(1)
             until(lambda: "shard repair" in str(groups[1].connect()("GET c")))
             groups[2].kill(1)
-            assert "--accept-loss" in quorate("shard", "repair", at(older), at(empty), code=2)
-            quorate("shard", "repair", at(older), at(empty), "--accept-loss")
+            assert "--accept-loss" in quorate("shard", "repair", at(older), code=2)
+            assert "slots 10923-16383" in quorate("shard", "repair", at(older), "--accept-loss")
+            older.run("shard", "add", at(empty))
+            older.run("shard", "move", "10923-16383", "--to=3")
             assert increment([groups[0], older, empty]) == [4, 3, 1]
 
 
@@ -221,7 +223,7 @@ def test_groups_log_in_at_each_other_by_tls(tmp_path):
     with every(Nodes(1, *flags) for _ in range(2)) as groups:
         authority = f"{tmp_path}/server-ca.crt"
         clients = [redis.Redis("127.0.0.1", it.client[1], ssl=True, ssl_ca_certs=authority) for it in groups]
-        clients[0].execute_command("ACL SETUSER", "courier", "on", ">secret", "+shard|learn")
+        clients[0].execute_command("ACL SETUSER", "courier", "on", ">secret", "+shard")
         for it in clients:
             it.execute_command("ACL SETUSER", "default", ">admin")
         create = "shard", "create", *map(at, groups), trust
@@ -231,6 +233,7 @@ def test_groups_log_in_at_each_other_by_tls(tmp_path):
             it.start(1, f"--shard-password-file={password}")
         assert "warning" not in quorate(*create, QUORATE_PASSWORD="admin")
         groups[0].run("put", trust, "a", "far", QUORATE_PASSWORD="admin")
+        groups[0].run("shard", "remove", 1, trust, QUORATE_PASSWORD="admin")
         assert groups[0].run("get", trust, "a", QUORATE_PASSWORD="admin").strip() == "far"
 
 
