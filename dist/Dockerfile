@@ -1,10 +1,12 @@
-# From the top of the checkout: docker build -f dist/Dockerfile -t quorate:0.1.5 .
+# From the top of the checkout: docker build -f dist/Dockerfile -t quorate:0.1.6 .
 FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked
 
 FROM debian:bookworm-slim
+# For the jobs of the chart.
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl jq rclone && rm -r /var/lib/apt/lists
 COPY --from=build /src/target/release/quorate /usr/local/bin/quorate
 RUN install -d -o 1000 -g 1000 -m 700 /data
 USER 1000:1000

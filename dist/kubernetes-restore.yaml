@@ -1,4 +1,4 @@
-# Makes the first node of a new cluster from a backup of kubernetes.yaml. src/docs/running/operations.md has the steps.
+# Makes the first node of a new cluster from a backup of kubernetes.yaml. src/docs/running/kubernetes.md has the steps.
 apiVersion: batch/v1
 kind: Job
 metadata: {name: q-restore, namespace: prod}
@@ -9,10 +9,16 @@ spec:
       restartPolicy: Never
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       containers:
         - name: restore
-          image: quorate:0.1.5
+          image: quorate:0.1.6
+          securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           env:
             - {name: BACKUP, value: hour-00.qs}
           command:

@@ -1,10 +1,10 @@
 # Three nodes of Quorate in the namespace prod, with a backup every hour. It needs:
-# - the image quorate:0.1.5 of dist/Dockerfile, in a registry that the cluster reaches;
+# - the image quorate:0.1.6 of dist/Dockerfile, in a registry that the cluster reaches;
 # - the Secrets q-peer and q-client, of two CAs, each with tls.crt, tls.key and ca.crt for *.q.prod.svc
 #   (src/docs/running/security.md);
 # - the Secret q-users with the file users.acl (src/docs/running/users.md), and backup-password for its line
 #   `user backup on #HASH +snapshot +info +cluster|nodes`.
-# After the first start, set maxmemory to 1gb: src/docs/running/operations.md has the command.
+# After the first start, set maxmemory to 1gb: src/docs/running/kubernetes.md has the command.
 apiVersion: v1
 kind: Service
 metadata: {name: q, namespace: prod}
@@ -54,7 +54,12 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -69,7 +74,7 @@ spec:
                 matchLabels: {app: quorate}
       containers:
         - name: quorate
-          image: quorate:0.1.5
+          image: quorate:0.1.6
           command:
             - quorate
             - serve
@@ -152,10 +157,16 @@ spec:
           restartPolicy: OnFailure
           enableServiceLinks: false
           automountServiceAccountToken: false
-          securityContext: {runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch}
+          securityContext:
+            runAsNonRoot: true
+            runAsUser: 1000
+            fsGroup: 1000
+            fsGroupChangePolicy: OnRootMismatch
+            seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: quorate:0.1.5
+              image: quorate:0.1.6
+              securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
               command:
                 - sh
                 - -c

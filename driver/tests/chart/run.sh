@@ -1,0 +1,18 @@
+#!/usr/bin/env bash
+# The Helm chart against a real API server, with pods as namespaces. Needs root and a release build; installs the rest.
+#
+# usage: run.sh [PYTEST FLAGS]
+set -euo pipefail
+cd "$(dirname "$0")"
+target="$(realpath -m "${CARGO_TARGET_DIR:-../../../target}")"
+[ -x "$target/kubernetes/bin/helm" ] ||
+  micromamba create --yes --quiet --prefix "$target/kubernetes" --override-channels --channel conda-forge \
+    kubernetes-server kubernetes-client kubernetes-helm etcd rclone seaweedfs
+[ -x /usr/bin/jq ] && [ -x /usr/bin/curl ] && command -v ip >/dev/null ||
+  { apt-get update -qq && apt-get install -y -qq --no-install-recommends curl iproute2 jq; }
+[ -x "$target/python/bin/pip" ] || python3 -m venv "$target/python"
+"$target/python/bin/pip" install --quiet --disable-pip-version-check 'pytest>=8,<10' 'redis>=8,<9' pyyaml
+
+# All addresses, mounts and processes end with these namespaces.
+export PATH="$target/kubernetes/bin:$PATH" PYTHONPATH=../clients:../operations no_proxy='*' NO_PROXY='*'
+exec unshare --net --mount --pid --kill-child --mount-proc "$target/python/bin/python" -m pytest -p no:cacheprovider "$@"
