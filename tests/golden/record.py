@@ -4,8 +4,8 @@
 usage: record.py QUORATE DIRECTORY
 
 It starts clusters on loopback, writes the same commands each time, sets their wall clocks, stops the nodes, and keeps
-what no start makes anew. Then `QUORATE_UPDATE=0.1.5 cargo test -p quorate --lib golden` on the code of that build, with
-its release for 0.1.5, writes down what each entry does.
+what no start makes anew. Then `QUORATE_UPDATE=RELEASE cargo test --workspace golden` on the code of that build
+writes down what each entry does.
 """
 
 import os
@@ -26,6 +26,7 @@ CLUSTERS = {
     "log": (1, 1, ["--snapshot-log-bytes=none"]),
     "snapshot": (1, 1, ["--snapshot-log-bytes=16KiB", "--trailing-log-bytes=1KiB"]),
     "member": (3, 2, ["--snapshot-log-bytes=none"]),
+    "group": (1, 1, ["--snapshot-log-bytes=none"]),
 }
 SHIM = Path(__file__).parent.parent.parent / "driver/tests/cluster/clocks/shim.c"
 KEYS = [f"key:{n}" for n in range(12)] + ["a", "{tag}b", "\x01\xff"]
@@ -47,6 +48,11 @@ XTRIM x MAXLEN 2; XGROUP SETID x? g 1-#; XGROUP CREATECONSUMER x? g c#; XGROUP D
 XGROUP CREATE x g $; XGROUP DESTROY x g; XSETID x 410244480000#-0; PFADD p? ## ##; PFMERGE p p0 p1
 GEOADD g #.## #.## m##; GEOSEARCHSTORE near g FROMLONLAT # # BYRADIUS 900 km STOREDIST; GEORADIUS g # # 900 km STORE z
 BITFIELD b? INCRBY i7 ## ##; BITOP XOR b b0 b1; COPY h? h DB 1# REPLACE; MOVE z #; SWAPDB 1 #; FCALL push 1 l? #"""
+LEVEL_2 = """INCREX n? BYFLOAT 0.# UBOUND 3 SATURATE EX 9#; BITOP DIFF b b0 b1; BITOP ONE b b0 b1; DELIFEQ n? 3
+SET text # IFDNE 0123456789abcdef; XADD x? 1-* f #; XREADGROUP GROUP g c# CLAIM 0 STREAMS x? >
+XACKDEL x? g ACKED IDS 1 1-#; XDELEX x? DELREF IDS 1 1-#; XADD x? DELREF MAXLEN # 1-* f #
+WATCH gone; SET gone 1; DEL gone; MULTI; INCR n; EXEC; CONFIG SET proto-max-bulk-len 1mb command-max-work-ms 10
+MULTI; INCR n; SETRANGE long 2000000 x; EXEC; SETRANGE long 14000# x; SETBIT long ### 1; DEL long"""
 LIBRARY = "#!lua name=gold\nredis.register_function('push', function(k, a) return redis.call('rpush', k[1], a[1]) end)"
 
 
@@ -131,6 +137,11 @@ def write(connection: Connection, draw: random.Random, turns: int, put: Callable
     connection.send(["SESSION", "CLOSE", session])
 
 
+def drawn(lines: str, draw: random.Random) -> list[list[str]]:
+    filled = re.sub("[#?]", lambda sign: str(draw.randrange(10 if sign[0] == "#" else 2)), lines)
+    return [line.split() for line in re.split("[;\n]", filled)]
+
+
 def write_level_1(connection: Connection, draw: random.Random) -> None:
     """Collections, small and large, and for some turns as a full cache."""
     connection.send(["CONFIG", "SET", "maxmemory", "1gb"], ["FUNCTION", "LOAD", LIBRARY])
@@ -143,8 +154,7 @@ def write_level_1(connection: Connection, draw: random.Random) -> None:
         # Again after the evictions, so that the snapshot and the backup have them.
         if turn in (0, 5):
             connection.send(*large, ["SET", "text", "golden"])
-        drawn = re.sub("[#?]", lambda sign: str(draw.randrange(10 if sign[0] == "#" else 2)), LEVEL_1)
-        commands = [line.split() for line in re.split("[;\n]", drawn)]
+        commands = drawn(LEVEL_1, draw)
         for batch in [[[it] for it in commands], [commands], [[["MULTI"], *commands, ["EXEC"]]]][turn % 3]:
             connection.send(*batch)
         payload = connection.send(["DUMP", "hlszxpb"[turn] + "0"])[0].split(b"\r\n", 1)[1][:-2]
@@ -157,6 +167,26 @@ def free_ports(count: int) -> list[int]:
     for each in sockets:
         each.close()
     return ports
+
+
+def move_slots(quorate: str, port: int, root: str) -> None:
+    """The cluster becomes a group, and its keys move to another one and back. One takes several pieces."""
+    connection, (client, peer) = Connection(port), free_ports(2)
+    for database in range(1, 16):
+        connection.send(["SELECT", str(database)], ["FLUSHDB"], ["SELECT", "0"])
+    connection.send(["SETRANGE", "long", "400000", "x"])
+    place = "--id=1", f"--data-dir={root}/other", f"--cluster=1=127.0.0.1:{peer}/127.0.0.1:{client}"
+    other = subprocess.Popen([quorate, "serve", *place], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    try:
+        first, second = f"127.0.0.1:{port}", f"127.0.0.1:{client}"
+        for line in f"create {first} --yes", f"add {second}", "move 0-16383 --to=1", "repair", "remove 1":
+            shard = [quorate, "shard", *line.split(), "--connect", first]
+            subprocess.run(shard, check=True, stdout=subprocess.DEVNULL)
+            connection.send(["INCR", "n"])
+            Connection(client).send(["PUBLISH", "news", "golden"])
+    finally:
+        other.kill()
+        other.wait()
 
 
 def record(quorate: str, name: str, into: Path) -> None:
@@ -185,6 +215,9 @@ def record(quorate: str, name: str, into: Path) -> None:
             assert process.stdout and process.stdout.readline().startswith("ready ")
         write(Connection(clients[kept - 1]), random.Random(name), 40, put)
         write_level_1(Connection(clients[kept - 1]), random.Random(name))
+        Connection(clients[kept - 1]).send(*drawn("\n".join([LEVEL_2] * 3), random.Random(name)))
+        if name == "group":
+            move_slots(quorate, clients[0], root)
         if name == "snapshot":
             save = [quorate, "snapshot", "save", f"{into}/backup.qs", f"--connect=127.0.0.1:{clients[0]}"]
             subprocess.run(save, check=True, stdout=subprocess.DEVNULL)

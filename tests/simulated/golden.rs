@@ -20,8 +20,8 @@ use quorate::storage::{
 };
 
 /// The releases, each with the cluster version that it brought.
-const RELEASES: [(&str, u16); 6] =
-    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5), ("0.1.5", 6)];
+const RELEASES: [(&str, u16); 7] =
+    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5), ("0.1.5", 6), ("0.1.6", 7)];
 
 fn golden(release: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(release)
@@ -105,7 +105,10 @@ fn account(directory: &Path, node: u64, cluster_version: u16) -> String {
 fn directories_of_each_release_mean_what_they_meant() {
     let updated = env::var("QUORATE_UPDATE").unwrap_or_default();
     for (release, cluster_version) in RELEASES {
-        for (name, node) in [("log", 1), ("snapshot", 1), ("member", 2)] {
+        for (name, node) in [("log", 1), ("snapshot", 1), ("member", 2)]
+            .into_iter()
+            .chain((cluster_version >= 7).then_some(("group", 1)))
+        {
             let directory = golden(release).join(name);
             let file = directory.join("expected.txt");
             let found = account(&directory, node, cluster_version);
