@@ -116,14 +116,13 @@ def two_masters(options: argparse.Namespace) -> Iterator[Pair]:
         yield ports[:2], lambda last: command(ports[0], *migrate, str(last), "NODE", ids[1])
 
 
-def follow(port: int, tags: list[int]) -> list[float]:
+def follow(port: int, tags: list[int], seconds: float = 600) -> list[float]:
     """Writes to the first slot that is still there, until none is. Returns the longest wait for each."""
-    waits = []
+    waits, end = [], time.monotonic() + seconds
     with socket.create_connection(("127.0.0.1", port), 60) as connection, connection.makefile("rb") as replies:
         for tag in tags:
             waits.append(0.0)
-            while True:
-                began = time.monotonic()
+            while (began := time.monotonic()) < end:
                 connection.sendall(b"INCR {%d}\r\n" % tag)
                 reply = replies.readline()
                 waits[-1] = max(waits[-1], time.monotonic() - began)
@@ -149,7 +148,9 @@ def migration(options: argparse.Namespace, pair: Pair) -> list[float]:
             time.sleep(after)
             return time.monotonic(), int(command(source, "GET", "{b}others"))
 
-        quiet, start, mover = mark(4), mark(3), threading.Thread(target=move, args=[options.slots - 1])
+        quiet = mark(4)
+        follow(source, tags[:1], 3)
+        start, mover = mark(), threading.Thread(target=move, args=[options.slots - 1])
         mover.start()
         waits, end = follow(source, tags), mark()
         mover.join()

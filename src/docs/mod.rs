@@ -9,6 +9,7 @@
 //! * **Running it:** [From three machines to a cluster](setup), [When something is
 //!   wrong](troubleshooting), [Operations](operations), [Settings](settings), [Security](security),
 //!   [Users](users), [Limits](limits), [Backup](backup), [Moving in](moving), [Shards](shards),
+//!   [Kubernetes](kubernetes),
 //!   [Upgrading](upgrading), [Faults of disks](disk_faults), [Performance](performance).
 //! * **Internals:** [Architecture](architecture), [Raft](raft), [Invariants](invariants),
 //!   [Testing](testing), [Measuring](measuring).
@@ -38,7 +39,7 @@ pages!(".": glossary);
 pages!("library": transitions, fuzzing, runtime, io_contract);
 pages!("using": applications, redis_compatibility, collections, queues, exactly_once, scripts, messages, eviction, time);
 pages!("running": setup, troubleshooting, operations, settings, security, users, limits, backup, moving);
-pages!("running": shards, upgrading, disk_faults);
+pages!("running": shards, kubernetes, upgrading, disk_faults);
 pages!("internals": architecture, raft, invariants);
 pages!("running": performance "performance/growth-values.svg" "performance/growth-nodes.svg"
     "performance/growth-connections.svg" "performance/growth-keys.svg");

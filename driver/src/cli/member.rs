@@ -17,6 +17,7 @@ use crate::address;
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::crawl::{Crawl, Visit};
+use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
 const MEMBER_HELP: &str = "\
@@ -25,6 +26,7 @@ usage: quorate member list [--json]              [FLAGS]
        quorate member promote ID                 [FLAGS]
        quorate member demote ID                  [FLAGS]
        quorate member remove ID                  [FLAGS]
+       quorate member replace ID=PEER/CLIENT     [FLAGS]
        quorate member move ID=PEER/CLIENT        [FLAGS]
        quorate member priority ID N              [FLAGS]
 
@@ -33,6 +35,9 @@ members are as it asks, it says so and exits with 0. To add a node, start it wit
 'quorate serve --join', then run 'add' and 'promote'. 'add' waits until the node is connected. The node
 then receives the log, but has no vote. 'promote' waits until it has caught up, and gives it a vote. A
 command is done when a majority has stored the change.
+
+'replace' is for a node whose directory is lost or damaged. It removes the node unless that is connected,
+waits until you have started it with an empty directory, adds it, and promotes it.
 
 A removed node stops once it learns of its removal. One that was removed before it had received the log
 keeps waiting to be added: stop it yourself.
@@ -124,13 +129,20 @@ impl Options {
 }
 
 pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
-    let Some(options) = parse(verb, parser)? else {
+    let Some(mut options) = parse(verb, parser)? else {
         print_help(verb.help());
         return Ok(());
     };
-    let reply = ask_leader(&options)?;
+    let reply = if options.command.get(1).is_some_and(|it| it == "replace") {
+        replace(&mut options)
+    } else {
+        ask_leader(&options)
+    }?;
     match reply {
         Value::Array(members) if options.json => members.iter().for_each(|member| say(json(member))),
+        Value::Bulk(state) if options.command[1] == "remove" => {
+            say(format_args!("done already, or a wrong id: {}", String::from_utf8_lossy(&state)))
+        }
         Value::Bulk(state) => say(format_args!("done already: {}", String::from_utf8_lossy(&state))),
         Value::Array(members) => members.iter().for_each(|member| say(line(member))),
         Value::Integer(version) if verb == Verb::Upgrade => {
@@ -202,8 +214,8 @@ fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
         (Verb::Member, [name @ ("promote" | "demote" | "remove"), of]) => {
             Ok(vec!["MEMBER".into(), (*name).into(), id(of)?])
         }
-        (Verb::Member, [name @ ("add" | "move"), of]) => member(name, of),
-        (Verb::Member, [name @ ("promote" | "demote" | "remove" | "add" | "move")]) => {
+        (Verb::Member, [name @ ("add" | "move" | "replace"), of]) => member(name, of),
+        (Verb::Member, [name @ ("promote" | "demote" | "remove" | "add" | "move" | "replace")]) => {
             Err(Usage(format!("member {name}: a node is missing; see 'quorate member --help'")))
         }
         (Verb::Member, ["priority", of, priority]) if priority.parse::<Priority>().is_ok() => {
@@ -222,6 +234,48 @@ fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
         (Verb::Upgrade, []) => Ok(vec!["UPGRADE".into()]),
         (Verb::Upgrade, _) => Err(Usage("upgrade: only flags are allowed".into())),
     }
+}
+
+/// Each step follows from what the leader says, so the command can be repeated wherever it has ended.
+fn replace(options: &mut Options) -> Result<Value, Failure> {
+    let words = options.command.clone();
+    let (id, addresses, force) = (&words[2], &words[3..5], &words[5..]);
+    let end = Instant::now() + options.target.timeout;
+    let step = |options: &mut Options, verb: &str, rest: &[String]| {
+        options.command = [&["MEMBER".into(), verb.into(), id.clone()], rest, force].concat();
+        ask_leader(options)
+    };
+    let mut is_lost = is_absent(options, id)?;
+    loop {
+        if is_lost {
+            step(options, "remove", &[])?;
+            say(format_args!("removed node {id}; waiting until it runs with an empty directory"));
+        }
+        // Members remember a directory that has applied, also if it was replaced since.
+        while applications(id, options, end).len() > 1 && Instant::now() < end {
+            thread::sleep(PAUSE);
+        }
+        step(options, "add", addresses)?;
+        is_lost = is_absent(options, id)?;
+        if !is_lost || Instant::now() > end {
+            return step(options, "promote", &[]);
+        }
+    }
+}
+
+/// Whether a member stays away from the leader for longer than a new connection takes.
+fn is_absent(options: &mut Options, id: &str) -> Result<bool, Failure> {
+    options.command = vec!["INFO".into(), "quorate".into()];
+    let end = Instant::now() + 5 * PATIENCE;
+    while Instant::now() < end {
+        let info =
+            NodeInfo::parse(&String::from_utf8_lossy(ask_leader(options)?.text().map_or(&[][..], |it| it)));
+        if !info.text("absent_members").is_some_and(|all| all.split(',').any(|it| it == id)) {
+            return Ok(false);
+        }
+        thread::sleep(PAUSE);
+    }
+    Ok(true)
 }
 
 /// Enters where node `id` is reached, if the cluster knows otherwise. `nodes` are client addresses.
@@ -329,7 +383,14 @@ fn as_asked(
     let (waiting, member): (Vec<_>, Vec<_>) =
         members.iter().filter(|it| field(it, "id") == id).partition(|it| field(it, "role") == "applicant");
     let Some(member) = member.first() else {
-        return Ok((verb == "remove").then(|| format!("node {id} is not a member")));
+        // The log keeps no former members.
+        let ids: Vec<_> =
+            members.iter().filter(|it| field(it, "role") != "applicant").map(|it| field(it, "id")).collect();
+        let state = format!(
+            "node {id} is not a member: it never was one, or was removed earlier. The members are {}",
+            ids.join(", ")
+        );
+        return Ok((verb == "remove").then_some(state));
     };
     let [role, peer, client] = ["role", "peer", "client"].map(|name| field(member, name));
     let state = super::printable(&format!("node {id} is a {role} at {peer}/{client}"));

@@ -6,7 +6,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::client::{
+    Resumption, WebPkiServerVerifier, verify_server_cert_signed_by_trust_anchor, verify_server_name,
+};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -20,6 +22,7 @@ use rustls::{
 
 use super::ca_chain::{self, Key};
 use super::files::File;
+use super::self_signed::{OrSelfSigned, signatures_by_ca};
 use super::session::{Config, flaw};
 use super::{AuthClients, Files, OwnCertificate, PeerTlsMode, Port, Side, Tls, TlsSettings};
 use crate::flags::Usage;
@@ -71,7 +74,7 @@ pub(crate) fn dialler(files: &Files) -> Result<Arc<dyn Tls>, Usage> {
     let missing =
         || Usage::flag("tls-ca-cert-file", "is missing: TLS needs the CA of the servers' certificates");
     let ca = files.ca.as_ref().ok_or_else(missing)?;
-    client(files.identity.as_ref().map(identity).transpose()?, roots(ca)?, ALL_VERSIONS)
+    client(files.identity.as_ref().map(identity).transpose()?, roots(ca)?, certificates(ca)?, ALL_VERSIONS)
 }
 
 fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
@@ -79,7 +82,7 @@ fn client_port(settings: &TlsSettings, files: &Files) -> Result<Port, Usage> {
     let own = identity(own)?;
     let verifier = match (&files.ca, settings.auth_clients()) {
         (None, _) | (_, AuthClients::No) => WebPkiClientVerifier::no_client_auth(),
-        (Some(ca), auth) => verifier(ca, auth)?,
+        (Some(ca), auth) => Arc::new(OrSelfSigned { ca: verifier(ca, auth)?, trusted: certificates(ca)? }),
     };
     // Which CAs the clients trust is unknown, so only dates and usage can be judged.
     let error = as_server(&own, &RootCertStore::empty(), UnixTime::now()).err().filter(|error| {
@@ -120,7 +123,7 @@ fn peer_port(
         certificate: Some(standing(file, &own, as_others_see_it().err())),
         for_probes: None,
         accept: Some(server(own.clone(), Arc::new(members), PEER_VERSIONS)?),
-        dial: dials.then(|| client(Some(own), roots, PEER_VERSIONS)).transpose()?,
+        dial: dials.then(|| client(Some(own), roots, Vec::new(), PEER_VERSIONS)).transpose()?,
         requires_tls: settings.requires(Side::Peers),
         warning: None,
     })
@@ -144,12 +147,17 @@ fn server(
 fn client(
     own: Option<CertifiedKey>,
     roots: RootCertStore,
+    trusted: Vec<CertificateDer<'static>>,
     versions: Versions,
 ) -> Result<Arc<dyn Tls>, Usage> {
+    let ca = WebPkiServerVerifier::builder_with_provider(roots.into(), PROVIDER.clone())
+        .build()
+        .map_err(|error| Usage(error.to_string()))?;
     let builder = ClientConfig::builder_with_provider(PROVIDER.clone())
         .with_protocol_versions(versions)
         .map_err(|error| Usage(error.to_string()))?
-        .with_root_certificates(roots);
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(OrSelfSigned { ca, trusted }));
     let mut config = match own {
         Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
         None => builder.with_no_client_auth(),
@@ -281,27 +289,7 @@ impl ClientCertVerifier for Members {
         self.ca.root_hint_subjects()
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.ca.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.ca.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.ca.supported_verify_schemes()
-    }
+    signatures_by_ca!();
 }
 
 #[cfg(test)]

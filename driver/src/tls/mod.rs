@@ -18,6 +18,8 @@ mod handshakes;
 mod refusals;
 mod reload;
 #[cfg(feature = "tls")]
+mod self_signed;
+#[cfg(feature = "tls")]
 mod session;
 mod settings;
 mod stream;

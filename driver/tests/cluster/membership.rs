@@ -204,8 +204,7 @@ fn a_wiped_node_comes_back_by_the_commands_that_its_refusal_names() {
     let (code, log) = cluster.refused(3);
     assert_eq!(code, Some(4));
     let place = cluster.fleet.place(3).unwrap().clone();
-    for command in ["quorate member remove 3", "quorate member add 3=PEER/CLIENT", "quorate member promote 3"]
-    {
+    for command in ["restore its directory", "quorate member replace 3=PEER/CLIENT"] {
         assert!(log.contains(command), "{command} is not in {log}");
     }
     done(&cluster, &["member", "remove", "3"]);

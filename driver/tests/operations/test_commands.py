@@ -87,7 +87,16 @@ def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
     flags = f"--tls-cert-file={tmp_path}/crt", f"--tls-key-file={tmp_path}/key"
     new = "req -newkey rsa:2048 -nodes -subj /CN=db -keyout key"
     openssl(f"{new} -x509 -out crt")
-    assert "-addext basicConstraints=critical,CA:FALSE" in health("crt", 3)
+    health("crt", 0)
+    with Nodes(1, *flags, trust := f"--tls-ca-cert-file={tmp_path}/crt") as nodes:
+        nodes.run("health", trust, *flags)
+        nodes.run("health", trust, code=3)
+    openssl(f"{new}2 -x509 -out other")
+    health("other", 3)
+    openssl("x509 -in crt -signkey key -days -1 -out crt")
+    assert "expired" in health("crt", 3)
+    openssl(f"{new} -x509 -out crt -addext subjectAltName=DNS:elsewhere")
+    assert "elsewhere" in health("crt", 3)
     openssl(f"{new} -x509 -out crt -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1")
     health("crt", 0)
 

@@ -62,7 +62,7 @@ def upgraded(keys):
             nodes.stop(i)
             nodes.start(i)
             nodes.ready(i)
-        nodes.run("upgrade")
+        nodes.run("upgrade", "--yes")
         assert nodes.connect(nodes.leader())("SET k:large", os.urandom(50_000_000)) == "+OK"
         yield nodes
 
@@ -202,7 +202,7 @@ def test_waiters_subscribers_and_sessions_follow_a_slot():
         once = f"ONCE {client('SESSION OPEN')} {{}} 0 EVAL return(redis.call('INCR',KEYS[1])) 1 b".format
         waiter.socket.sendall(b"BLPOP {b}jobs 0\r\n")
         assert subscriber("SSUBSCRIBE b")[2] == client(once(1)) == 1
-        assert "gives group 2" in source.run("shard", "remove", 0, "--dry-run") and client("GET b") == b"1"
+        assert "to group 2" in source.run("shard", "remove", 0, "--dry-run") and client("GET b") == b"1"
         source.run("shard", "move", "0-5460", "--to=1")
         assert (waiter.reply(), subscriber.reply()) == (f"-MOVED 3300 {at(target)}", [b"sunsubscribe", b"b", 0])
         assert (client(once(1)), client(once(2))) == (1, f"-ELSEWHERE 3300 {at(target)}")

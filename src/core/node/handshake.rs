@@ -91,8 +91,8 @@ pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> 
             if known.commit > 0 { of_members(Severity::Replaced(known.commit)) } else { Severity::Identity },
             format!(
                 "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
-                 restore its directory, or remove node {id} and add it again with its new disk: quorate member remove \
-                 {id}; start it again; quorate member add {id}=PEER/CLIENT; quorate member promote {id}",
+                 restore its directory, or remove node {id} and add it again with its new disk: run 'quorate member \
+                 replace {id}=PEER/CLIENT', and start it again",
                 facts.disk
             ),
         );
@@ -181,7 +181,7 @@ mod tests {
         assert!(text.starts_with(
             "node 3 is known with disk 00000000000000000000000000000021, this directory has disk"
         ));
-        assert!(text.contains("quorate member remove 3; start it again; quorate member add 3=PEER/CLIENT"));
+        assert!(text.contains("quorate member replace 3=PEER/CLIENT"));
     }
 
     #[test]

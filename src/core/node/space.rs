@@ -163,6 +163,10 @@ impl<S: StateMachine> Node<S> {
     fn set_log_full(&mut self, full: bool) {
         if full != self.space.is_full {
             self.space.is_full = full;
+            // An earlier change of this batch would stand behind this one, and win.
+            self.inbox.retain(|it| {
+                !matches!(it, replica::Event::DiskRoom(_)) || planted!("full-disk-overtakes-its-end")
+            });
             self.inbox.insert(0, replica::Event::DiskRoom(!full));
         }
     }

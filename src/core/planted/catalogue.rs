@@ -261,4 +261,5 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("joined-request-loses-its-origin", Replica, "a follower does not find its long write in the log, and sends it again", "exactly once"),
     bug("transaction-grows-without-a-ceiling", Kv, "a transaction adds any amount of data", "limits"),
     bug("script-grows-without-a-ceiling", Kv, "a script adds any amount of data", "limits"),
+    bug("full-disk-overtakes-its-end", Node, "a disk that is full and has room again within one step counts as full for good", "liveness"),
 ];

@@ -10,8 +10,8 @@ use super::role::State;
 use super::{Action, Actions, LogIndex, NodeId, Raft, quorum};
 use crate::time::Micros;
 
-/// A disk counts as failing when a write takes this many election timeouts, or when it has been
-/// full for that long. The next attempt to transfer follows after the same time.
+/// A disk counts as failing when a write takes this many election timeouts, or as soon as it is
+/// full. The next attempt to transfer follows after the same time.
 pub(super) const PATIENCE: u64 = 10;
 
 /// What is wrong with a node's own disk.
@@ -20,7 +20,7 @@ pub(super) const PATIENCE: u64 = 10;
 pub enum DiskTrouble {
     /// A write has been in progress for ten election timeouts.
     Hangs,
-    /// The log has had no space for ten election timeouts.
+    /// The log has no space.
     Full,
 }
 
@@ -47,7 +47,7 @@ impl Raft {
     /// Whether the disk has space for the log.
     #[cold]
     pub(super) fn on_disk_room(&mut self, room: bool) {
-        self.full_since = if room { None } else { self.full_since.or(Some(self.now.mono)) };
+        self.is_full = !room;
     }
 
     /// What is wrong with this node's disk, if it has lasted long enough.
@@ -57,19 +57,19 @@ impl Raft {
         if self.writes.oldest_since().is_some_and(is_long) {
             return Some(DiskTrouble::Hangs);
         }
-        self.full_since.is_some_and(is_long).then_some(DiskTrouble::Full)
+        self.is_full.then_some(DiskTrouble::Full)
     }
 
     /// Whether this node may become leader by a transfer.
     pub(super) fn is_fit_to_succeed(&self) -> bool {
         planted!("any-disk-takes-over" => return true);
-        self.full_since.is_none() && self.disk_trouble().is_none()
+        self.disk_trouble().is_none()
     }
 
     /// Called with each heartbeat: a leader with a failing disk transfers its leadership.
     #[inline]
     pub(super) fn tend_own_disk(&mut self, out: &mut Actions) {
-        if self.writes.done() < self.writes.issued() || self.full_since.is_some() {
+        if self.writes.done() < self.writes.issued() || self.is_full {
             self.transfer_if_disk_fails(out);
         }
     }

@@ -132,7 +132,7 @@ pub enum Event {
         /// The peer.
         peer: NodeId,
     },
-    /// Whether the disk has space for the log. A leader without space for ten election timeouts
+    /// Whether the disk has space for the log. A leader without space
     /// transfers its leadership to a voter that has all entries. A node without space accepts no
     /// leadership. An optimization that may be omitted.
     DiskRoom(bool),

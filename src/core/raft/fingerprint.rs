@@ -49,7 +49,7 @@ impl Raft {
             switch,
             writes,
             staged_bytes,
-            full_since,
+            is_full,
             commit,
             applied,
             life,
@@ -88,7 +88,7 @@ impl Raft {
         for Write { id: _, last, bytes, since } in &writes.under_way {
             (last, bytes, self.age(*since, patience)).hash(hasher);
         }
-        full_since.map(|since| self.age(since, patience)).hash(hasher);
+        is_full.hash(hasher);
         (leader.map(names), now.mono < *sticky_until, halted, was_member, is_dismissed).hash(hasher);
         let Queries { waiting, last, asked_at } = queries;
         // Which life it is decides nothing before the first query.

@@ -416,7 +416,7 @@ impl Raft {
         }
         let since = *lead.wrong_since.get_or_insert(now.mono);
         // One at a time: without a majority they would only pile up.
-        let is_under_way = lead.corrected > self.commit || self.full_since.is_some();
+        let is_under_way = lead.corrected > self.commit || self.is_full;
         if now.mono.saturating_sub(since) >= HESITATES && !is_under_way && lead.handover.is_none() {
             lead.wrong_since = None;
             let after = lead.corrected_at.replace(now.mono).map(|last| now.mono.saturating_sub(last));

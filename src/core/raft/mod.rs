@@ -263,8 +263,8 @@ pub struct Raft {
     writes: Writes,
     /// Packed bytes of the entries appended since the last write.
     staged_bytes: usize,
-    /// Since when the disk has had no space for the log.
-    full_since: Option<Micros>,
+    /// Whether the disk has no space for the log.
+    is_full: bool,
 
     commit: LogIndex,
     applied: LogIndex,
@@ -434,7 +434,7 @@ impl Raft {
             unreadable: None,
             switch: None,
             staged_bytes: 0,
-            full_since: None,
+            is_full: false,
             disk,
             life,
             can_do: Version::new(CLUSTER_VERSION, Version::MAX_MACHINE),

@@ -29,7 +29,7 @@ usage: quorate shard create ADDRESS… [--yes | --dry-run [--seconds N]] [FLAGS]
        quorate shard move --cancel [FLAGS]
        quorate shard remove GROUP [--dry-run] [--long-pause] [FLAGS]
        quorate shard repair [ADDRESS…] [--accept-loss] [FLAGS]
-       quorate shard status [FLAGS]
+       quorate shard status [--brief] [FLAGS]
 
   create   makes running, empty clusters the groups 0, 1, … of one Redis Cluster, with equal shares of
            the slots, and the users, functions and settings of the first. A single one may have data
@@ -48,6 +48,8 @@ without the command.
   --yes           let a single cluster with data become a group; it then has the rules of Redis Cluster
   --long-pause    also move slots above 8 MiB, whose clients wait meanwhile
   --accept-loss   give up groups that are stopped for good, and serve their slots without their keys
+  --brief         for scripts: only the number, a node and the slots of each group, and nothing for a
+                  cluster without shards. The exit code is 3 while slots move
   --connect LIST  client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N  when to give up on a group, or on watching a stuck move (15000)
 
@@ -63,7 +65,7 @@ const COMMANDS: [(&str, &[&str]); 7] = [
     ("shard move", &["to=", "cancel", "dry-run", "long-pause"]),
     ("shard remove", &["dry-run", "long-pause"]),
     ("shard repair", &["accept-loss"]),
-    ("shard status", &[]),
+    ("shard status", &["brief"]),
 ];
 
 pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
@@ -107,6 +109,7 @@ pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
         ),
         ("remove", [number]) => members::remove(&target, group(number)?, terms),
         ("repair", _) => members::repair(&named()?, has("accept-loss")),
+        ("status", [] | [_]) if has("brief") => list(&named()?[0]),
         ("status", [] | [_]) => match &named()?[0].groups()?[..] {
             [] => Err(Failure::not_done(
                 "no node of a sharded cluster answers there; 'quorate status' shows what does",
@@ -133,6 +136,34 @@ fn slots(text: &str) -> Result<Slots, Usage> {
 
 fn group(text: &str) -> Result<GroupId, Usage> {
     text.parse().map_err(|_| Usage(format!("{text:?} is no number of a group; see 'quorate shard status'")))
+}
+
+/// Each group speaks for itself, through its leader.
+fn list(target: &ConnectFlags) -> Result<(), Failure> {
+    let (connector, mut is_moving) = (target.credentials.connector()?, false);
+    let leader = |nodes: &[String]| {
+        let mut all = Crawl::new(&connector, nodes, site::GREETING).filter_map(|it| Some(it.answer.ok()?.0));
+        all.find(NodeInfo::leads).ok_or_else(|| {
+            Failure::not_done(printable(&format!(
+                "no leader answers at {}; 'quorate status' shows why",
+                nodes.join(",")
+            )))
+        })
+    };
+    for group in leader(&target.connect)?.groups() {
+        let info = leader(&group.nodes)?;
+        let own = info
+            .groups()
+            .into_iter()
+            .find(|it| it.id == group.id && info.number("shard_group") == Some(it.id));
+        let own =
+            own.ok_or_else(|| Failure::not_done(format!("group {} is not at its addresses", group.id)))?;
+        is_moving |= info.number("shard_moving") == Some(1);
+        say(printable(
+            format!("{} {} {}", own.id, own.nodes.iter().min().map_or("", |it| it), own.slots).trim_end(),
+        ));
+    }
+    if is_moving { Err(Failure::not_done("slots are moving")) } else { Ok(()) }
 }
 
 /// Prints a line for each group, and their warnings. Fails unless each takes writes, and no move is stuck.

@@ -15,7 +15,7 @@ use crate::cli::{Failure, printable, say};
 const LARGE: u64 = 8 << 20;
 
 /// A pause takes about so many milliseconds, and so many more for each MiB: see `benches/shards.py moves`.
-const PAUSE_MS: (u64, u64) = (10, 25);
+const PAUSE_MS: (u64, u64) = (10, 40);
 
 type Plans = BTreeMap<GroupId, Plan>;
 
@@ -111,7 +111,7 @@ pub(super) fn propose(plans: &Plans, sizes: &Sizes, terms: Terms) -> Result<(), 
         (*count, *bytes) = (*count + slots.iter().len(), *bytes + bytes_of(slots, sizes));
     }
     for ((from, to), (count, bytes)) in &routes {
-        say(format_args!("group {from} gives group {to} {count} slots with {}", HumanBytes(*bytes)));
+        say(format_args!("from group {from} to group {to}: {count} slots with {}", HumanBytes(*bytes)));
     }
     let largest =
         plans.values().flatten().flat_map(|it| sizes.range(it.0.iter())).max_by_key(|(_, bytes)| **bytes);

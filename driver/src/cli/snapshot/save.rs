@@ -41,7 +41,7 @@ pub(super) fn save(
             connection,
             id: id.to_string(),
             offset: 0,
-            piece: Bytes::new(),
+            piece: Bytes::new(), unwritten: Bytes::new(),
             output,
         };
         let read = inspect(&mut download).and_then(|contents| {
@@ -50,6 +50,7 @@ pub(super) fn save(
                 false => Err(io::Error::other("the copy has another digest than the node")),
             }
         });
+        if read.is_ok() { download.output.write(&download.unwritten); }
         // Otherwise the node releases it by itself.
         let _ = download.connection.ask(&["SNAPSHOT", "CLOSE", &download.id], nodes.until());
         // A copy that fails again and again at about the same place is no progress.
@@ -87,6 +88,8 @@ struct Download<'a> {
     id: String,
     offset: usize,
     piece: Bytes,
+    /// The last piece is written only after all checks, so that a failed copy in a pipe is no backup.
+    unwritten: Bytes,
     output: &'a mut Output,
 }
 
@@ -106,7 +109,9 @@ impl Read for Download<'_> {
         if self.piece.is_empty() && self.output.check().is_ok() {
             self.piece = self.next_piece()?;
             self.offset += self.piece.len();
-            self.output.write(&self.piece);
+            if !self.piece.is_empty() {
+                self.output.write(&std::mem::replace(&mut self.unwritten, self.piece.clone()));
+            }
         }
         (&mut self.piece).reader().read(to)
     }

@@ -230,3 +230,17 @@ fn a_full_log_gets_its_old_segments_as_soon_as_a_snapshot_is_saved() {
         assert!(matches!(write_16_kib(&mut world, 1), Outcome::Reply(_)), "round {round}");
     }
 }
+
+/// Counterexample: the replica got both changes in reverse order, and refused writes for good.
+#[test]
+fn a_disk_that_is_full_and_has_room_again_within_one_step_takes_writes() {
+    fn test() {
+        let mut world = World::running(1);
+        world.tell(1, Event::DiskRoom(false));
+        world.tell(1, Event::DiskRoom(true));
+        world.run_for(50_000);
+        assert_eq!(write_for(&mut world, 1, 3), (3, 0));
+    }
+    test();
+    crate::planted::assert_fails("full-disk-overtakes-its-end", test);
+}

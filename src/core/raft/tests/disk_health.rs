@@ -80,3 +80,14 @@ pub(super) fn a_node_whose_disk_is_full_does_not_take_over() {
         assert_eq!(one.raft.status().role == Role::Candidate, room);
     }
 }
+
+#[test]
+fn a_full_disk_hands_over_with_the_next_heartbeat() {
+    let mut one = leader();
+    one.sync();
+    for from in [N2, N3] {
+        one.receive(from.0, Message::AppendAccepted { term: 1, matched: 3 });
+    }
+    one.step(Event::DiskRoom(false));
+    assert!(one.pass(50_000).contains(&Action::HandingOver { to: N2, trouble: DiskTrouble::Full }));
+}

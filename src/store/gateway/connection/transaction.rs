@@ -115,11 +115,25 @@ pub(crate) struct Watch {
     pub(super) keys: Vec<Bytes>,
     /// Its query, while that has the form for a store without tombstones.
     old_query: Option<Call>,
+    /// The reply to that form, while the new one is tried.
+    old_reply: Option<Bytes>,
 }
 
 impl Watch {
-    /// The query that replaces the old one. A node that has just started may learn the level only with the reply.
-    pub(super) fn new_query(&mut self, step: &Step<'_>) -> Option<Call> {
+    /// The next query, or the versions. A node that lags forwards its reads, and may not know the level even with the
+    /// reply. So a missing key is asked for again, in the form that only a store with tombstones knows.
+    pub(super) fn next(&mut self, reply: Bytes) -> Result<Call, Bytes> {
+        let has_missing_key = reply.starts_with(b"*") && reply.windows(4).any(|it| it == b":0\r\n");
+        match self.old_query.take().filter(|_| has_missing_key) {
+            Some(query) => {
+                self.old_reply = Some(reply);
+                Ok(kv::watch(&query))
+            }
+            None => Err(self.old_reply.take().filter(|_| reply.starts_with(b"-ERR")).unwrap_or(reply)),
+        }
+    }
+
+    fn new_query(&mut self, step: &Step<'_>) -> Option<Call> {
         self.old_query.take_if(|_| step.context.process.version.has_tombstones()).as_ref().map(kv::watch)
     }
 }
@@ -309,7 +323,7 @@ impl Connection {
         self.watching = Some(step.context.process.watching.clone());
         let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
         let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
-        let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()) });
+        let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()), old_reply: None });
         let query = watch.new_query(step).unwrap_or(query);
         Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(watch)))
     }

@@ -13,7 +13,7 @@ use crate::shard::news::{self, Kind};
 const ADMIN: &[&str] = &["admin", "noscript"];
 
 #[rustfmt::skip]
-pub(super) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.5", "The groups of a sharded cluster.", &[
+pub(super) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.6", "The groups of a sharded cluster.", &[
     row(describe("shard|learn", -3, ADMIN, "news [CHECK]", "Take the row and the messages of another group."),
         |_, arguments, _| change(Kind::Learn, arguments)).routine(),
     describe("shard|local", 2, &["noscript", "fast"], "", "Let commands of this connection span the slots of this group.")

@@ -269,11 +269,10 @@ fn a_transaction_behind_a_watch_of_too_many_keys_does_not_run_unguarded() {
 }
 
 #[test]
-fn a_node_that_learns_the_level_during_a_watch_asks_again() {
+fn a_node_that_lags_behind_the_level_still_notices_a_key_that_came_and_went() {
     let mut h = Harness::new();
     h.feed(b"WATCH q\r\n");
     crate::replica::StateMachine::raised(&mut h.store, 2);
-    h.process.version.machine = 2;
     h.settle();
     ["RPUSH q job", "LPOP q"].iter().for_each(|line| h.store_runs(line));
     assert_eq!(h.say("MULTI\r\nINCR n\r\nEXEC\r\n"), "+OK\r\n+OK\r\n+QUEUED\r\n*-1\r\n");

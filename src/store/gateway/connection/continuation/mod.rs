@@ -52,9 +52,10 @@ impl Connection {
                 self.close_after_replies();
                 Err(Outcome::Reply(Bytes::new()))
             }
-            (Some(Continuation::Watch(watch)), outcome @ Outcome::Reply(_)) => {
-                watch.new_query(step).map(|query| NodeRequest::of(query, 0, false).request).ok_or(outcome)
-            }
+            (Some(Continuation::Watch(watch)), Outcome::Reply(reply)) => watch
+                .next(reply)
+                .map(|query| NodeRequest::of(query, 0, false).request)
+                .map_err(Outcome::Reply),
             (Some(Continuation::Edit(editing)), outcome) => {
                 if let Some(order) = editing.own.take_if(|_| matches!(outcome, Outcome::Applied(_))) {
                     self.send_order(number, order, step);
