@@ -222,26 +222,28 @@ impl Client {
             self.world.get().sites[self.at.0].cluster.machine(self.at.1).clock.wall_ahead_ms.clamp(0, 6_000);
         let date = Clock::default().read(began).wall + ahead as u64 + lasts;
         let end = if is_date { format!("PXAT {date}") } else { format!("PX {lasts}") };
-        // One entry removes fewer fields than these.
-        let crowd: String = (0..24).map(|it| format!("{}.{it} 1 ", date % 1000)).collect();
+        // A crowd stays in the store for several entries after its end.
+        let count = if is_date && super::world::is_busy(self.world.get().seed) { 3_000 } else { 0 };
+        let crowd: String = (0..count).map(|it| format!("{}.{it} 1 ", date % 1000)).collect();
         let (write, read) = match is_field {
             true => (
-                format!("HSETEX {} {end} FIELDS 25 {crowd}{key} 1", self.key("hash")),
+                format!("HSETEX {} {end} FIELDS {} {crowd}{key} 1", self.key("hash"), count + 1),
                 format!("HGET {} {key}", self.key("hash")),
             ),
             false => (format!("SET {key} {began:0200} {end}"), format!("GET {key}")),
         };
+        self.run(&format!("HSET {} stays 1", self.key("hash"))).await.ok()?;
         self.run(&write).await.ok()?;
         let (mut was_dead, restores) = (false, self.world.get().tally.of("groups: restored"));
-        while self.world.now() < began + lasts * MS + SECOND / 2 {
+        while self.world.now() < began + lasts * MS + SECOND {
             let is_dead = self.run(&read).await.ok()? == Value::Null;
             let lived = self.world.now() - began;
             if is_dead && !is_date && lived + SLACK < lasts * MS && self.world.get().has_true_clocks {
-                self.fail(format!("lifetimes: dead {lived} us after {write}"));
+                self.fail(format!("lifetimes: dead {lived} us after {end} for {key}"));
             }
             // A backup has the time of its last entry.
             if was_dead && !is_dead && restores == self.world.get().tally.of("groups: restored") {
-                self.fail(format!("lifetimes: alive again {lived} us after {write}"));
+                self.fail(format!("lifetimes: alive again {lived} us after {end} for {key}"));
             }
             was_dead |= is_dead;
             let is_near = lived.abs_diff(lasts * MS) < 200 * MS && !was_dead;

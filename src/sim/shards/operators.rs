@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::world::{Shared, TICK};
+use super::world::{Shared, TICK, is_busy};
 use super::{MS, SECOND, STORM};
 use crate::codec::resp::Value;
 use crate::shard::{Group, GroupId, Order, Sizes, Slots, Survey, Table};
@@ -26,11 +26,13 @@ pub(super) fn start(world: &Shared) {
 }
 
 async fn operate(world: Shared) {
+    let pause = if is_busy(world.get().seed) { 100 * MS } else { 400 * MS };
     while world.now() < STORM {
-        world.sleep(TICK + world.below(400 * MS)).await;
+        world.sleep(TICK + world.below(pause)).await;
         let Some(view) = look(&world).await else { continue };
         let (groups, needs_repair) = (view.sites.len(), view.survey.check().is_err());
         _ = match world.below(20) {
+            _ if groups > 1 && !needs_repair && is_busy(world.get().seed) => shuffle(&world, &view).await,
             0 | 1 => repair(&world, view).await,
             2..10 if needs_repair => repair(&world, view).await,
             draw if !view.spares.is_empty() && (draw < 5 || groups == 1) => add(&world, view).await,
@@ -104,7 +106,7 @@ async fn send(world: &Shared, view: &View, orders: Vec<Order>) -> Option<()> {
             .find(|it| it.0 == order.to())
             .map(|it| it.1)
             .or(view.spares.first().map(|it| it.0))?;
-        if world.one_in(8) {
+        if world.one_in(8) && !is_busy(world.get().seed) {
             world.linger().await;
         }
         let reply = world.send(world.node_of(site), &[b"SHARD", b"ORDER", &order.encode()]).await;

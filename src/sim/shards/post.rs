@@ -7,8 +7,9 @@ use std::rc::Rc;
 use super::MS;
 use super::world::{Address, Shared, address, request_of};
 use crate::codec::resp::Value;
-use crate::kv::Call;
+use crate::kv::{Call, KvStore};
 use crate::raft::Term;
+use crate::replica::StateMachine;
 use crate::shard::{Courier, Errand, Letter, Move, Mover};
 
 /// With the id of the cluster.
@@ -32,6 +33,11 @@ impl Post {
                 .is_some_and(|it| self.outgoing.insert(site, it) != Some(it))
             {
                 world.count("moves");
+                let state = world.get().sites[site].newest().and_then(|(_, it)| it.state().fork_state());
+                state
+                    .into_iter()
+                    .filter(|_| world.one_in(2))
+                    .for_each(|it| world.spawn(linger(world.clone(), it)));
             }
             let nap = self.naps.entry(site).or_default();
             if world.now() < *nap {
@@ -52,7 +58,7 @@ impl Post {
         let replica = site.cluster.replica(node).filter(|it| it.status().leader == Some(node))?;
         let (store, term) = (replica.state(), replica.status().term);
         let (known, office) = self.offices.entry(at).or_insert_with(|| {
-            let mover = Mover::new(300 << (state.seed % 5));
+            let mover = Mover::new(piece_bytes(state.seed));
             (
                 term,
                 Rc::new(RefCell::new((Courier::default(), mover, site.row(node).map_or(0, |it| it.cluster)))),
@@ -79,6 +85,20 @@ impl Post {
             None => {}
         }
         (*known == term).then_some(())
+    }
+}
+
+fn piece_bytes(seed: u64) -> usize {
+    if super::world::is_busy(seed) { 16 << 10 } else { 300 << (seed % 5) }
+}
+
+/// The mover of a deposed leader goes on beside the new one, with an old state and with other parcels.
+async fn linger(world: Shared, store: KvStore) {
+    let mover = Mover::new(piece_bytes(world.get().seed) * 9 / 10);
+    let office = Office::new(RefCell::new((Courier::default(), mover, 0)));
+    for _ in 0..20 {
+        let Some(Errand::Letter(letter)) = office.borrow_mut().1.step(world.now(), &store) else { return };
+        carry(world.clone(), office.clone(), letter, true).await;
     }
 }
 

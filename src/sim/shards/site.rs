@@ -9,7 +9,7 @@ use crate::replica::{Replica, StateMachine, View};
 use crate::rng::Rng;
 use crate::shard::{Group, Table};
 use crate::sim::cluster::Remnant;
-use crate::sim::faults::{Fault, Nemesis, Operator, Who, usual_weather};
+use crate::sim::faults::{Fault, Nemesis, Operator, Profile, Who, usual_weather};
 use crate::sim::network::Weather;
 use crate::sim::{Checked, Cluster, Plan};
 use crate::time::Micros;
@@ -27,11 +27,12 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(number: usize, has_true_clocks: bool, rng: &mut Rng) -> Checked<Self> {
-        let mut plan = Plan::draw(rng.next_u64(), None, Some(3), 2 * super::STORM / SECOND);
+    pub(super) fn new(number: usize, has_true_clocks: bool, is_busy: bool, rng: &mut Rng) -> Checked<Self> {
+        let mut plan =
+            Plan::draw(rng.next_u64(), is_busy.then_some(Profile::Calm), Some(3), 2 * super::STORM / SECOND);
         let is_of_clocks =
             |it: &Fault| matches!(it, Fault::WallJump { .. } | Fault::WildClock { .. } | Fault::Drift { .. });
-        plan.faults.retain(|(_, it)| !(has_true_clocks && is_of_clocks(it)));
+        plan.faults.retain(|(_, it)| !(is_busy || has_true_clocks && is_of_clocks(it)));
         // Slow commits leave time between an entry's stamp and its effect.
         if rng.chance(1, 4) {
             let slow = |node| (0, Fault::Slow { who: Who::Node(node), percent: 2_000, lasts: super::STORM });

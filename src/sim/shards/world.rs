@@ -32,6 +32,11 @@ pub(super) fn address(text: &str) -> Option<Address> {
     Some((site.parse().ok()?, NodeId(node.parse().ok()?)))
 }
 
+/// In such a run only letters have faults, and operators only move slots. So moves follow each other closely.
+pub(super) fn is_busy(seed: u64) -> bool {
+    seed % 8 == 6
+}
+
 pub(super) struct World {
     pub(super) sites: Vec<Site>,
     pub(super) now: Micros,
@@ -59,7 +64,7 @@ impl World {
     pub(super) fn new(seed: u64) -> Checked<Shared> {
         let (mut rng, has_true_clocks) = (Rng::stream(seed, 320), seed.is_multiple_of(2));
         let mut sites = (0..3 + rng.below(2) as usize)
-            .map(|it| Site::new(it, has_true_clocks, &mut rng))
+            .map(|it| Site::new(it, has_true_clocks, is_busy(seed), &mut rng))
             .collect::<Checked<Vec<_>>>()?;
         let founders = &mut sites[..=(seed % 3) as usize];
         let rows = founders.iter().filter_map(|it| it.row(it.cluster.leader()?)).collect();
