@@ -42,6 +42,8 @@ pub(super) struct Gateway {
     /// When the last bytes arrive, in each direction: later ones come later.
     pub(super) asked: Micros,
     pub(super) answered: Micros,
+    /// When it was last planned to wake.
+    wakes_at: Micros,
     /// For a slow client: when it reads again.
     reads_at: Option<Micros>,
     /// Whether it ends once its output is written.
@@ -86,6 +88,7 @@ impl<S: StateMachine> Cluster<S> {
             unread: 0,
             asked: now,
             answered: now,
+            wakes_at: 0,
             reads_at: client.is_slow.then_some(now),
             is_closing: false,
         };
@@ -112,6 +115,9 @@ impl<S: StateMachine> Cluster<S> {
         let local = clock.unwrap_or_default().read(self.now).mono;
         if gateway.connection.wake_at().is_some_and(|at| at <= local) {
             self.step_gateway(connection, gateway::Event::Wake);
+        } else if gateway.wakes_at == self.now {
+            // Its clock has become slower since then.
+            self.write_gateway(connection);
         }
     }
 
@@ -251,8 +257,8 @@ impl<S: StateMachine> Cluster<S> {
             return self.end_gateway(connection);
         }
         if let Some(at) = gateway.connection.wake_at() {
-            let at = self.machines[&gateway.node].clock.when(at).max(self.now);
-            self.queue.push(at, Happening::Wire(Wire::GatewayWakes { connection }));
+            gateway.wakes_at = self.machines[&gateway.node].clock.when(at).max(self.now);
+            self.queue.push(gateway.wakes_at, Happening::Wire(Wire::GatewayWakes { connection }));
         }
         if gateway.unread > 0 && gateway.connection.wants_input() {
             gateway.unread -= 1;

@@ -127,12 +127,12 @@ fn each_rule_of_users_and_subscribers_is_needed() {
 #[test]
 fn each_rule_of_pauses_and_second_lives_is_needed() {
     are_found(&[
-        ("latest-heartbeat-tells-the-time", "lifetimes", 28),
+        ("latest-heartbeat-tells-the-time", "lifetimes", 33),
         ("amendment-of-another-cluster-is-awaited", "liveness", 24),
         ("idle-mark-lacks-the-commit", "backup", 15),
         ("refused-witness-is-not-heard", "set back", 19),
         ("outgrown-promise-is-kept", "set back", 23),
-        ("sole-voter-stops-its-witnesses", "halted", 34),
+        ("sole-voter-stops-its-witnesses", "halted", 36),
     ]);
 }
 

@@ -222,7 +222,7 @@ impl Client {
             self.world.get().sites[self.at.0].cluster.machine(self.at.1).clock.wall_ahead_ms.clamp(0, 6_000);
         let date = Clock::default().read(began).wall + ahead as u64 + lasts;
         let end = if is_date { format!("PXAT {date}") } else { format!("PX {lasts}") };
-        // A crowd stays in the store for several entries after its end.
+        // A crowd stays in the store for several entries after its end, and its slot leaves just then.
         let count = if is_date && super::world::is_busy(self.world.get().seed) { 3_000 } else { 0 };
         let crowd: String = (0..count).map(|it| format!("{}.{it} 1 ", date % 1000)).collect();
         let (write, read) = match is_field {
@@ -234,6 +234,10 @@ impl Client {
         };
         self.run(&format!("HSET {} stays 1", self.key("hash"))).await.ok()?;
         self.run(&write).await.ok()?;
+        if is_field && count > 0 {
+            let time = began + lasts * MS - self.world.below(30 * MS);
+            self.world.spawn(super::operators::move_at(self.world.clone(), self.tag, time));
+        }
         let (mut was_dead, restores) = (false, self.world.get().tally.of("groups: restored"));
         while self.world.now() < began + lasts * MS + SECOND {
             let is_dead = self.run(&read).await.ok()? == Value::Null;

@@ -6,6 +6,7 @@ use super::world::{Shared, TICK, is_busy};
 use super::{MS, SECOND, STORM};
 use crate::codec::resp::Value;
 use crate::shard::{Group, GroupId, Order, Sizes, Slots, Survey, Table};
+use crate::time::Micros;
 
 /// What an operator sees.
 #[derive(Default)]
@@ -137,6 +138,15 @@ async fn shuffle(world: &Shared, view: &View) -> Option<()> {
     let (one, other, (to, _)) = (world.any(&all)?, world.any(&all)?, world.any(&view.sites)?);
     let moves = Vec::from_iter((world.below(12) > 0).then_some((Slots(one.min(other), one.max(other)), to)));
     plan(world, view, view.sites.iter().map(|it| (it.0, moves.clone()))).await
+}
+
+/// Orders the move of one slot at this time.
+pub(super) async fn move_at(world: Shared, tag: usize, time: Micros) -> Option<()> {
+    let (view, slot) = (look(&world).await?, world.get().slots[tag]);
+    world.sleep(time.saturating_sub(world.now())).await;
+    let from = world.get().tables().find(|it| it.serves(slot))?.own;
+    let (to, _) = world.any(&view.sites).filter(|_| world.now() < STORM)?;
+    plan(&world, &view, [(from, vec![(Slots(slot, slot), to)])]).await
 }
 
 async fn add(world: &Shared, view: View) -> Option<()> {
