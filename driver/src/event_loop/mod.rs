@@ -65,6 +65,7 @@ mod alarm;
 pub(crate) mod backups;
 mod busy_poll;
 mod courier;
+mod disk_health;
 pub(crate) mod mailbox;
 mod memory;
 mod orders;
@@ -89,7 +90,7 @@ use quorate::gateway::{self, Commands, Context, Process, Push};
 use quorate::node::{Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
 use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
-use quorate::storage::{DiskBatch, DiskError, DiskOp};
+use quorate::storage::{DiskBatch, DiskOp};
 use quorate::time::{Micros, Millis, Now};
 
 use self::alarm::Alarm;
@@ -127,9 +128,6 @@ const MAX_EVENTS: usize = 1024;
 
 /// The longest sleep, in microseconds.
 const MAX_SLEEP: Micros = 1_000_000;
-
-/// A longer sync of the log is logged as a warning, because it delays elections and clients. Microseconds.
-const SLOW_SYNC: Micros = 200_000;
 
 /// From this size on, a write goes to the log thread before it is sent to peers, because sending takes longer
 /// than waking the thread. The other order costs single writes of 100 KiB a tenth of their rate.
@@ -535,34 +533,6 @@ where
     fn notify_clients(&mut self, event: fn() -> gateway::Event) {
         let context = Context { node: &LazyCell::new(|| self.node.status()), process: &self.process };
         self.clients.notify_all(self.now, event, &context, &mut self.events);
-    }
-
-    /// Treats a dead disk thread as a failed disk, and logs slow syncs as warnings (`storage_rows` 6).
-    #[cold]
-    fn check_lanes(&mut self) {
-        if !self.log.is_alive() || !self.jobs.are_alive() {
-            self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
-        }
-        self.check_disk_space();
-        let stalled = self.log.times().stalled().filter(|_| !self.seen.full_log);
-        if let Some(time) = stalled.filter(|_| !self.seen.stalled_log) {
-            self.stderr
-                .warn(format_args!("the disk hangs: a write of the log has waited for {} s", time.as_secs()));
-        }
-        self.seen.stalled_log = stalled.is_some();
-        let longest = self.log.times().take_recent_max_us();
-        if longest >= SLOW_SYNC {
-            self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
-        }
-    }
-
-    /// Notifies the node when the disk becomes full or has space again. A full disk has not failed.
-    fn check_disk_space(&mut self) {
-        let is_full = self.log.is_full() || self.jobs.wait_for_room();
-        if is_full != self.seen.full_log {
-            self.seen.full_log = is_full;
-            self.events.push(Event::DiskRoom(!is_full));
-        }
     }
 
     /// Updates the figures that clients see of the process.

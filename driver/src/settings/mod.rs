@@ -4,10 +4,12 @@
 //! variable `QUORATE_MAX_CLIENTS`, `CONFIG GET max-clients`, and `--help`. A flag counts more than a
 //! variable, a variable more than the file, and the file more than the default.
 
+mod row;
 mod rows;
 pub(crate) mod sources;
 
-pub(crate) use rows::{Changes, ROWS, Row, find};
+pub(crate) use row::{Changes, Row};
+pub(crate) use rows::{ROWS, find};
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -18,7 +20,7 @@ use quorate::gateway;
 use quorate::node;
 use quorate::raft::{self, DiskId};
 
-use self::rows::Shown;
+use self::row::Shown;
 use crate::address::Site;
 use crate::flags::Usage;
 use crate::os::stderr::{LogFormat, LogLevel};

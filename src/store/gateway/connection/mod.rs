@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  step          parses input, submits requests, writes replies in order, closes
+//!  timer         when to wake it, and its timeouts
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  mixed         lets reads travel with the writes beside them
@@ -34,6 +35,7 @@ mod pipeline;
 mod queue;
 mod slots;
 mod step;
+mod timer;
 mod tracking;
 mod transaction;
 

@@ -1,0 +1,62 @@
+//! When a connection must be woken, and the silence that closes it.
+
+use super::Connection;
+use super::queue::Stamp;
+use super::step::{Held, Phase};
+use crate::gateway::reply::Reply;
+use crate::gateway::settings::Deadlines;
+use crate::time::{Micros, Now};
+
+impl Connection {
+    pub(super) fn deadline(&self) -> Option<Micros> {
+        match self.phase {
+            Phase::Closed => return None,
+            _ if self.redirect_due.is_some() => return self.redirect_due,
+            _ if self.long.is_some() => return self.wake_for_piece(),
+            Phase::Closing => {}
+            // Input that waited for the output is parsed at once.
+            Phase::Open if self.is_runnable() => return Some(0),
+            Phase::Open => {}
+        }
+        if let Some(Held::Paused(until, ..)) = self.held {
+            return Some(until);
+        }
+        if !self.queue.pending().is_empty() {
+            return self.blocking()?.due();
+        }
+        let silence = self.timeout().map(|timeout| self.client.last_activity.saturating_add(timeout));
+        self.login.deadline.map_or(silence, |login| Some(silence.map_or(login, |at| at.min(login))))
+    }
+
+    /// Whether input is waiting that can be parsed, after the output that stopped it was written.
+    fn is_runnable(&self) -> bool {
+        self.stopped_by_output && !self.has_much_output()
+    }
+
+    fn timeout(&self) -> Option<Micros> {
+        let Deadlines { first_command, stalled_command, idle } = self.deadlines;
+        let first = first_command.filter(|_| !self.inbound.has_sent_command);
+        let next = if self.inbound.parser.is_midway(&self.inbound.input) {
+            stalled_command
+        } else {
+            idle.filter(|_| self.subscriber.is_none() && !self.modes.is_monitor)
+        };
+        if self.inbound.has_sent_command { next } else { first.into_iter().chain(next).min() }
+    }
+
+    pub(super) fn on_wake(&mut self, now: Now) {
+        let late =
+            self.queue.pending().is_empty() && self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
+        if late && self.redirect_due.is_none() && self.held.is_none() && self.phase == Phase::Open {
+            self.current = Stamp::default();
+            if self.login.is_in_reserve && self.login.user().is_none() {
+                let error = self.close_over_limit();
+                self.answer_now(Reply::error(error));
+            } else if self.inbound.parser.is_midway(&self.inbound.input) {
+                self.answer_now(Reply::error("ERR half a command came, and nothing more for a long time"));
+            }
+            self.phase = Phase::Closing;
+        }
+        self.inbound.input.release();
+    }
+}
