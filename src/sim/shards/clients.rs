@@ -15,6 +15,9 @@ use crate::sim::check::{HistoryOf, KvModel, KvOp, Verdict, linearizable};
 /// Those of the slots 8190 to 8193.
 pub(super) const TAGS: [&str; 4] = ["27836", "42163", "8209", "3616"];
 
+/// So many fields take the store 30 entries to remove.
+const CROWD: usize = 30_000;
+
 /// A restart of all nodes of a group may cost a lifetime 70 ms.
 const SLACK: u64 = 300 * MS;
 
@@ -215,27 +218,32 @@ impl Client {
 
     /// Writes a key or a field with a lifetime or a date, and reads it until it has long been dead.
     async fn expire(&mut self) -> Option<()> {
-        let (key, began, lasts) =
-            (self.key(self.world.below(u64::MAX)), self.world.now(), 50 + self.world.below(1500));
+        // This finds the holder, by whose clock a date is chosen.
+        self.run(&format!("HSET {} stays 1", self.key("hash"))).await.ok()?;
         let (is_date, is_field) = (self.world.below(2) == 0, self.world.below(2) == 0);
+        let is_crowded =
+            is_date && is_field && super::world::is_busy(self.world.get().seed) && self.world.one_in(2);
+        let lasts = if is_crowded { 200 } else { 50 + self.world.below(1500) };
+        let (key, began) = (self.key(self.world.below(u64::MAX)), self.world.now());
         let ahead =
             self.world.get().sites[self.at.0].cluster.machine(self.at.1).clock.wall_ahead_ms.clamp(0, 6_000);
         let date = Clock::default().read(began).wall + ahead as u64 + lasts;
         let end = if is_date { format!("PXAT {date}") } else { format!("PX {lasts}") };
-        // A crowd stays in the store for several entries after its end, and its slot leaves just then.
-        let count = if is_date && super::world::is_busy(self.world.get().seed) { 3_000 } else { 0 };
-        let crowd: String = (0..count).map(|it| format!("{}.{it} 1 ", date % 1000)).collect();
         let (write, read) = match is_field {
             true => (
-                format!("HSETEX {} {end} FIELDS {} {crowd}{key} 1", self.key("hash"), count + 1),
+                format!("HSETEX {} {end} FIELDS 1 {key} 1", self.key("hash")),
                 format!("HGET {} {key}", self.key("hash")),
             ),
             false => (format!("SET {key} {began:0200} {end}"), format!("GET {key}")),
         };
-        self.run(&format!("HSET {} stays 1", self.key("hash"))).await.ok()?;
         self.run(&write).await.ok()?;
-        if is_field && count > 0 {
-            let time = began + lasts * MS - self.world.below(30 * MS);
+        // The dead field waits for its removal behind a crowd, and its slot leaves just then.
+        if is_crowded {
+            let (name, crowd) =
+                (self.key("crowd"), String::from_iter((0..CROWD).map(|it| format!(" {it} 1"))));
+            self.run(&format!("HSETEX {name} PXAT {} FIELDS {CROWD}{crowd}", date - 1)).await.ok()?;
+            self.run(&format!("HSET {name} stays 1")).await.ok()?;
+            let time = began + lasts * MS;
             self.world.spawn(super::operators::move_at(self.world.clone(), self.tag, time));
         }
         let (mut was_dead, restores) = (false, self.world.get().tally.of("groups: restored"));
