@@ -192,6 +192,10 @@ impl<S: StateMachine> Node<S> {
         if incarnation.disk == disk && self.is_known_member(peer) {
             self.promises.learn(disk, &promise);
         }
+        // No term begins before all founders are formed, so this disk was none of theirs.
+        if self.member.is_none() && promise.term > 0 {
+            self.give_up_founding(out);
+        }
     }
 
     /// Halts if `disk` is this node's, and does not keep the promise that it gave to `witness`.

@@ -232,12 +232,10 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Turns an unformed founder into a node that waits to be added, whatever its settings say. A
-    /// member of a formed cluster has said that it does not know this node. Either this directory
-    /// was emptied and the node removed since, or the cluster was founded again from another node's
-    /// data.
+    /// member of a formed cluster does not know this node, or has added it anew. Either this directory
+    /// was emptied, or the cluster was founded again from another node's data.
     ///
-    /// Only such a rejection may cause this: while no cluster exists, every founder has to found
-    /// it.
+    /// Only a member's answer may cause this: while no cluster exists, every founder has to found it.
     pub(super) fn give_up_founding(&mut self, out: &mut Actions<S>) {
         let is_unformed = self.identity.is_some_and(|identity| identity.cluster.is_none());
         if !is_unformed

@@ -138,6 +138,30 @@ fn is_wiped_and_added_again(keeps_its_settings: bool) {
     assert_eq!(world.write_through(away, b"b"), reply("2"));
 }
 
+/// Counterexample: nobody ever called it a stranger, so it waited to found the cluster.
+#[test]
+fn wiped_founder_that_was_replaced_while_it_was_down_joins() {
+    for (away, leader) in [(1, 2), (3, 2), (1, 4), (3, 4)] {
+        let mut world = World::running(3);
+        world.add(4, joiner(4, 1004, &[1, 2, 3]));
+        world.start(4);
+        assert!(changed(&change(&mut world, vec![add(4, 1004)])));
+        world.run_for(3_000_000);
+        assert!(changed(&change(&mut world, vec![MemberChange::Promote(NodeId(4))])));
+        world.ask(world.leader(), Request::Transfer(Some(NodeId(leader))));
+        world.run_for(1_000_000);
+        world.crash(away);
+        world.machines.remove(&away);
+        assert!(changed(&change(&mut world, vec![MemberChange::Remove(NodeId(away))])));
+        assert!(changed(&change(&mut world, vec![add(away, 2000)])));
+        world.add(away, joiner(away, 2000, &[1, 2, 3]));
+        world.start(away);
+        world.run_for(10_000_000);
+        assert_eq!(world.node(away).leader, Some(NodeId(leader)), "node {away}");
+        assert_eq!(world.write_through(away, b"a"), reply("1"));
+    }
+}
+
 #[test]
 fn joining_node_dials_regardless_of_its_id() {
     // Counterexample: a replacement for node 1 waited for a second, as the lower of two ids does, for members that did not
