@@ -170,6 +170,8 @@ def test_one_group_is_rolled_out_loses_a_volume_grows_and_shrinks(kubernetes):
         assert step in it.helm(values, code=1)
     sh("helm -n one rollback q 2", 1)
     assert "member remove 5" in it.pod("q-check").log.read_text()
+    deployed = re.search(r"(?m)^(\d+).*\sdeployed\s", sh("helm -n one history q"))[1]
+    sh(f"helm -n one rollback q {deployed}")
     for node in 5, 4:
         it.quorate(f"member remove {node}")
     it.helm("nodes=3,memory=1Gi,shrink=true")
