@@ -131,6 +131,7 @@ pub(super) fn flaw(error: &Error) -> String {
             "is not signed by a CA of the CA file".into()
         }
         CertificateError::ExpiredContext { not_after, .. } => format!("expired at {}", date(not_after)),
+        CertificateError::Expired => "has expired".into(),
         CertificateError::NotValidYetContext { not_before, .. } => {
             format!("is not valid before {}; are the clocks right?", date(not_before))
         }
