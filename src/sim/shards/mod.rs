@@ -138,3 +138,12 @@ mod tests {
         assert!(tally.of("moves") > 10 && tally.of("jobs: judged") > 50, "{tally:?}");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    /// Counterexample: one operator added and removed a cluster within another's addition of it.
+    #[test]
+    fn repair_forgets_a_group_whose_cluster_has_become_another() {
+        assert!(super::run(489).unwrap().of("repairs") > 0);
+    }
+}

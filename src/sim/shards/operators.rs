@@ -90,11 +90,13 @@ async fn look(world: &Shared) -> Option<View> {
             _ => {}
         }
     }
-    let is_lost = |row: &Group| {
+    let is_lost = |id: GroupId, row: &Group| {
         let site = row.addresses().find_map(super::world::address).map_or(0, |it| it.0);
-        world.get().sites[site].is_lost || view.spares.iter().any(|it| it.0 == site)
+        let is_another = view.sites.iter().any(|it| it.1 == site && it.0 != id);
+        is_another || world.get().sites[site].is_lost || view.spares.iter().any(|it| it.0 == site)
     };
-    view.lost = view.survey.rows().into_iter().filter(|(_, row)| is_lost(row)).map(|(id, _)| id).collect();
+    view.lost =
+        view.survey.rows().into_iter().filter(|(id, row)| is_lost(*id, row)).map(|(id, _)| id).collect();
     Some(view)
 }
 

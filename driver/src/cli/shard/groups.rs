@@ -57,7 +57,12 @@ impl Groups {
             let Some(site) = self.find(self.survey.rows()[&id])?.and_then(|it| Site::open(&it).ok()) else {
                 continue;
             };
-            match site.table.clone() {
+            // Another operator may have made it another group between the two halves of its addition.
+            match site
+                .table
+                .clone()
+                .filter(|new| new.own == id && self.survey.tables().all(|it| it.id == new.id))
+            {
                 Some(table) => {
                     self.survey.enter(table, site.row.clone());
                     self.sites.insert(id, site);
