@@ -137,10 +137,7 @@ mod tests {
         (0..2).for_each(|seed| tally.merge(&super::run(seed).unwrap()));
         assert!(tally.of("moves") > 10 && tally.of("jobs: judged") > 50, "{tally:?}");
     }
-}
 
-#[cfg(test)]
-mod tests {
     /// Counterexample: one operator added and removed a cluster within another's addition of it.
     #[test]
     fn repair_forgets_a_group_whose_cluster_has_become_another() {
