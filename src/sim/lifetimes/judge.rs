@@ -59,6 +59,8 @@ pub(super) struct Timeline {
     pub(super) restarts: Vec<Micros>,
     /// By how much a read may be judged too early, because of leases and of commits under way.
     pub(super) slack: Micros,
+    /// When a PERSIST waited for its commit at a suspended leader. No key dies meanwhile.
+    pub(super) slow_commits: Vec<std::ops::Range<Micros>>,
     /// When disks were full.
     pub(super) full: Vec<(Micros, Micros)>,
 }
@@ -139,6 +141,8 @@ impl Timeline {
         if !read.is_found {
             key.dead = key.dead.or(Some(read.answered));
         }
+        let slow = self.slow_commits.iter().find(|it| read.is_found && it.contains(&read.asked));
+        let read = Read { asked: slow.map_or(read.asked, |it| it.start.max(written)), ..read };
         if key.is_date { self.judge_date(key, read) } else { self.judge_lifetime(key, written, read) }
     }
 

@@ -199,7 +199,14 @@ impl Run {
             Event::LeaderSuspended => {
                 let Some(leader) = leader else { return Ok(()) };
                 let lasts = self.rng.below(10 * SECOND);
-                self.cluster.machine(leader).paused_until = self.cluster.now() + lasts;
+                let now = self.cluster.now();
+                self.cluster.machine(leader).paused_until = now + lasts;
+                // No other leader ends the wait for such a command.
+                if self.cluster.founders() == 1
+                    && self.under_way.iter().any(|it| matches!(it.1, Asked::Persist(_)))
+                {
+                    self.timeline.slow_commits.push(now..now + lasts + COMMIT);
+                }
                 self.go_on(lasts)?;
             }
             Event::FollowerSuspended => {

@@ -22,3 +22,9 @@ fn mistakes_are_found() {
         assert!((0..3).any(|seed| with(bug, || run(seed)).0.is_err()), "{name} survived");
     }
 }
+
+/// Counterexample: the judge gave a commit 100 ms, also if the only node slept for seconds within it.
+#[test]
+fn keys_live_on_while_a_suspended_leader_commits_a_persist() {
+    run(262).unwrap();
+}
