@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::nemesis::Deed;
 use super::{Fault, Nemesis, Who};
-use crate::node::Fault as Halt;
+use crate::node::{Fault as Halt, Phase};
 use crate::raft::{Configuration, NodeId};
 use crate::replica::StateMachine;
 use crate::sim::census::met;
@@ -241,6 +241,24 @@ impl Nemesis {
         self.agenda.push(cluster.now() + lasts, Deed::SwapBack(a, b));
         cluster.count("fault: exchanged disks");
         Ok(())
+    }
+
+    /// A slow machine takes seconds to read whose directory it has.
+    pub(super) fn swap_back_when_read<S: StateMachine>(
+        &mut self,
+        a: NodeId,
+        b: NodeId,
+        cluster: &mut Cluster<S>,
+    ) -> Checked<()> {
+        let reads = |node| {
+            cluster.fault(node).is_none()
+                && cluster.status(node).is_some_and(|it| it.phase == Phase::Recovering)
+        };
+        if reads(a) || reads(b) {
+            self.agenda.push(cluster.now() + SECOND, Deed::SwapBack(a, b));
+            return Ok(());
+        }
+        self.swap_back(a, b, cluster)
     }
 
     pub(super) fn swap_back<S: StateMachine>(

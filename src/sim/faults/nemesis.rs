@@ -139,8 +139,8 @@ impl Nemesis {
     pub fn end<S: StateMachine>(&mut self, cluster: &mut Cluster<S>) -> Checked<()> {
         while let Some((_, deed)) = self.agenda.pop() {
             // Disks go home.
-            if let Deed::SwapBack(..) = deed {
-                self.do_one(deed, cluster)?;
+            if let Deed::SwapBack(one, other) = deed {
+                self.swap_back(one, other, cluster)?;
             }
         }
         // Whoever goes down by itself after that, such as a process that was told to stop, is still started again.
@@ -203,7 +203,7 @@ impl Nemesis {
                 cluster.network.clients = ClientWeather::FAIR;
             }
             Deed::EndClients => {}
-            Deed::SwapBack(one, other) => self.swap_back(one, other, cluster)?,
+            Deed::SwapBack(one, other) => self.swap_back_when_read(one, other, cluster)?,
             Deed::Calm(until) => {
                 self.mend(cluster)?;
                 self.quiet_until = self.quiet_until.max(until);
