@@ -96,7 +96,7 @@ def test_the_cures_for_the_usual_lines_of_openssl_work(tmp_path):
     openssl("x509 -in crt -signkey key -days -1 -out crt")
     assert "expired" in health("crt", 3)
     openssl(f"{new} -x509 -out crt -addext subjectAltName=DNS:elsewhere")
-    assert "elsewhere" in health("crt", 3)
+    assert "127.0.0.1, which must be in its subjectAltName" in health("crt", 3)
     openssl(f"{new} -x509 -out crt -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=IP:127.0.0.1")
     health("crt", 0)
 
