@@ -72,12 +72,14 @@ impl Caller {
 
     /// Checks a command in Redis's order: name, arity, kind, rights.
     fn check(&self, words: &[Bytes], report: &mut Report) -> Result<Row, Reply> {
-        let row = self.commands.resolve(words).filter(|row| !row.is_container() || words.len() == 1);
-        let row = row.ok_or_else(|| {
-            let is_known = (1..=words.len().min(2))
-                .any(|len| is_of_redis(&words[..len].join(&b'|').to_ascii_lowercase()));
+        let missing = |name: &[Bytes]| {
+            let is_known = is_of_redis(&name.join(&b'|').to_ascii_lowercase());
             Reply::error(if is_known { NOT_ALLOWED } else { "ERR Unknown Redis command called from script" })
-        })?;
+        };
+        let row = self.commands.resolve(words).ok_or_else(|| missing(words.get(..1).unwrap_or_default()))?;
+        if row.is_container() && words.len() > 1 {
+            return Err(missing(&words[..2]));
+        }
         if !row.takes(words.len()) {
             return Err(Reply::error("ERR Wrong number of args calling Redis command from script"));
         }
