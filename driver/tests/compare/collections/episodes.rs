@@ -8,7 +8,7 @@ use quorate::rng::Rng;
 use super::forms::{
     BESIDE_NEWER, BY_NAME, Family, GENERIC, HASHES, LISTS, NEWER_HASHES, NEWER_SORTED_SETS, SETS, SORTED_SETS,
 };
-use super::replies::{SCRIPTS, is_decided, is_for_one_step, way_to_compare};
+use super::replies::{SCRIPTS, is_decided, is_for_one_step, is_run_by_one, way_to_compare};
 use super::values::{Drawn, Values, is_option};
 use crate::arguments::{Arg, pick, recased, stray};
 use crate::commands::{Compare, DATA};
@@ -167,7 +167,7 @@ impl Episode<'_> {
             words[0] = recased(&words[0], self.rng());
             let mut command = Command { words, counts, ..Command::plain(&[]) };
             command.compare = way_to_compare(&command);
-            if is_decided(&command) {
+            if is_decided(&command) && !is_run_by_one(&command) {
                 return command;
             }
         }

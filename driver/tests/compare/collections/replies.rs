@@ -111,6 +111,16 @@ pub(super) fn is_decided(command: &Command) -> bool {
     !(has_close_lifetime || has_ties || has_other_scores)
 }
 
+/// Whether only one of the servers is meant to run the command. No exception can cover that, because their data
+/// differ afterwards. `scenes.txt` and the store's own tests have these commands.
+pub(super) fn is_run_by_one(command: &Command) -> bool {
+    let index = command.words.get(2).and_then(|word| str::from_utf8(word).ok()?.parse::<i64>().ok());
+    let wraps_in_redis = command.is("lset") && index.is_some_and(|index| i32::try_from(index).is_err());
+    let is_of_valkey = command.is("hsetex") && (has(command, "nx") || has(command, "xx"));
+    let is_of_redis_8 = behind(command, "aggregate").iter().any(|word| word.eq_ignore_ascii_case(b"count"));
+    wraps_in_redis || is_of_valkey || is_of_redis_8
+}
+
 /// The elements of a reply, each with its value or score if it has one. Scores are compared by value.
 fn rows(command: &Command, reply: &[u8]) -> Vec<Vec<Vec<u8>>> {
     let with = |name, option| command.is(name) && has(command, option);

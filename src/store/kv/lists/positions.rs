@@ -258,6 +258,8 @@ mod tests {
             ("lset k -1 z", "+OK|"),
             ("lset k 3 z", "-ERR index out of range|"),
             ("lset k -4 z", "-ERR index out of range|"),
+            ("lset k 4294967296 z", "-ERR index out of range|"),
+            ("lset k -9223372036854775808 z", "-ERR index out of range|"),
             ("lrange k -2 9223372036854775807", "*2|$1|b|$1|z|"),
             ("lrange k -9223372036854775808 0", "*1|$1|a|"),
             ("lrange k 2 1", "*0|"),
