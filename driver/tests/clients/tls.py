@@ -92,7 +92,8 @@ def network(directory: str) -> None:
         wait(20, "a client on loopback", lambda: "running" in status(inside, "127.0.0.1:7101"))
         assert "DENIED" in status(outside, "10.0.0.1:7101")
         assert "running" in status(outside, "10.0.0.1:7101", *own)
-        run("ip", "netns", "exec", inside, "nft", "-f", "-", text=blocks("text")[0], check=True)
+        rules = next(it for it in blocks("text") if it.startswith("table inet"))
+        run("ip", "netns", "exec", inside, "nft", "-f", "-", text=rules, check=True)
         for address, expected in ("10.0.0.2", [7101, 7201]), ("10.0.1.5", [7101]), ("10.0.2.5", []):
             move(address)
             reached = [port for port in (7101, 7201) if "Connection refused" not in status(outside, f"10.0.0.1:{port}")]
