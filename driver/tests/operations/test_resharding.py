@@ -110,7 +110,13 @@ def counters(client, port, may_fail):
         yield
         for it in programs:
             it.stdin.close()
+        for it in programs:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                it.wait(30)
+            it.kill()
         said = list(said)
+    unfinished = {name: it[-300:] for name, it in zip(PROGRAMS, said, strict=True) if it.count("worker ") != 16}
+    assert not unfinished and [it.returncode for it in programs] == [0] * 4
     told = [sum(map(int, each)) for each in zip(*(re.findall(r"worker (\d+)", it) for it in said), strict=True)]
     extra = [value - old - known for value, old, known in zip(values(), before, told, strict=True)]
     errors = {name: re.findall("error.*", it) for name, it in zip(PROGRAMS, said, strict=True) if "error" in it}
