@@ -158,8 +158,11 @@ fn leaderless(infos: &[&NodeInfo]) -> Option<String> {
     let ids = |infos: &[&NodeInfo]| -> String {
         infos.iter().filter_map(|info| info.text("node_id")).collect::<Vec<_>>().join(", ")
     };
-    let has_data =
-        |info: &&NodeInfo| info.text("cluster_id").is_some_and(|id| id.bytes().any(|digit| digit != b'0'));
+    let loading: Vec<_> = infos.iter().copied().filter(|it| it.text("phase") == Some("recovering")).collect();
+    if !loading.is_empty() {
+        return Some(format!("no node knows a leader: wait until node {} has read its disk", ids(&loading)));
+    }
+    let has_data = |info: &&NodeInfo| info.cluster().is_some();
     let (formed, empty): (Vec<&NodeInfo>, Vec<&NodeInfo>) = infos.iter().copied().partition(has_data);
     let members = formed.iter().filter_map(|info| info.number("members")).max().unwrap_or(0);
     if !formed.is_empty() && 2 * empty.len() as u64 >= members && !empty.is_empty() {
@@ -331,6 +334,14 @@ fn json(answers: &[Answer]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_reads_its_disk_is_not_called_empty() {
+        let running = NodeInfo::parse("node_id:1\ncluster_id:0c\nphase:running\nmembers:2\n");
+        let loading = NodeInfo::parse("node_id:2\ncluster_id:00\nphase:recovering\n");
+        let said = leaderless(&[&running, &loading]).unwrap();
+        assert_eq!(said, "no node knows a leader: wait until node 2 has read its disk");
+    }
 
     #[test]
     fn who_leads_nobody_is_told_what_to_do() {

@@ -37,6 +37,7 @@ pub(crate) struct Crawl {
     pending: BTreeMap<String, Instant>,
     failed: BTreeMap<String, io::Error>,
     answered: BTreeSet<u64>,
+    clusters: BTreeSet<u128>,
     sender: Sender<(Visit, Members)>,
     results: Receiver<(Visit, Members)>,
 }
@@ -52,6 +53,7 @@ impl Crawl {
             pending,
             failed,
             answered,
+            clusters: BTreeSet::new(),
             sender,
             results,
         };
@@ -62,6 +64,12 @@ impl Crawl {
     /// All addresses that were given or named so far.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.dialled.keys().cloned().collect()
+    }
+
+    /// Whether the answers so far came from more than one cluster. The visits may hide that, because each node id is
+    /// yielded once.
+    pub(crate) fn met_several_clusters(&self) -> bool {
+        self.clusters.len() > 1
     }
 
     fn dial(&mut self, address: String, id: Option<u64>) {
@@ -94,6 +102,7 @@ impl Iterator for Crawl {
             let left = until.saturating_duration_since(Instant::now()) + Duration::from_millis(50);
             let Ok((visit, members)) = self.results.recv_timeout(left) else { break };
             self.pending.remove(&visit.address);
+            self.clusters.extend(visit.answer.iter().filter_map(|(info, _)| info.cluster()));
             if let Err(error) = visit.answer {
                 self.failed.insert(visit.address, error);
             } else if visit.id.is_none_or(|id| self.answered.insert(id)) {

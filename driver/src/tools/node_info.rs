@@ -77,6 +77,11 @@ impl NodeInfo {
         self.number("leader_id").filter(|id| *id != 0)
     }
 
+    /// The id of its cluster. A node has none while it reads its disk, or if the disk is empty.
+    pub(crate) fn cluster(&self) -> Option<u128> {
+        u128::from_str_radix(self.text("cluster_id")?, 16).ok().filter(|id| *id != 0)
+    }
+
     /// The applied index and the digest of the state. Nodes with the same index must have the same
     /// digest.
     pub fn state(&self) -> Option<(u64, &str)> {

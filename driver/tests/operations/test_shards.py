@@ -3,6 +3,7 @@
 import contextlib
 import os
 import re
+import shutil
 import subprocess
 import sys
 import time
@@ -208,11 +209,24 @@ def test_a_wrong_setup_is_refused_with_its_cure():
             return quorate("shard", "create", at(good), at(other), code=2)
 
         assert "named twice" in refusal(good) and "--redis-mode cluster" in refusal(alone)
+        assert "several clusters" in quorate("shard", "create", f"{at(good)},{at(bad)}", code=2)
         bad.connect()("SET k v")
         assert "it has keys" in refusal(bad) and "--yes" in quorate("shard", "create", at(bad), code=2)
         quorate("shard", "create", at(bad), "--yes")
         assert "another sharded cluster" in refusal(bad)
         assert (good.connect()("SHARD TABLE"), bad.connect()("GET k")) == (None, b"v")
+
+
+def test_a_member_without_its_data_is_no_other_cluster():
+    with Nodes(3) as nodes:
+        nodes.kill(3)
+        shutil.rmtree(nodes.data_dir(3))
+        nodes.leader()
+        # It reaches no peer, so it knows as little of its cluster as a node that still reads its disk.
+        nodes.peer = nodes.sentinel
+        nodes.start(3)
+        quorate("shard", "create", at(nodes))
+        assert "0-16383" in nodes.run("shard", "status")
 
 
 def test_groups_log_in_at_each_other_by_tls(tmp_path):

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use quorate::codec::resp::Value;
 use quorate::shard::{Group, GroupId, Order, Sizes, Survey};
 
-use super::site::{GREETING, Site, cluster_of};
+use super::site::{GREETING, Site};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, printable};
 use crate::flags::Usage;
@@ -78,7 +78,7 @@ impl Groups {
         let (connector, addresses): (_, Vec<_>) =
             (self.flags.credentials.connector()?, row.addresses().map(Into::into).collect());
         let node = Crawl::new(&connector, &addresses, GREETING)
-            .find(|it| it.answer.as_ref().is_ok_and(|(info, _)| cluster_of(info) == Some(row.cluster)));
+            .find(|it| it.answer.as_ref().is_ok_and(|(info, _)| info.cluster() == Some(row.cluster)));
         Ok(node.map(|it| self.flags.at(vec![it.address])))
     }
 

@@ -31,10 +31,6 @@ pub(super) fn refusal(target: &ConnectFlags, why: impl Display) -> Failure {
     Usage(printable(&format!("{}: {why}; nothing was changed", target.connect.join(",")))).into()
 }
 
-pub(super) fn cluster_of(info: &NodeInfo) -> Option<u128> {
-    u128::from_str_radix(info.text("cluster_id")?, 16).ok()
-}
-
 impl Site {
     pub(super) fn open(target: &ConnectFlags) -> Result<Self, Failure> {
         let mut client = target.client()?;
@@ -54,20 +50,19 @@ impl Site {
             }
             Err(error) => return Err(refusal(target, call::failure(&error, &client, target).into_parts().1)),
         };
-        let nodes: Vec<_> = Crawl::new(&target.credentials.connector()?, &target.connect, GREETING)
-            .filter_map(|it| it.answer.ok())
-            .collect();
+        let mut crawl = Crawl::new(&target.credentials.connector()?, &target.connect, GREETING);
+        let nodes: Vec<_> = crawl.by_ref().filter_map(|it| it.answer.ok()).collect();
         if nodes.iter().any(|(it, _)| it.text("mode") == Some("standalone")) {
             return Err(refusal(target, "a node is in standalone mode: start all with --redis-mode cluster"));
         }
-        if nodes.windows(2).any(|pair| cluster_of(&pair[0].0) != cluster_of(&pair[1].0)) {
+        if crawl.met_several_clusters() {
             return Err(refusal(target, "these are several clusters: separate them by spaces"));
         }
         let row = nodes.iter().find_map(|(info, _)| {
             let members = info.text("member_addresses")?.split(',').filter_map(|it| it.split_once('='));
             let members =
                 members.filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.into())));
-            Some(Group::new(cluster_of(info)?, NodeId(info.leader()?), members))
+            Some(Group::new(info.cluster()?, NodeId(info.leader()?), members))
         });
         let row = row.ok_or_else(|| refusal(target, "it has no leader, or this user may not run INFO"))?;
         // A command may outlive the node that it was given.
