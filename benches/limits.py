@@ -7,6 +7,7 @@
            client that behaves gets an error other than OOM.
   disk     The largest directory while one key of 100 KB is overwritten, and while 100 MiB of them are, at full speed.
   scale    Processor time and memory of one node for each key, subscription and waiter, and at ten times as many.
+  freed    The most processor time that the event loop takes for one write, after FLUSHALL has freed 1,800,000 keys.
   cache    The share of hits beside Valkey's with as many keys held. Keys are drawn by Zipf's law from 200,000, read
            at all three nodes in turn, and written after a miss.
 """
@@ -67,6 +68,12 @@ def largest_directory(cluster: Cluster, goes_on: Callable[[], bool]) -> int:
     return most
 
 
+def incidents(cluster: Cluster) -> list[str]:
+    """The logs of all nodes in the order of time, without what each greedy client causes."""
+    lines = (line for log in Path(cluster.dir).glob("n*.log") for line in log.read_text(errors="replace").splitlines())
+    return sorted(line for line in lines if " audit: " not in line and "connection of client" not in line)
+
+
 def soak(options: argparse.Namespace) -> Result:
     memory = options.memory_mib * MIB
     maxmemory = (memory - min(memory // 8, 256 * MIB) - 96 * MIB) * 2 // 5
@@ -124,7 +131,7 @@ def soak(options: argparse.Namespace) -> Result:
             figures[name] = sum(int(it[name]) for it in infos)
         table = measure.table(["", ""], [*figures.items(), *errors.items(), *visits.items()])
         if has_failed or not figures["snapshots_installed"]:
-            raise SystemExit("\n".join([*map(cluster.log, cluster.ids), table]))
+            raise SystemExit("\n".join([*incidents(cluster), table]))
     return table, figures
 
 
@@ -179,6 +186,26 @@ def scale(_: argparse.Namespace) -> Result:
     return measure.table(["", "µs each", "bytes each"], rows), figures
 
 
+def freed(_: argparse.Namespace) -> Result:
+    with Cluster(1) as node:
+        settle(node)
+        times, spent = Path(f"/proc/{node.processes[1].pid}/schedstat"), []
+        keys = random.Random(1).sample(range(2_000_000), 2_000_000)
+        with Client(port_of(node)) as client:
+            for at in range(0, len(keys), 1000):
+                client("MSET", *(word for key in keys[at : at + 1000] for word in (key, bytes(100))))
+            # The allocator then counts nearly all pages among those of the loop.
+            for at in range(0, len(keys), 10_000):
+                client("DEL", *keys[at : at + 10_000 : 10])
+            client("FLUSHALL")
+            wait(60, "freed keys", lambda: b"lazyfree_pending_objects:0" in measure.command(port_of(node), "INFO"))
+            for _write in range(20_000):
+                spent.append(int(times.read_text().split()[0]))
+                client("SET", "one", bytes(70_000))
+    longest = max(after - before for before, after in itertools.pairwise(spent)) / 1e6
+    return f"{longest:.0f} ms", {"ms": longest}
+
+
 def hits(ports: list[int], policy: str, limit: int) -> tuple[float, int]:
     """The percentage of hits in the second half of the load, and the keys that are held."""
     keys = random.Random(1).choices(range(200_000), [1 / n for n in range(1, 200_001)], k=400_000)
@@ -209,7 +236,7 @@ def cache(options: argparse.Namespace) -> Result:
     return measure.table(["", "hits, %", "keys", "Valkey: hits, %", "keys"], rows), figures
 
 
-PARTS = {"soak": soak, "disk": disk, "scale": scale, "cache": cache}
+PARTS = {"soak": soak, "disk": disk, "scale": scale, "freed": freed, "cache": cache}
 
 
 def main() -> None:

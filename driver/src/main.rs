@@ -13,6 +13,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// fault for each page that it has returned.
 const KEEP_FREED: Duration = Duration::from_secs(10);
 
+/// How many pages of a size class a thread takes back when it frees in them. Now and then mimalloc walks all blocks that
+/// other threads have freed in a thread's pages. Without a bound that stops the event loop for longer than an election
+/// timeout after a `FLUSHALL` of a million keys.
+const MAX_RECLAIMED_PAGES: u8 = 128;
+
 /// mimalloc has switched huge pages off for the whole process, but long writes are faster if the log's buffer has one.
 /// Where the system gives them only on request, the heap gets none anyway.
 #[cfg(target_os = "linux")]
@@ -27,6 +32,7 @@ fn allow_requested_huge_pages() {
 fn main() -> std::process::ExitCode {
     #[cfg(target_os = "linux")]
     allow_requested_huge_pages();
+    mimalloc::option_set(mimalloc::sys::mi_option_page_max_reclaim, MAX_RECLAIMED_PAGES.into());
     // By itself mimalloc returns memory only while it is called, and then on the event loop. With this delay the thread
     // comes first. The command works without it too.
     mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, KEEP_FREED.as_millis() as _);
