@@ -106,7 +106,8 @@ impl Link {
         if frames > 0 && self.stage == Stage::Greeting {
             self.stage = Stage::Open;
             self.deadline = None;
-        } else if frames == 0 && bytes > 0 && self.stage == Stage::Open {
+        } else if bytes > 0 && self.stage == Stage::Open && (more || self.decoder.unfinished() > 0) {
+            // It follows the frames, because a heartbeat among them makes an answer needless.
             events.push(Event::LinkProgress { link: key });
         }
         Ok(more)

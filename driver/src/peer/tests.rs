@@ -168,6 +168,21 @@ fn frames_pass_whole_and_in_order_whatever_their_length() {
     assert!(client.closed().is_none() && server.closed().is_none());
 }
 
+/// Counterexample: a slow follower completed some frames in each turn, none of them a heartbeat, and said nothing.
+#[test]
+fn a_backlog_is_a_sign_of_life_even_if_each_turn_completes_a_frame() {
+    let (mut client, link, mut server, _) = connected(PeerLimits::new(1 << 20));
+    let bytes = Bytes::from(frame(vec![1; 100]).0.concat().repeat(3));
+    let greeting = bytes.len() / 3;
+    for (turn, (piece, has_backlog)) in
+        [(0..greeting, false), (greeting..250, true), (250..bytes.len(), false)].into_iter().enumerate()
+    {
+        client.peers.send(link, Frame([bytes.slice(piece)].into_iter().collect()), &mut client.events);
+        turn_until(&mut client, &mut server, 0, |_, s| s.frames().len() > turn);
+        assert_eq!(matches!(server.events.last(), Some(Event::LinkProgress { .. })), has_backlog);
+    }
+}
+
 #[test]
 fn space_is_prepared_only_after_a_long_frame() {
     for (len, is_prepared) in [(100, false), (100 << 10, true)] {

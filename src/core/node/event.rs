@@ -67,7 +67,8 @@ pub enum Event<S: StateMachine> {
         /// The payload. Its checksum is verified.
         frame: Bytes,
     },
-    /// Bytes of an incomplete frame arrived. Without this event, a long value on a slow link costs an election.
+    /// Bytes arrived, and more are to come: a frame is incomplete, or the driver has left input for its next turn.
+    /// Heartbeats wait behind them, so without this event a slow link or a slow reader costs an election.
     LinkProgress {
         /// The connection.
         link: LinkId,
