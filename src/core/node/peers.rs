@@ -317,6 +317,7 @@ impl<S: StateMachine> Node<S> {
             PeerMessage::Ping(number) => self.send_on(link, &PeerMessage::Pong(number), out),
             PeerMessage::Pong(number) => {
                 self.take_pong(peer, number);
+                self.take_receipt(link, number);
                 self.predecessor_answered(peer, number, out);
             }
             PeerMessage::Vitals(vitals) => self.take_vitals(peer, *vitals),

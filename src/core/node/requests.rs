@@ -9,6 +9,7 @@
 //! | `queue` | where both wait |
 //! | `forward` | the frames between a follower and the leader |
 //! | `delegated` | what a leader does with the requests of its peers |
+//! | `receipts` | bounds the long replies that wait for a follower |
 //! | `refusals` | keeps a pipeline free of gaps |
 //! | `uploads` | brings a command that is too long for a frame to the leader |
 //! | `pauses` | moves deadlines while heavy work runs |
@@ -21,6 +22,7 @@ mod pauses;
 mod pieces;
 mod queue;
 mod reads;
+mod receipts;
 mod refusals;
 mod tags;
 mod uploads;
@@ -61,6 +63,7 @@ pub(super) struct Requests {
     uploads: uploads::Uploads,
     /// Replies to the requests that peers forwarded. They leave in one frame for each peer.
     answers: BTreeMap<LinkId, Vec<Answered>>,
+    receipts: receipts::Receipts,
     pub(super) long: LongReplies,
     /// The refusals that this node's clients were told.
     refusals: Refusals,
@@ -317,6 +320,7 @@ impl<S: StateMachine> Node<S> {
     #[cold]
     pub(super) fn forwards_lost(&mut self, link: LinkId, out: &mut Actions<S>) {
         self.requests.answers.remove(&link);
+        self.requests.receipts.remove(&link);
         self.requests.uploads.received.remove(&link);
         if !planted!("closed-link-is-served") {
             self.unblock_peer(link, 0..=u64::MAX);

@@ -18,7 +18,7 @@ use crate::raft::{LogIndex, NodeId, Term};
 use crate::replica::{Replica, StateMachine};
 use crate::time::{Micros, Millis};
 
-/// Marks the number of a ping as a time. Other pings carry the number of a link.
+/// Marks the number of a ping as a time. Other pings carry the number of a link, or ask for a receipt.
 const TIMED: u64 = 1 << 63;
 
 /// A ping without an answer is repeated after this time. So a node that wakes up does not find many old ones.

@@ -54,8 +54,11 @@ impl StateMachine for Tape {
         Self { seed, digest: seed, items: Vec::new(), alarms: BTreeSet::new() }
     }
 
-    fn apply(&mut self, _context: Context, command: &[u8], out: &mut Vec<u8>) {
+    fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
         self.append(command);
+        if command == b"all" {
+            return self.query(context, command, out);
+        }
         out.extend_from_slice(format!("{}", self.items.len()).as_bytes());
     }
 

@@ -5,6 +5,7 @@
 
 use alloc::vec::Vec;
 
+use super::receipts::{Fallback, LONG};
 use super::refusals::Refusals;
 use super::write_len;
 use crate::codec::forward::{Answered, Forwarded};
@@ -31,6 +32,7 @@ pub(super) struct Delegated {
     bytes: usize,
     /// The [serial number](Sender::serial) of the sender of a write. 0 for a read.
     sender: Tag,
+    fallback: Option<Fallback>,
 }
 
 impl Delegated {
@@ -141,7 +143,12 @@ impl<S: StateMachine> Node<S> {
     ) {
         let Forwarded { id, connection, epoch, budget, mut request } = forwarded;
         let (tag, bytes) = (self.requests.tag(), write_len(&request));
-        let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0 };
+        let fallback = match request.bare() {
+            Request::Read(_) => Some(Fallback::Reread),
+            Request::Block { is_query: true, .. } => None,
+            _ => process.map(|_| Fallback::Log),
+        };
+        let mut delegated = Delegated { link, id, connection, epoch, bytes, sender: 0, fallback };
         let mut refused = if is_whole { self.check_request(&request) } else { Some(Refused::Busy) };
         if request.is_write()
             && let Some(sender) = self.requests.senders.of(peer, self.term, process.unwrap_or(link), tag)
@@ -177,13 +184,19 @@ impl<S: StateMachine> Node<S> {
     }
 
     #[inline]
-    pub(super) fn end_delegated(&mut self, delegated: Delegated, outcome: Outcome) {
+    pub(super) fn end_delegated(&mut self, delegated: Delegated, mut outcome: Outcome) {
         self.requests.delegated_bytes -= delegated.bytes;
         if delegated.bytes == 0 && delegated.is_write() {
             self.requests.blocked.of_peers.remove(&(delegated.link, delegated.id));
         }
         if matches!(outcome, Outcome::Refused(_)) {
             self.requests.senders.note_refusal(&delegated);
+        }
+        if let (Outcome::Reply(reply), Some(fallback)) = (&outcome, delegated.fallback)
+            && reply.len() >= LONG
+            && let Some(instead) = self.withhold(delegated.link, reply.len(), fallback)
+        {
+            outcome = instead;
         }
         self.answer_peer(delegated.link, delegated.id, outcome);
     }

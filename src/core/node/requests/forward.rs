@@ -62,6 +62,7 @@ impl<S: StateMachine> Node<S> {
             for answers in batches(answers, Answered::packed_len) {
                 self.send_on(link, &PeerMessage::ForwardReply(answers), out);
             }
+            self.ask_for_receipt(link, out);
         }
     }
 

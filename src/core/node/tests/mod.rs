@@ -11,6 +11,7 @@ mod pieces;
 mod priorities;
 mod promises;
 mod reads;
+mod receipts;
 mod scripts;
 mod snapshots;
 mod upgrade;

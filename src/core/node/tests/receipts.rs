@@ -1,0 +1,49 @@
+//! Long replies for a follower that reads its link slowly.
+//!
+//! Counterexample: 200 short commands had replies of 1 MiB. The driver closed the link, and the leader lost its majority.
+
+use super::*;
+use crate::budget::UNREAD_REPLIES;
+use crate::node::RequestId;
+
+const ITEM: usize = 100 << 10;
+
+/// Asks for twice the budget while the follower reads nothing. Returns the requests.
+fn flood(world: &mut World, leader: u64, follower: u64, request: &Request) -> Vec<RequestId> {
+    let Outcome::Reply(all) = world.query(leader, b"all") else { panic!("it is answered") };
+    world.held.insert(world.link(leader, follower));
+    let ids = (0..2 * UNREAD_REPLIES / all.len()).map(|_| world.ask(follower, request.clone())).collect();
+    world.run_for(100_000);
+    let len = |(_, event): &(u64, Event<_>)| match event {
+        Event::LinkFrame { frame, .. } => frame.len(),
+        _ => 0,
+    };
+    let waiting: usize = world.kept.iter().map(len).sum();
+    assert!(waiting.abs_diff(UNREAD_REPLIES) < 2 << 20, "{waiting} bytes wait on the link");
+    world.release();
+    ids
+}
+
+#[test]
+fn writes_beyond_the_budget_get_their_replies_from_the_log_until_receipts_arrive() {
+    let (mut world, leader, follower) = failovers::cluster();
+    world.write_through(leader, &[b'a'; ITEM]);
+    let mut all = [&[b'a'; ITEM][..], b","].concat();
+    for _ in 0..2 {
+        for id in flood(&mut world, leader, follower, &Request::Write("all".into())) {
+            all.extend(b"all,");
+            assert!(matches!(world.answer(follower, id), Outcome::Reply(it) if it == all));
+        }
+    }
+}
+
+#[test]
+fn reads_beyond_the_budget_are_asked_again_even_with_a_full_disk() {
+    let (mut world, leader, follower) = failovers::cluster();
+    fill_disk(&mut world, leader, follower);
+    let all = world.query(follower, b"all");
+    assert!(matches!(all, Outcome::Reply(_)));
+    for id in flood(&mut world, leader, follower, &Request::Read("all".into())) {
+        assert!(world.answer(follower, id) == all);
+    }
+}
