@@ -41,8 +41,8 @@ pub(super) struct Subscriptions {
     topics: BTreeMap<u64, BTreeSet<Topic>>,
     /// Those of `connections` that are about to unsubscribe.
     uncounted: BTreeMap<Topic, BTreeSet<u64>>,
-    /// Topics whose counts have not been reported to the peers.
-    changed: BTreeSet<Topic>,
+    /// The counts that have not been reported to the peers.
+    changed: BTreeMap<Topic, u64>,
     reported: BTreeMap<LinkId, BTreeMap<Topic, u64>>,
     pub(super) audience: Audience,
     pub(super) undelivered: Undelivered,
@@ -78,37 +78,43 @@ impl Subscriptions {
     /// The subscribers of a topic that PUBLISH counts at this node.
     fn count(&self, topic: &Topic) -> u64 {
         let all = self.connections[topic.scope as usize].get(&topic.name).map_or(0, |all| all.len());
-        (all - self.uncounted.get(topic).map_or(0, BTreeSet::len)) as u64
+        self.count_among(all, topic)
+    }
+
+    fn count_among(&self, subscribers: usize, topic: &Topic) -> u64 {
+        (subscribers - self.uncounted.get(topic).map_or(0, BTreeSet::len)) as u64
     }
 
     pub(super) fn uncount(&mut self, connection: u64, topic: Topic) {
         if self.topics.get(&connection).is_some_and(|all| all.contains(&topic)) {
             let before = self.count(&topic);
             self.uncounted.entry(topic.clone()).or_default().insert(connection);
-            self.note_change(topic, before);
+            let after = self.count(&topic);
+            self.note_change(topic, before, after);
         }
     }
 
+    /// One command calls this for thousands of topics in one step, so it searches as little as it can.
     fn recount(&mut self, connection: u64, topic: Topic, listens: bool) {
-        let before = self.count(&topic);
+        let removed = self.connections[topic.scope as usize].remove(&topic.name);
+        let mut shared = removed.inspect(|_| self.bytes -= counted(&topic.name)).unwrap_or_default();
+        let before = self.count_among(shared.len(), &topic);
         if self.uncounted.get_mut(&topic).is_some_and(|all| all.remove(&connection) && all.is_empty()) {
             self.uncounted.remove(&topic);
         }
-        let all = &mut self.connections[topic.scope as usize];
-        let mut shared =
-            all.remove(&topic.name).inspect(|_| self.bytes -= counted(&topic.name)).unwrap_or_default();
         let connections = Arc::make_mut(&mut shared);
         _ = if listens { connections.insert(connection) } else { connections.remove(&connection) };
+        let after = self.count_among(shared.len(), &topic);
         if !shared.is_empty() {
             self.bytes += counted(&topic.name);
-            all.insert(topic.name.clone(), shared);
+            self.connections[topic.scope as usize].insert(topic.name.clone(), shared);
         }
-        self.note_change(topic, before);
+        self.note_change(topic, before, after);
     }
 
-    fn note_change(&mut self, topic: Topic, before: u64) {
-        self.audience.recount(&topic, before, self.count(&topic));
-        self.changed.insert(topic);
+    fn note_change(&mut self, topic: Topic, before: u64, after: u64) {
+        self.audience.recount(&topic, before, after);
+        self.changed.insert(topic, after);
         self.has_work = true;
     }
 
@@ -163,25 +169,21 @@ impl Subscriptions {
         })
     }
 
-    /// The next topics for a new peer.
-    fn next_introduction(&mut self) -> Option<(NodeId, Vec<Topic>)> {
+    /// The next reports for a new peer.
+    fn next_introduction(&mut self) -> Option<(NodeId, Vec<PeerMessage>)> {
         let (peer, last) = (self.allowance.0 > 0).then(|| self.introduced.pop_first())??;
         let all = core::iter::successors(self.topic_behind(last.as_ref()), |it| self.topic_behind(Some(it)));
         let topics: Vec<_> = all.take(self.allowance.0).collect();
         self.allowance.0 -= topics.len();
         self.introduced.extend(topics.last().map(|last| (peer, Some(last.clone()))));
-        Some((peer, topics))
+        Some((peer, reports(topics.iter().map(|it| (it.clone(), self.count(it))))))
     }
+}
 
-    fn reports(&self, topics: impl IntoIterator<Item = Topic>) -> Vec<PeerMessage> {
-        let count = |topic: Topic| {
-            let count = self.count(&topic);
-            (topic, count as u32)
-        };
-        let counts = topics.into_iter().map(count).collect();
-        let batches = super::requests::batches(counts, crate::codec::subscribers::packed_len);
-        batches.into_iter().map(PeerMessage::Subscribers).collect()
-    }
+fn reports(counts: impl IntoIterator<Item = (Topic, u64)>) -> Vec<PeerMessage> {
+    let counts = counts.into_iter().map(|(topic, count)| (topic, count as u32)).collect();
+    let batches = super::requests::batches(counts, crate::codec::subscribers::packed_len);
+    batches.into_iter().map(PeerMessage::Subscribers).collect()
 }
 
 impl<S: StateMachine> Node<S> {
@@ -231,8 +233,8 @@ impl<S: StateMachine> Node<S> {
         while it.allowance.0 > 0 && it.forget_one() {
             it.allowance.0 -= 1;
         }
-        while let Some((peer, topics)) = self.subscriptions.next_introduction() {
-            self.subscriptions.reports(topics).iter().for_each(|report| self.send(peer, report, out));
+        while let Some((peer, reports)) = self.subscriptions.next_introduction() {
+            reports.iter().for_each(|report| self.send(peer, report, out));
         }
         let it = &mut self.subscriptions;
         let next_chores = (it.allowance.0 == 0).then_some(it.allowance.1);
@@ -246,8 +248,7 @@ impl<S: StateMachine> Node<S> {
         if let Some(member) = &mut self.member {
             member.replica.set_audience(it.audience.clone(), !it.topics.is_empty());
         }
-        let changed = mem::take(&mut it.changed);
-        for report in it.reports(changed) {
+        for report in reports(mem::take(&mut it.changed)) {
             for peer in self.links.open().map(|(peer, _)| peer).collect::<Vec<_>>() {
                 self.send(peer, &report, out);
             }
