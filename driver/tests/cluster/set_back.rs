@@ -97,6 +97,7 @@ fn names_the_cure(log: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release set-back"]
 fn after_a_power_cut_a_node_that_was_set_back_is_refused_and_nothing_is_lost() {
     runs(|_| {
         let mut cluster = Cluster::start(3, &[]);
@@ -207,6 +208,7 @@ fn a_copy_of_a_living_leader_is_refused_and_its_original_never_notices() {
 /// Two leaders have had one term, because a vote was forgotten, and nobody there could know. When the log of the one meets that of
 /// the other, a cluster once stood still with a leader, and without a word.
 #[test]
+#[ignore = "slow; see .ci/release set-back"]
 fn two_nodes_one_of_which_was_set_back_serve_or_say_what_is_wrong() {
     runs(|_| {
         let mut cluster = Cluster::start(3, &["--request-timeout-ms=1000"]);

@@ -107,6 +107,7 @@ fn wrong_answers_are_found() {
 
 /// Bugs of which random runs of the usual kinds see little.
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn bugs_are_found_where_they_are_hunted() {
     are_found(&[
         ("rolled-back-disk-is-welcome", &["set back"]),
@@ -125,6 +126,7 @@ fn a_rare_bug_is_sought_only_on_its_own_ground() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn without_a_bug_nothing_is_found() {
     for ground in random() {
         for seed in 0..2 {

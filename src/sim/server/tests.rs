@@ -28,6 +28,7 @@ fn are_found(expected: &[(&str, &str, u64)]) {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_scripts_is_needed() {
     are_found(&[
         ("script-overlooks-its-step", "model", 0),
@@ -42,6 +43,7 @@ fn each_rule_of_scripts_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_failovers_is_needed() {
     are_found(&[
         ("forward-of-an-earlier-term-is-taken", "exactly once", 26),
@@ -55,6 +57,7 @@ fn each_rule_of_failovers_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_blocking_commands_is_needed() {
     for (name, checker, first) in [
         ("timeout-does-not-await-the-leader", "jobs", 1),
@@ -69,6 +72,7 @@ fn each_rule_of_blocking_commands_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_queues_under_pressure_is_needed() {
     for (name, checker) in [
         ("limit-strikes-midway", "limits"),
@@ -87,6 +91,7 @@ fn each_rule_of_queues_under_pressure_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_pauses_is_needed() {
     for (name, checker) in [
         ("read-overtakes-a-task", "pauses"),
@@ -103,6 +108,7 @@ fn each_rule_of_pauses_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_large_commands_under_faults_is_needed() {
     for (name, checker, first) in [
         ("snapshot-of-a-lent-state", "state digest", 2),
@@ -114,6 +120,7 @@ fn each_rule_of_large_commands_under_faults_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_users_and_subscribers_is_needed() {
     are_found(&[
         ("subscriber-outlives-a-gap", "messages", 0),
@@ -125,6 +132,7 @@ fn each_rule_of_users_and_subscribers_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_pauses_and_second_lives_is_needed() {
     are_found(&[
         ("latest-heartbeat-tells-the-time", "lifetimes", 33),
@@ -137,6 +145,7 @@ fn each_rule_of_pauses_and_second_lives_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_budget_and_each_rule_of_caches_is_needed() {
     is_found(play_greed, "sessions-keep-all-replies", "bounds", 0);
     is_found(play_greed, "messages-are-delivered-at-once", "bounds", 0);
@@ -146,6 +155,7 @@ fn each_budget_and_each_rule_of_caches_is_needed() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release rules"]
 fn each_rule_of_caches_at_clients_is_needed() {
     is_found(play_tracking, "invalidation-overtakes-its-reply", "stale cache", 0);
     is_found(play_tracking, "silent-node-keeps-its-caches", "stale cache", 0);

@@ -57,6 +57,7 @@ impl Load {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release tls"]
 fn a_cluster_under_load_moves_to_tls_and_to_new_cas_without_an_election() {
     let nodes = Secured::planned(3, &[&election_timeout()]);
     (1..=3).for_each(|id| nodes.configure(id, ""));
@@ -113,6 +114,7 @@ fn ping(client: &mut (impl Read + Write)) -> std::io::Result<[u8; 7]> {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release tls"]
 fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.current.map(|now| now.max(4096)), ..limit }).unwrap();
@@ -140,6 +142,7 @@ fn the_leader_stays_while_two_thousand_clients_reconnect_at_once() {
 }
 
 #[test]
+#[ignore = "slow; see .ci/release tls"]
 fn wrong_files_and_settings_leave_the_old_ones_in_force() {
     let nodes = Secured::planned(1, &[]).start();
     let expired = settings(&nodes.client_ca.issue("old", Some(Flaw::Expired)), &nodes.peer);
