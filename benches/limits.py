@@ -97,9 +97,10 @@ def soak(options: argparse.Namespace) -> Result:
                 time.sleep(0.1 if client is behave else 2)
 
         def restart(nodes: list[int], pause: int) -> None:
+            # The terms are read first, because the others hold an election while a killed leader frees its memory.
+            infos.extend(cluster.info(i) for i in nodes if i in cluster.alive())
             for i in nodes:
                 if i in cluster.alive():
-                    infos.append(cluster.info(i))
                     cluster.kill(i)
                 else:
                     errors[f"node {i} has ended"] += 1
