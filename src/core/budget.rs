@@ -23,8 +23,9 @@ pub(crate) const BLOCKED: usize = 64 << 20;
 /// The replies with which a leader answers the blocked readers of one entry. Further ones read at their own nodes.
 pub(crate) const WOKEN_READERS: usize = 16 << 20;
 
-/// The long replies on their way to one follower. It finds further ones by itself.
-pub(crate) const UNREAD_REPLIES: usize = 32 << 20;
+/// The long replies on their way to one follower. It finds further ones by itself, unless a snapshot skips their
+/// entries. So this is as much as a link bears beside its entries, and it never shrinks.
+pub(crate) const UNREAD_REPLIES: usize = 64 << 20;
 
 /// The replies that all sessions keep. Beyond that, long ones are dropped. All nodes must agree on this number
 /// and on the next, so both belong to cluster version 6.

@@ -15,7 +15,7 @@ use crate::replica::{Outcome, Refused, StateMachine};
 /// Shorter replies are not counted: the limits on open requests bound them.
 pub(super) const LONG: usize = 1 << 10;
 
-/// A receipt is asked for after so many bytes. The least budget is larger.
+/// A receipt is asked for after so many bytes.
 const INTERVAL: usize = 1 << 20;
 
 /// Marks the number of a ping as the bytes that it follows.
@@ -50,7 +50,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn withhold(&mut self, link: LinkId, len: usize, fallback: Fallback) -> Option<Outcome> {
         self.links.route_to(self.links.peer_of(link)?).filter(|route| route.level >= LEVEL)?;
         let unread = self.requests.receipts.entry(link).or_default();
-        if unread.bytes < self.allowance.hard(budget::UNREAD_REPLIES) {
+        if unread.bytes < budget::UNREAD_REPLIES {
             unread.bytes += len;
             unread.unasked += len;
             return None;
