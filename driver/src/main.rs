@@ -15,7 +15,7 @@ const KEEP_FREED: Duration = Duration::from_secs(10);
 
 /// How many pages of a size class a thread takes back when it frees in them. Now and then mimalloc walks all blocks that
 /// other threads have freed in a thread's pages. Without a bound that stops the event loop for longer than an election
-/// timeout after a `FLUSHALL` of a million keys.
+/// timeout after a `FLUSHALL` of 1,800,000 keys.
 const MAX_RECLAIMED_PAGES: u8 = 128;
 
 /// mimalloc has switched huge pages off for the whole process, but long writes are faster if the log's buffer has one.
