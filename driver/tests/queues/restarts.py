@@ -1,7 +1,9 @@
-"""Runs job queues with their default settings through rolling restarts of all nodes.
+"""Runs job queues through rolling restarts of all nodes.
 
 Two producers and two workers connect through HAProxy, through HAProxy with TLS, or in Sentinel mode. No worker may end,
 and each acknowledged job must run once. Programs may log that they connect again. harness.py says how they are run.
+
+All have their default settings, except that the workers of Celery subscribe to nothing, as queues.md advises.
 """
 
 import argparse
@@ -19,8 +21,11 @@ from cluster import Cluster, free_ports
 from harness import BIN, LIBRARIES, Program, at, drain, tally
 
 PIPELINES = [BIN / "python", "-m", "with_pipelines"]
-PROGRAMS = {name: LIBRARIES[name] for name in ("celery", "rq", "sidekiq", "bullmq")}
+PROGRAMS = {name: LIBRARIES[name] for name in ("rq", "sidekiq", "bullmq")}
+PROGRAMS["celery"] = (LIBRARIES["celery"][0], [BIN / "python", "-m", "with_celery_unsubscribed"])
 PROGRAMS["pipelines"] = (PIPELINES, [*PIPELINES, "work"])
+# A third worker of Celery keeps its subscriptions. It gets no jobs, and must outlive their loss.
+SUBSCRIBED = [*LIBRARIES["celery"][1], "--queues=empty"]
 MODES = ("balancer", "sentinel", "tls")
 
 HAPROXY = """
@@ -99,17 +104,18 @@ def run(name: str, mode: str, rounds: int) -> bool:
     with contextlib.ExitStack() as stack:
         nodes, place = start(stack, mode)
         producers, workers = ([Program(stack, line, place) for _ in range(2)] for line in PROGRAMS[name])
+        idle = [Program(stack, SUBSCRIBED, place)] if name == "celery" else []
         is_good = False
         try:
             jobs = roll(nodes, producers, workers, rounds, {"rq": 1, "pipelines": 100}.get(name, 4))
-            ended = drain(producers, workers, 70)
+            ended = drain(producers, workers + idle, 70)
             acknowledged, ran = tally(producers), tally(workers)
             lost, doubled = len(acknowledged - ran), ran.total() - len(ran)
             counts = f"{len(acknowledged)} of {jobs} jobs acknowledged, {lost} lost, {doubled} run twice"
             print(f"{name}, {mode}: {3 * rounds} restarts, {counts}, {ended} workers ended", flush=True)
             is_good = len(acknowledged) == jobs and not (lost or doubled or ended)
         finally:
-            for each in [] if is_good else producers + workers:
+            for each in [] if is_good else producers + workers + idle:
                 each.show()
         return is_good
 
