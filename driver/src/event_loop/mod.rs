@@ -416,6 +416,8 @@ where
             self.node.step_into(self.now, self.events.drain(..), &mut self.actions);
             let (was_cut_off, was_loading) = (self.process.cut_off, self.process.loading);
             self.process.follow(&self.node);
+            // A waiting command must not see the end of the loading without the table of shards.
+            let have_shards_changed = self.follow_store();
             if was_loading && !self.process.loading {
                 self.notify_clients(|| gateway::Event::Wake);
             }
@@ -427,7 +429,6 @@ where
             }
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
-            let have_channels_left = self.follow_store();
             if let Some(new) = self.node.leader()
                 && let Some(old) = self.seen.leader.replace(new).filter(|old| *old != new)
             {
@@ -441,7 +442,7 @@ where
             }
             self.jobs.press(self.node.is_spare_pressing(), self.node.is_snapshot_pressing());
             self.perform();
-            if have_channels_left {
+            if have_shards_changed {
                 self.notify_clients(|| gateway::Event::Wake);
             }
         }

@@ -130,16 +130,16 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 
     /// Shows the store to the connections. Also names the entry of each flush, which is what `recover --until` needs.
-    /// Returns whether shard channels may have left.
+    /// Returns whether the connections must see a change of the shards.
     pub(super) fn follow_store(&mut self) -> bool {
         let Some(replica) = self.node.replica() else { return false };
         let Some(store) = (&replica.state().state as &dyn Any).downcast_ref::<KvStore>() else {
             return false;
         };
-        let mut have_channels_left = false;
+        let mut have_shards_changed = false;
         if !replica.is_state_lent() {
             self.process.follow_store(store);
-            have_channels_left = self.process.follow_shards(&self.node, store);
+            have_shards_changed = self.process.follow_shards(&self.node, store);
             self.process.discards = self.jobs.discards();
         }
         let logged = *self.pulse.flushed.get_or_insert_with(|| replica.status().commit);
@@ -149,6 +149,6 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             self.stderr.audit(format_args!("audit: applied command=\"{command}\" index={index}"));
             self.pulse.flushed = Some(*index);
         }
-        have_channels_left
+        have_shards_changed
     }
 }

@@ -220,6 +220,25 @@ def test_waiters_subscribers_and_sessions_follow_a_slot():
         assert "was removed" in target.run("shard", "add", at(source), code=2)
 
 
+@pytest.mark.parametrize("lines", ["CLUSTER SLOTS", "MULTI; GET b; DISCARD"])
+def test_a_node_that_replays_its_log_sends_nobody_to_a_removed_group(lines):
+    with Nodes(1) as kept, Nodes(1) as removed:
+        quorate("shard", "create", at(removed), at(kept))
+        pipeline(kept.connect(), (f"SET {{a}}{n} x" for n in range(200_000)))
+        kept.run("shard", "remove", 0)
+        kept.kill(1)
+        kept.start(1, wait=False)
+        client, said = None, set()
+        while not client:
+            assert kept.processes[1].poll() is None
+            with contextlib.suppress(OSError):
+                client = kept.connect(1)
+        for _ in range(1000):
+            said |= {str(client(line)) for line in lines.split("; ")}
+        assert not [it for it in said if it == "[]" or str(removed.client[1]) in it]
+        until(lambda: client("CLUSTER SLOTS")[0][:2] == [0, 16383])
+
+
 def test_a_dry_run_says_what_would_break():
     harmless = "MSET {a}1 1 {a}2 2; MULTI; GET a; EXEC; GET b; SELECT 0; EVAL redis.call([[GET]],[[{a}1]]) 1 a"
     harmful = "MGET a b; MULTI; GET a; GET b; EXEC; EVAL redis.call([[GET]],[[b]]) 1 a; SORT l BY w*; SELECT 1; SET a 1"

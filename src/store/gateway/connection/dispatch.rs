@@ -150,6 +150,7 @@ impl Connection {
         let would_fail = || match row.name {
             "hello" if arguments.len() <= 2 => false,
             "auth" | "hello" => !arguments.iter().any(|name| process.access.is_in_file(name)),
+            "cluster|slots" | "cluster|shards" | "cluster|nodes" => true,
             _ => row.server().is_none() || matches!(row.group, Group::Transactions | Group::Pubsub),
         };
         let waits = process.loading && step.now.mono < process.starting_until && would_fail();

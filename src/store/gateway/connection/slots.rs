@@ -32,7 +32,8 @@ impl Connection {
         let (row, arguments) = carried.unwrap_or((row, arguments));
         let uses_data = row.server().is_none()
             || matches!(row.name, "exec" | "watch" | "shard|learn" | "shard|offer" | "shard|piece");
-        if let Some(why) = step.context.process.shard_refusal().filter(|_| uses_data) {
+        let process = step.context.process;
+        if let Some(why) = process.shard_refusal().filter(|_| uses_data) {
             return Err(format!("CLUSTERDOWN {why}"));
         }
         if row.names().0 == "sentinel" {
@@ -57,6 +58,9 @@ impl Connection {
             None => row.group == Group::Pubsub || self.transaction.is_some(),
         };
         let redirect = table.redirect(slot).filter(|_| is_checked);
+        if redirect.is_some() && process.has_old_table {
+            return Err(crate::gateway::reply::LOADING.into());
+        }
         redirect.map_or(Ok(()), |it| Err(if carried.is_some() { elsewhere(&it) } else { it }))
     }
 

@@ -41,8 +41,8 @@ pub struct Process {
     pub version: Version,
     /// The highest cluster version that this build supports.
     pub can_do: Version,
-    /// Whether the node is still reading its disk, or [awaits its users](Node::awaits_catalog). Data
-    /// commands then fail with `LOADING`.
+    /// Whether the node is still reading its disk, [awaits its users](Node::awaits_catalog), or replays the log
+    /// of a sharded cluster. Data commands then fail with `LOADING`.
     pub loading: bool,
     /// Until this time they wait instead, because balancers are slower to notice a restart. A driver that sets it
     /// steps [`Event::Wake`](super::Event::Wake) on all connections when the loading ends.
@@ -105,6 +105,10 @@ pub struct Process {
     /// The table of a sharded cluster, and whether this is a restored or a replaced copy of its group.
     pub(super) shards: Option<alloc::sync::Arc<Table>>,
     pub(super) is_stray: bool,
+    /// The commit index with which the node started.
+    pub(super) replay_end: Option<crate::raft::LogIndex>,
+    /// Whether the table is from before that index. It may then name groups that are long gone.
+    pub(super) has_old_table: bool,
     pub(super) allowance: Allowance,
     /// A node that is at its limit of memory. Commands that add data are refused meanwhile.
     pub(super) lacks_memory: Option<crate::raft::NodeId>,
@@ -182,11 +186,16 @@ impl Process {
             self.reports = node.reports().clone();
             self.asked_names.learn(&self.reports);
         }
-        let was_outdated = self.may_miss_users();
-        self.loading = node.is_recovering() || node.awaits_catalog();
-        self.lacks_users = node.lacks_catalog();
         (self.stranded, self.blocked_clients) = (node.is_stranded(), node.blocked_clients());
         self.cut_off = node.is_cut_off();
+        self.follow_loading(node);
+    }
+
+    #[inline]
+    fn follow_loading<S: StateMachine>(&mut self, node: &Node<S>) {
+        let was_outdated = self.may_miss_users();
+        self.loading = node.is_recovering() || node.awaits_catalog() || self.has_old_table;
+        self.lacks_users = node.lacks_catalog();
         if was_outdated && !self.may_miss_users() {
             self.access.caught_up();
         }
@@ -213,19 +222,24 @@ impl Process {
     }
 
     /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store). Returns whether
-    /// all connections need [`Event::Wake`](super::Event::Wake), because shard channels may have left.
+    /// all connections need [`Event::Wake`](super::Event::Wake), because the loading may have ended, or shard
+    /// channels may have left.
     #[inline]
     pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &crate::kv::KvStore) -> bool {
-        if let Some(table) = store.shard_table()
-            && self.shards.as_ref().is_none_or(|known| !alloc::sync::Arc::ptr_eq(known, table))
-        {
+        let Some(replica) = node.replica() else { return false };
+        let replay_end = *self.replay_end.get_or_insert_with(|| replica.raft().status().commit);
+        let Some(table) = store.shard_table() else { return false };
+        let is_old = replica.applied().index < replay_end;
+        let mut wakes = core::mem::replace(&mut self.has_old_table, is_old) && !is_old;
+        self.follow_loading(node);
+        if self.shards.as_ref().is_none_or(|known| !alloc::sync::Arc::ptr_eq(known, table)) {
             let has_other_slots = self.shards.as_ref().is_none_or(|known| known.held().ne(table.held()));
             (self.shards, self.is_stray) =
                 (Some(table.clone()), node.status().cluster.is_none_or(|id| !table.is_of(id)));
             self.update_guard();
-            return has_other_slots && self.topics[crate::pubsub::Scope::Shard as usize] > 0;
+            wakes |= has_other_slots && self.topics[crate::pubsub::Scope::Shard as usize] > 0;
         }
-        false
+        wakes
     }
 
     /// The table, if the node belongs to a group of a sharded cluster.

@@ -20,7 +20,7 @@ use super::{ANY_TIME_FAST, Answer, ServerCommand, answer, argument, container, h
 use crate::codec::resp::{parse_integer, write};
 use crate::command::{self, Categories, CommandError, Group, describe};
 use crate::gateway::connection::{Connection, Response, Step};
-use crate::gateway::reply::Reply;
+use crate::gateway::reply::{LOADING, Reply};
 use crate::gateway::topology::{durable_replicas, leader, leads};
 use crate::node::{Phase, Status};
 use crate::raft::NodeId;
@@ -47,13 +47,13 @@ pub(super) const CLUSTER: ServerCommand = container("cluster", Group::Cluster, "
     describe("cluster|myshardid", 2, STALE, "", "Return the id of the cluster, which is one shard.")
         .runs(|_, _, step| answer(Reply::bulk(format!("{:040x}", step.context.node.cluster.unwrap_or(0)).as_bytes()))),
     describe("cluster|nodes", 2, STALE, "", "Return the members: each leader is a master.")
-        .runs(|_, _, step| text(&Map::of(step.context).nodes())),
+        .runs(|_, _, step| text(&map(step)?.nodes())),
     describe("cluster|replicas", 3, ADMIN, "node-id", "Return the replicas of a node.").runs(replicas).routine(),
     describe("cluster|shards", 2, super::ANY_TIME, "", "Return the slot range and the nodes associated with it.")
-        .runs(|_, _, step| answer(Reply::of(|out| Map::of(step.context).shards(out)))),
+        .runs(|_, _, step| map(step).and_then(|map| answer(Reply::of(|out| map.shards(out))))),
     describe("cluster|slaves", 3, ADMIN, "node-id", "The older name of REPLICAS.").runs(replicas).routine(),
     describe("cluster|slots", 2, super::ANY_TIME, "", "Return the slot range with its master and replicas.")
-        .runs(|_, _, step| answer(Reply::of(|out| Map::of(step.context).slots(out)))),
+        .runs(|_, _, step| map(step).and_then(|map| answer(Reply::of(|out| map.slots(out))))),
     command::help("cluster|help").runs(help),
 ]);
 
@@ -95,6 +95,15 @@ pub(super) const WAITAOF: ServerCommand =
         .runs(wait_for_disks)
         .in_script(|_, _, _| Reply::Own(b"*2\r\n:0\r\n:0\r\n".into()))
         .unreserved();
+
+/// Libraries ask another node after an error, but they believe an empty or an old map. node-redis waits without end for
+/// each master in it.
+fn map<'a>(step: &Step<'a>) -> Result<Map<'a>, Reply> {
+    if step.context.process.has_old_table || step.context.node.phase == Phase::Recovering {
+        return Err(Reply::error(LOADING));
+    }
+    Ok(Map::of(step.context))
+}
 
 fn text(text: &str) -> Answer {
     answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
@@ -175,7 +184,8 @@ pub(super) fn offset(node: &Status, id: NodeId) -> u64 {
 }
 
 fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-    answer(Reply::of(|out| Map::of(step.context).replicas(argument(arguments, 2), out)))
+    let map = map(step)?;
+    answer(Reply::of(|out| map.replicas(argument(arguments, 2), out)))
 }
 
 /// The state is that of this group: another one that is down takes only its own slots with it.
