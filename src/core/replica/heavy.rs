@@ -7,6 +7,7 @@
 //! 2. A leader's snapshot that arrives meanwhile wins, and the result is dropped.
 //! 3. The leader's fork runs no heavy entry. It is taken anew behind that (`fork.rs`).
 //! 4. The time of such a *pause* does not count for the deadlines of requests.
+//! 5. A leader appends no write behind a heavy entry until that is applied (`lag.rs`).
 
 mod task;
 
@@ -18,6 +19,7 @@ use bytes::Bytes;
 use self::task::Input;
 pub use self::task::{Task, TaskDone};
 use super::apply::Machine;
+use super::lag::Lag;
 use super::{Action, Actions, Garbage, Replica, StateMachine, StateSize, Usage};
 use crate::raft::{Entry, EntryKind, Fault};
 use crate::time::Micros;
@@ -29,7 +31,8 @@ const SAVED_PER_MICROSECOND: u64 = 50;
 #[derive(Debug)]
 pub(super) struct Heavy<S> {
     /// The least work of a task. `None` if the embedder runs none.
-    threshold: Option<u64>,
+    pub(super) threshold: Option<u64>,
+    pub(super) lag: Lag,
     pub(super) loan: Option<Box<Loan<S>>>,
     last_task: u64,
     /// When the last step began.
@@ -42,7 +45,15 @@ pub(super) struct Heavy<S> {
 
 impl<S> Default for Heavy<S> {
     fn default() -> Self {
-        Self { threshold: None, loan: None, last_task: 0, counted_at: 0, owed: 0, unsaved: 0 }
+        Self {
+            threshold: None,
+            lag: Lag::default(),
+            loan: None,
+            last_task: 0,
+            counted_at: 0,
+            owed: 0,
+            unsaved: 0,
+        }
     }
 }
 
@@ -62,8 +73,9 @@ pub(super) struct Loan<S> {
 
 impl<S: StateMachine> Replica<S> {
     /// From now on an entry or a query with at least `threshold` of [work](StateMachine::work) leaves as
-    /// [`Action::RunTask`], and deadlines move by the time that requests wait for it. From cluster version 7 on, a
-    /// command may also be longer than an entry, up to [`MAX_REQUEST`](super::MAX_REQUEST).
+    /// [`Action::RunTask`], and deadlines move by the time that requests wait for it. Writes that wait get their log
+    /// time afterwards. From cluster version 7 on, a command may also be longer than an entry, up to
+    /// [`MAX_REQUEST`](super::MAX_REQUEST).
     pub fn defer_heavy_work(&mut self, threshold: u64) {
         self.heavy.threshold = Some(threshold);
     }

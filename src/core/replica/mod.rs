@@ -33,6 +33,7 @@ mod event;
 mod eviction;
 mod fork;
 mod heavy;
+mod lag;
 mod memory_limit;
 mod owner;
 pub(crate) mod parts;

@@ -120,7 +120,8 @@ pub(super) struct Scripts<S> {
     turns: Turns,
     long_write: Option<LongWrite>,
     pub(super) long_reads: LongReads,
-    /// The heavy entry behind which the fork is taken anew.
+    /// The queue waits until this entry is applied: a heavy one, behind which the fork is taken anew, or one at which
+    /// the log is [too far ahead](super::lag) of the state.
     pub(super) awaits_entry: LogId,
     /// All writes pass the queue until this index is applied.
     queues_until: LogIndex,
@@ -221,12 +222,22 @@ impl<S: StateMachine> Replica<S> {
     }
 
     #[inline]
-    pub(super) fn must_queue(&self, request: &Request) -> bool {
+    pub(super) fn must_queue(&mut self, request: &Request) -> bool {
         !self.scripts.queue.is_empty()
             || self.blocked.has_turns()
             || self.machine.applied.index < self.scripts.queues_until
             || (S::is_script(command_of(request)) && self.scripts.runner.is_some())
             || self.needs_parts(request)
+            || self.is_state_lent()
+            // Only the queue learns the index of an entry before it takes the next request.
+            || self.count_lag(request)
+    }
+
+    /// Makes all writes wait in the queue until the log, as it is now, has been applied.
+    pub(super) fn hold_queue_behind_log(&mut self) {
+        let last = self.raft.last_id();
+        self.scripts.awaits_entry = last;
+        self.scripts.queues_until = self.scripts.queues_until.max(last.index);
     }
 
     pub(super) fn enqueue(&mut self, waiter: Waiter, request: Request) {
@@ -322,6 +333,7 @@ impl<S: StateMachine> Replica<S> {
             }
             self.scripts.queued_bytes -= bytes;
             let had_turns = self.blocked.has_turns();
+            let holds_later_writes = prepared.is_ok() && self.count_lag(&request);
             let proposed = prepared.and_then(|_| self.propose(waiter, request));
             let before = self.raft.last_id();
             if self.has_long_write() {
@@ -339,6 +351,8 @@ impl<S: StateMachine> Replica<S> {
                     self.drop_fork(out);
                 }
                 self.refuse_queued(Refused::AfterRefusal, |later| later.client == waiter.client);
+            } else if holds_later_writes {
+                self.hold_queue_behind_log();
             }
             if !had_turns && self.blocked.has_turns() {
                 self.blocked.hold_writes();

@@ -272,7 +272,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// The estimated nanoseconds for applying `command` or answering it as a query, besides the
     /// cost of its bytes and its reply. The order of magnitude is enough. After [much
     /// work](super::Config::step_work), a step leaves the rest to the next one. Called before each
-    /// command and query. Implement it if some commands take long: those then run
+    /// command and query, and by a leader also before it proposes a command. Implement it if some
+    /// commands take long: those then run
     /// [beside the steps](super::Replica::defer_heavy_work), and cost no election.
     fn work(&self, command: &[u8]) -> u64 {
         let _ = command;

@@ -428,6 +428,9 @@ impl<S: StateMachine> Replica<S> {
             raft::Action::Discard(entries) => out.push(Action::Discard(Garbage::Entries(entries))),
             raft::Action::RoleChanged(change) => {
                 self.leader = change.leader;
+                if change.leader == Some(self.config.raft.id) {
+                    self.await_inherited_entries();
+                }
                 out.push(Action::RoleChanged(change));
             }
             raft::Action::WakeAt(at) => self.core_wake = Some(at),

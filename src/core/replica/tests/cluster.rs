@@ -11,7 +11,7 @@ use crate::raft::{
 };
 use crate::replica::testing::Tape;
 use crate::replica::{
-    Action, Actions, Config, Event, Outcome, Replica, ReplicaRestorer, Request, Restorer, Tag, View,
+    Action, Actions, Config, Event, Outcome, Replica, ReplicaRestorer, Request, Restorer, Tag, Task, View,
 };
 use crate::rng::Rng;
 use crate::time::{Micros, Now};
@@ -32,6 +32,8 @@ pub(super) struct Machine {
     pub(super) disk_answers: bool,
     /// Names of the actions of interest, in order.
     pub(super) seen: Vec<&'static str>,
+    /// Heavy work that has begun. It ends when the test says so.
+    tasks: Vec<Task<Tape>>,
 }
 
 pub(super) struct Cluster {
@@ -89,6 +91,7 @@ impl Cluster {
                 wake: None,
                 disk_answers: true,
                 seen: Vec::new(),
+                tasks: Vec::new(),
             };
             cluster.nodes.insert(id, machine);
             cluster.start(id);
@@ -209,15 +212,32 @@ impl Cluster {
             | Action::HandingOver { .. }
             | Action::Yielding { .. }
             | Action::CheckSnapshot { .. } => {}
-            Action::RunScript(_) | Action::RunTask(_) => panic!("node {id} has no runner"),
+            Action::RunTask(task) => node.tasks.push(*task),
+            Action::RunScript(_) => panic!("node {id} has no runner"),
             Action::LongReply { .. } => panic!("node {id} was not asked for pieces"),
             Action::Halt(fault) => panic!("node {id} halted: {fault}"),
         }
     }
 
+    /// Ends the heavy work that has begun on any node.
+    pub(super) fn finish_tasks(&mut self) {
+        for node in self.nodes.values_mut() {
+            node.inbox.extend(node.tasks.drain(..).map(|task| Event::TaskDone(task.run())));
+        }
+        self.settle();
+    }
+
     /// Delivers all that is under way, without time passing.
     pub(super) fn settle(&mut self) {
+        self.settle_until(|_| false);
+    }
+
+    /// The same, but it stops early between two rounds of messages if `is_done` holds.
+    fn settle_until(&mut self, is_done: fn(&Self) -> bool) {
         for _ in 0..10_000 {
+            if is_done(self) {
+                return;
+            }
             while let Some((from, to, message)) = self.queue.pop_front() {
                 if self.cut.contains(&from) || self.cut.contains(&to) {
                     continue;
@@ -246,9 +266,14 @@ impl Cluster {
 
     /// Lets time pass; each node is woken when it asked for it.
     pub(super) fn advance(&mut self, time: Micros) {
+        self.advance_until(time, |_| false);
+    }
+
+    /// The same, but no more messages are delivered once `is_done` holds.
+    pub(super) fn advance_until(&mut self, time: Micros, is_done: fn(&Self) -> bool) {
         let end = self.now + time;
         self.queue.extend(self.late.drain(..));
-        self.settle();
+        self.settle_until(is_done);
         loop {
             let running = self.nodes.iter().filter(|(_, node)| node.replica.is_some());
             let next = running.filter_map(|(&id, node)| Some((node.wake?, id))).min();
@@ -256,7 +281,7 @@ impl Cluster {
             self.now = self.now.max(at);
             self.nodes.get_mut(&id).expect("a node").wake = None;
             self.step(id, [Event::Wake].into());
-            self.settle();
+            self.settle_until(is_done);
         }
         self.now = end;
     }

@@ -2,6 +2,7 @@
 
 mod ahead;
 mod cluster;
+mod lag;
 mod one;
 mod seams;
 mod three;
