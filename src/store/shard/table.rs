@@ -188,6 +188,17 @@ impl Table {
         self.claims.within(Slots::ALL).filter(|(_, it)| it.0 == self.own).map(|(slots, it)| (slots, it.1))
     }
 
+    /// A number that grows whenever this table learns of a move or a repair, and never falls.
+    ///
+    /// A move raises the epochs of its slots. A repair sets all epochs to its era, whose upper half counts repairs. So
+    /// a repair has to outweigh the moves before it, and does for up to 16,384 moves of every slot.
+    pub(crate) fn changes(&self) -> u64 {
+        let moves = |(slots, claim): (Slots, Claim)| {
+            claim.1.saturating_sub(self.era).saturating_mul(slots.iter().len() as u64)
+        };
+        self.claims.within(Slots::ALL).map(moves).fold(self.era >> 32 << 28, u64::saturating_add)
+    }
+
     /// The ranges of one group, such as `0-99 200-299`.
     pub fn slots_of(&self, group: GroupId) -> String {
         let own = self.ranges().filter(|it| it.1 == group);

@@ -196,7 +196,8 @@ fn cluster_info(step: &Step<'_>) -> String {
     let (state, assigned) = (if ok { "ok" } else { "fail" }, if formed { slot::SLOTS } else { 0 });
     let slots_ok = if ok { slot::SLOTS - down as u16 } else { 0 };
     let slots_fail = assigned - slots_ok;
-    let epoch = node.raft.as_ref().map_or(0, |raft| raft.term);
+    let changes = step.context.process.shard_table().map(|table| table.changes());
+    let epoch = maps::epoch(node.raft.as_ref().map_or(0, |raft| raft.term), changes);
     format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{slots_ok}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{slots_fail}\r\ncluster_known_nodes:{}\r\ncluster_size:{}\r\n\

@@ -11,13 +11,22 @@ use crate::gateway::Context;
 use crate::gateway::reply::{fields, number};
 use crate::gateway::topology::split_address;
 use crate::node::Status;
-use crate::raft::NodeId;
+use crate::raft::{NodeId, Term};
 use crate::shard::{GroupId, Table};
 use crate::slot::SLOTS;
 
 /// The Redis name of a node: 40 hexadecimal digits.
 pub(super) fn name(group: GroupId, id: NodeId) -> String {
     format!("{group:024x}{:016x}", id.0)
+}
+
+/// The config epoch of a group whose leader has this term, with the [changes](Table::changes) of a sharded cluster.
+///
+/// In Redis Cluster it grows with each failover, and whenever a master gets slots. valkey-glide relies on that: it
+/// scans a node again whose epoch has changed. The term weighs more than the changes, so that the epoch does not
+/// fall at a new leader that has yet to apply the last moves.
+pub(super) fn epoch(term: Term, changes: Option<u64>) -> u64 {
+    changes.map_or(term, |changes| term.saturating_mul(1 << 32).saturating_add(changes))
 }
 
 struct Node<'a> {
@@ -43,7 +52,7 @@ struct Shard<'a> {
 pub(super) struct Map<'a>(BTreeMap<GroupId, Shard<'a>>);
 
 impl<'a> Shard<'a> {
-    fn own(node: &'a Status, group: GroupId) -> Self {
+    fn own(node: &'a Status, group: GroupId, changes: Option<u64>) -> Self {
         let master = master(node);
         let nodes = node.members.iter().map(|(&id, at)| Node {
             name: name(group, id),
@@ -55,11 +64,11 @@ impl<'a> Shard<'a> {
             is_online: is_online(node, id),
             serves: serves(node, id),
         });
-        let epoch = node.raft.as_ref().map_or(0, |raft| raft.term);
+        let epoch = epoch(node.raft.as_ref().map_or(0, |raft| raft.term), changes);
         Self { nodes: nodes.collect(), master: master.map(|id| name(group, id)), epoch, ranges: Vec::new() }
     }
 
-    fn other(table: &'a Table, group: GroupId) -> Self {
+    fn other(table: &'a Table, group: GroupId, changes: Option<u64>) -> Self {
         let (row, is_reached) = (&table.groups[&group], !table.unreached.contains_key(&group));
         let nodes = row.members.iter().map(|(&id, it)| Node {
             name: name(group, id),
@@ -75,7 +84,7 @@ impl<'a> Shard<'a> {
         Self {
             nodes: nodes.collect(),
             master: Some(name(group, row.leader)),
-            epoch: row.term,
+            epoch: epoch(row.term, changes),
             ranges: Vec::new(),
         }
     }
@@ -104,9 +113,12 @@ impl<'a> Shard<'a> {
 impl<'a> Map<'a> {
     pub(super) fn of(context: &Context<'a>) -> Self {
         let (group, table) = (context.process.group(), context.process.shards.as_deref());
-        let mut all: BTreeMap<_, _> =
-            table.iter().flat_map(|it| it.groups.keys().map(|id| (*id, Shard::other(it, *id)))).collect();
-        all.insert(group, Shard::own(context.node, group));
+        let changes = table.map(Table::changes);
+        let mut all: BTreeMap<_, _> = table
+            .iter()
+            .flat_map(|it| it.groups.keys().map(|id| (*id, Shard::other(it, *id, changes))))
+            .collect();
+        all.insert(group, Shard::own(context.node, group, changes));
         for (range, holder) in table.map_or(vec![([0, SLOTS - 1], 0)], |it| {
             it.ranges().map(|(it, holder)| ([it.0, it.1], holder)).collect()
         }) {

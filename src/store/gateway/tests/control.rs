@@ -486,3 +486,29 @@ fn bgsave_asks_for_a_snapshot() {
     assert_eq!(harness.say("BGSAVE now\r\n"), "-ERR syntax error\r\n");
     assert_eq!(harness.snapshots, 2);
 }
+
+#[test]
+fn the_epoch_grows_with_each_move_repair_and_term() {
+    use crate::shard::{Claim, Slots};
+    let mut h = Harness::new();
+    let mut epoch = |term, table: &crate::shard::Table| {
+        (h.status.raft.as_mut().unwrap().term, h.process.shards) = (term, Some(table.clone().into()));
+        let info = h.say("CLUSTER INFO\r\n");
+        let epoch = info.lines().find_map(|line| line.strip_prefix("cluster_my_epoch:")).unwrap();
+        assert!(h.say("CLUSTER NODES\r\n").contains(&format!("myself,master - 0 0 {epoch} connected")));
+        epoch.parse::<u64>().unwrap()
+    };
+    let first = crate::shard::tests::table(2);
+    let (mut table, mut seen) = (first.clone(), vec![epoch(7, &first)]);
+    // A slot leaves and comes back. Then one arrives that has moved less often.
+    for (slot, claim) in [(5, Claim(1, 1)), (5, Claim(0, 2)), (9000, Claim(0, 1))] {
+        table.learn(Slots(slot, slot), claim, 0);
+        seen.push(epoch(7, &table));
+    }
+    table.era = 1 << 32;
+    table.learn(Slots::ALL, Claim(0, table.era), 0);
+    seen.push(epoch(7, &table));
+    // A new leader may not have applied any of this yet.
+    seen.extend([epoch(8, &first), epoch(8, &table)]);
+    assert!(seen.is_sorted_by(|earlier, later| earlier < later), "{seen:?}");
+}
