@@ -173,6 +173,7 @@ where
         process.can_do = node.can_do();
         process.pid = std::process::id();
         process.started = now.mono;
+        process.run_nonce = crate::os::process::random_u128()?;
         process.starting_until = now.mono.saturating_add(request_timeout);
         process.port = port;
         process.system_memory = crate::os::process::system_memory();

@@ -122,3 +122,17 @@ fn a_setting_that_cannot_be_used_is_named_before_anything_is_made() {
     assert!(said(server(2, members)).starts_with("listen-"));
     assert!(!data.exists());
 }
+
+#[test]
+fn each_start_has_another_run_id_although_the_process_id_is_the_same() {
+    let directory = Alone::new();
+    let places = places(directory.path(), 1);
+    let run_id = |_| {
+        let node = server(&places[0], &members(&places)).start().unwrap();
+        let client = redis::Client::open(format!("redis://{}", places[0].client)).unwrap();
+        let info: redis::InfoDict = redis::cmd("INFO").query(&mut client.get_connection().unwrap()).unwrap();
+        node.stop(STOP).unwrap();
+        info.get::<String>("run_id").unwrap()
+    };
+    assert_eq!((0..8).map(run_id).collect::<std::collections::BTreeSet<_>>().len(), 8);
+}

@@ -33,6 +33,9 @@ pub struct Process {
     pub pid: u32,
     /// When the process started, on the monotonic clock.
     pub started: Micros,
+    /// A random number that the driver draws at each start, for the `run_id` of INFO. Clients notice a restart by
+    /// that, and in a container the process id and the monotonic clock begin alike each time.
+    pub run_nonce: u128,
     /// The port for clients.
     pub port: u16,
     /// The commit of the build, or an empty string if it is unknown.

@@ -138,11 +138,13 @@ fn server(to: &mut String, now: Now, context: &Context<'_>, mode: &str) -> core:
     write!(to, "uptime_in_seconds:{uptime}\r\nuptime_in_days:{}\r\n", uptime / 86_400)
 }
 
-/// A value that differs between processes, as the random run id of Redis does, but needs no
-/// randomness.
+/// A value that differs at each start, as the random run id of Redis does. If a driver draws no
+/// nonce, it still differs between nodes, and usually between processes.
 fn run_id(context: &Context<'_>) -> u128 {
     let node = u128::from(context.node.id.0) << 64;
-    node ^ (u128::from(context.process.pid) << 32) ^ u128::from(context.process.started)
+    node ^ (u128::from(context.process.pid) << 32)
+        ^ u128::from(context.process.started)
+        ^ context.process.run_nonce
 }
 
 fn clients(to: &mut String, now: Now, context: &Context<'_>) -> core::fmt::Result {
