@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::DEFAULT;
 use super::rule::{Change, Grant, Hash, Rule, RuleError, Target, words};
 use crate::codec::resp::write;
-use crate::command::{CommandInfo, Flag, KeyAccess, Rights};
+use crate::command::{Categories, CommandInfo, Flag, KeyAccess, Rights};
 use crate::gateway::process::{SWITCH_MASTER, is_sentinel_channel};
 use crate::gateway::table::Commands;
 use crate::glob;
@@ -167,6 +167,22 @@ impl User {
         commands.offered_with_subcommands().filter(|row| row.has(Flag::Admin)).any(|row| {
             let argument = row.names().1.unwrap_or_default().as_bytes();
             self.all_selectors().any(|selector| selector.allows_command(&row, argument))
+        })
+    }
+
+    /// Whether it may run a command of `@admin` as an administrator: by `@admin`, `@dangerous`, `@all` or the
+    /// command's full name. A right that it has only by a rule such as `+@write` or `+session` does not count.
+    pub(crate) fn administers(&self, command: &CommandInfo) -> bool {
+        let argument = command.names().1.unwrap_or_default().as_bytes();
+        let is_deliberate = |target: &Target| match target {
+            Target::Category(category) => [Categories::ADMIN, Categories::DANGEROUS].contains(category),
+            Target::Command(_) => false,
+            Target::Subcommand(..) => true,
+        };
+        self.all_selectors().filter(|selector| selector.allows_command(command, argument)).any(|selector| {
+            let mut rules = selector.commands.iter().filter(|(_, target)| is_deliberate(target));
+            let last = rules.rfind(|(_, target)| target.covers(command, argument));
+            last.map_or(selector.all_commands, |(allows, _)| *allows)
         })
     }
 

@@ -15,6 +15,7 @@ use crate::command::{CommandInfo, Flag, Group};
 use crate::gateway::acl::{Access, DEFAULT, Denial, Hash, Reason, Refusal, User};
 use crate::gateway::process::Process;
 use crate::gateway::reply::{self, Reply};
+use crate::gateway::server::kills_sessions_of_others;
 use crate::gateway::table::Row;
 use crate::replica::Owner;
 use crate::time::Micros;
@@ -231,6 +232,9 @@ impl Connection {
         arguments: &'a [Bytes],
     ) -> Result<(), Denial<'a>> {
         user.authorize(row.info(), arguments)?;
+        if kills_sessions_of_others(&row, arguments, user) && !user.administers(&row) {
+            return Err(Denial { command: row.info(), key: None });
+        }
         let inner = self.commands.carried(row, arguments);
         inner.map_or(Ok(()), |(row, arguments)| user.authorize(row.info(), arguments))
     }

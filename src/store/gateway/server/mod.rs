@@ -32,7 +32,7 @@ pub(super) use command::help;
 pub(super) use memory::OF_MEMORY;
 pub(super) use scripts::running_function;
 pub(super) use sentinel::is_of_sentinel;
-pub(super) use session::GROUP_SHIFT;
+pub(super) use session::{GROUP_SHIFT, kills_sessions_of_others};
 
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;

@@ -3,7 +3,7 @@
 //! ```text
 //! SESSION OPEN [nonce]                         :id    the same nonce (at most 64 bytes) returns the same session
 //! SESSION CLOSE id                             +OK
-//! SESSION KILL ID id | USER name | ALL         +OK    for administrators: whoever has opened them
+//! SESSION KILL ID id | USER name | ALL         +OK    those of other users only for administrators
 //! ONCE session seq ack COMMAND [argument …]    runs the command, or returns its earlier reply if `seq` was used before
 //! ONCE session seq ack EXEC                    the same for the transaction since MULTI
 //! ```
@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::{Answer, InMulti, ServerCommand, argument, help, only_subcommands, rest, unsigned};
 use crate::command::{self, Call, Categories, CommandError, CommandInfo, Group, Needs, describe};
+use crate::gateway::acl::User;
 use crate::gateway::connection::{Connection, Kind, Login, NodeRequest, OnceNumbers, Response, Step};
 use crate::gateway::reply::Reply;
 use crate::replica::{MAX_NONCE, Owner, Request, SessionId};
@@ -28,10 +29,17 @@ pub(super) const SESSION: ServerCommand = row("session", -2, "", "Opens or close
         row("session|open", -2, "[nonce]", "Open a session and return its id; the same nonce returns the same one.")
             .runs(open).not_in_multi(),
         row("session|close", 3, "id:int", "Close a session and forget its replies.").runs(close).not_in_multi(),
-        describe("session|kill", -3, &["write", "admin", "noscript"], "(ID id:int|USER name|ALL)",
-            "End a session of any user, all of one user, or all.").runs(kill).not_in_multi(),
+        KILL.runs(kill).not_in_multi(),
         command::help("session|help").with_flags(&["fast"]).also_in(Categories::CONNECTION).runs(help),
     ]);
+
+const KILL: CommandInfo = describe(
+    "session|kill",
+    -3,
+    &["write", "admin", "noscript"],
+    "(ID id:int|USER name|ALL)",
+    "End a session of any user, all of one user, or all.",
+);
 
 /// Its keys are those of the command within it, so clients have to ask COMMAND GETKEYS.
 pub(super) const ONCE: ServerCommand = ServerCommand {
@@ -66,14 +74,30 @@ fn close(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) 
     closing(owner, own(id_in(argument(arguments, 2))?, step)?)
 }
 
-fn kill(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+/// Whether this is a SESSION KILL that names sessions of other users than `user`. The command is also in `@write` and
+/// under `+session`, which applications have, so the right to run it is not enough for that.
+pub(in crate::gateway) fn kills_sessions_of_others(
+    command: &CommandInfo,
+    arguments: &[Bytes],
+    user: &User,
+) -> bool {
+    let is = |word: &[u8]| argument(arguments, 2).eq_ignore_ascii_case(word);
+    command.name == KILL.name && (is(b"all") || (is(b"user") && argument(arguments, 3)[..] != user.name[..]))
+}
+
+fn kill(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
     let process = step.context.process;
     if !process.version.has_session_budget() {
         return Err(CommandError::TooNew("session|kill").into());
     }
     match (&argument(arguments, 2).to_ascii_lowercase()[..], rest(arguments, 3)) {
         (b"all", []) => closing(Owner::ANYBODY, Owner::EVERY),
-        (b"id", [id]) => closing(Owner::ANYBODY, own(id_in(id)?, step)?),
+        (b"id", [id]) => {
+            // Only the replicated state knows whose session this is. It ignores a request of the wrong owner.
+            let is_admin = connection.login.user().is_some_and(|user| user.administers(&KILL));
+            let owner = if is_admin { Owner::ANYBODY } else { connection.login.owner(process) };
+            closing(owner, own(id_in(id)?, step)?)
+        }
         (b"user", [name]) => match process.access.user(name) {
             Some(user) => closing(Login::owner_for(Some(&user), process), Owner::EVERY),
             // It may be in the file of another node, or have left that of this one.

@@ -4,7 +4,7 @@ use super::Harness;
 use crate::gateway::{Commands, Connection, Event, Push, Settings, UserFile};
 use crate::pubsub::{Delivery, Message, Scope, Topic};
 use crate::raft::Version;
-use crate::replica::{Catalog, Outcome, Request};
+use crate::replica::{Catalog, Outcome, Owner, Request};
 
 const NOAUTH: &str = "-NOAUTH Authentication required.|";
 const NO_KEY: &str = "NOPERM No permissions to access a key|";
@@ -301,5 +301,32 @@ fn a_user_for_sentinels_listens_as_libraries_do_and_hears_no_application() {
         let push = Push::new(Delivery::new(9, Topic::new(Scope::Pattern, b"*"), message));
         assert!(h.connection.deliver(h.now, &push));
         assert_eq!(h.text().contains(channel), is_heard);
+    }
+}
+
+#[test]
+fn only_an_administrator_kills_the_sessions_of_other_users() {
+    for (rules, is_admin) in [
+        ("+@read +@write", false),
+        ("+@slow", false),
+        ("+session", false),
+        ("+@all -@admin +@write", false),
+        ("+@all -@dangerous +session", false),
+        ("+@all", true),
+        ("+@admin", true),
+        ("+session|kill", true),
+        ("+@write (+@dangerous)", true),
+    ] {
+        let mut h = Harness::raised(&format!("user default on nopass\nuser shop on nopass {rules}"));
+        h.process.version = Version::new(6, 0);
+        assert_eq!(h.run("auth shop any;session kill user shop"), "+OK|+OK|", "{rules}");
+        for line in ["session kill all", "session kill user default"] {
+            assert_eq!(h.run(line).starts_with("-NOPERM"), !is_admin, "{rules}: {line}");
+            assert_eq!(h.audit.last().unwrap().starts_with("audit: denied"), !is_admin, "{rules}: {line}");
+        }
+        // Only the log knows whose session an id is, so the request says on whose behalf it acts.
+        h.feed(b"session kill id 7\r\n");
+        let owner = if is_admin { Owner::ANYBODY } else { h.connection.login.owner(&h.process) };
+        assert_eq!(h.requests[0].2, owner.sign(Request::CloseSession { session: owner.claim(7) }), "{rules}");
     }
 }
