@@ -163,10 +163,14 @@ impl Connection {
     ) -> Result<(), Reply> {
         let (process, password) = (step.context.process, Hash::of(password));
         let Some(user) = process.access.user(name).filter(|user| user.accepts(Some(&password))) else {
-            self.record(Refusal::new(Reason::Auth, "toplevel", b"AUTH", name), step);
-            self.audit(name, "AUTH", false, false, step);
             // The password may be in what is still to be applied, and clients do not retry a WRONGPASS.
             let may_be_right = process.may_miss_users() && !process.access.is_in_file(name);
+            // A user that has yet to be loaded was not denied. But a password that was tried against a known user may
+            // be a guess, and must leave a trace.
+            if !may_be_right || process.access.user(name).is_some() {
+                self.record(Refusal::new(Reason::Auth, "toplevel", b"AUTH", name), step);
+                self.audit(name, "AUTH", false, false, step);
+            }
             self.login.failures = self.login.failures.saturating_add(1);
             if self.login.failures >= MAX_FAILURES {
                 self.close_after_replies();
@@ -205,13 +209,14 @@ impl Connection {
         let verdict = match &self.login.user {
             None if self.login.is_in_reserve => return Err(self.close_over_limit().into()),
             None => return Err("NOAUTH Authentication required.".into()),
-            // Its rights may be outdated. Requests for the node are refused elsewhere.
+            // Its rights may be outdated, so they are not judged, and there is no denial to audit. Requests for the node
+            // are refused elsewhere.
             Some(user)
                 if process.may_miss_users()
                     && row.has(Flag::Admin)
                     && !process.access.is_in_file(&user.name) =>
             {
-                Err(reply::LOADING.into())
+                return Err(reply::LOADING.into());
             }
             Some(_) if self.login.is_unrestricted => Ok(()),
             Some(user) => {

@@ -60,3 +60,18 @@ fn a_stored_user_with_such_a_name_can_be_changed_and_deleted() {
     h.process.access.adopt(&h.catalog);
     assert_eq!(h.say("acl setuser >old off\r\nacl deluser >old\r\n"), "+OK\r\n:1\r\n");
 }
+
+#[test]
+fn loading_is_no_denial_unless_a_password_was_tried_against_a_user() {
+    let mut h = harness();
+    h.say("acl setuser shop on >right\r\n");
+    h.audit.clear();
+    h.process.loading = true;
+    for line in ["shard table", "config set maxmemory 1gb", "auth newcomer secret"] {
+        assert!(h.say(format!("{line}\r\n")).starts_with("-LOADING"), "{line}");
+    }
+    assert_eq!(h.audit, [""; 0]);
+    // The right password would have been accepted, so this attempt could be a guess.
+    assert!(h.say("auth shop wrong\r\n").starts_with("-LOADING"));
+    assert!(matches!(&h.audit[..], [line] if line.starts_with("audit: denied user=\"shop\"")));
+}
