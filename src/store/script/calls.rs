@@ -212,8 +212,7 @@ impl<'a> Calls<'a> {
         if matches!(self.place, Place::Step) && messages::takes_long(subcommand, rest, self.audience) {
             return Err(Abort::Time);
         }
-        messages::inspect(subcommand, rest, self.audience, out)
-            .unwrap_or_else(|text| write::error(out, &text));
+        messages::inspect(subcommand, rest, self.audience, out);
         Ok(())
     }
 }

@@ -1,7 +1,6 @@
 //! PUBLISH, SPUBLISH and PUBSUB. Their numbers are sums over all nodes.
 
 use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -44,13 +43,8 @@ pub(super) fn takes_long(subcommand: &[u8], rest: &[Bytes], audience: &Audience)
     subcommand.to_ascii_lowercase().ends_with(b"channels") && names.saturating_mul(each) > 1 << 20
 }
 
-/// Appends the reply to PUBSUB, or returns its error.
-pub(super) fn inspect(
-    subcommand: &[u8],
-    rest: &[Bytes],
-    audience: &Audience,
-    out: &mut Vec<u8>,
-) -> Result<(), String> {
+/// Appends the reply to PUBSUB.
+pub(crate) fn inspect(subcommand: &[u8], rest: &[Bytes], audience: &Audience, out: &mut Vec<u8>) {
     let name = subcommand.to_ascii_lowercase();
     let scope = if name.starts_with(b"shard") { Scope::Shard } else { Scope::Channel };
     match (&name[..], rest) {
@@ -68,13 +62,13 @@ pub(super) fn inspect(
             }
         }
         (b"numpat", []) => write::integer(out, audience.topics(Scope::Pattern) as i64),
-        (b"numpat", _) => return Err("ERR wrong number of arguments for 'pubsub|numpat' command".into()),
+        (b"numpat", _) => write::error(out, "ERR wrong number of arguments for 'pubsub|numpat' command"),
         _ => {
             let shown = subcommand.get(..128).unwrap_or(subcommand).escape_ascii();
-            return Err(format!(
+            let text = format!(
                 "ERR unknown subcommand or wrong number of arguments for '{shown}'. Try PUBSUB HELP."
-            ));
+            );
+            write::error(out, &text);
         }
     }
-    Ok(())
 }

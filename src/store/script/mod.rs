@@ -32,6 +32,7 @@ use calls::Calls;
 pub(crate) use eval::only_reads;
 pub(crate) use functions::stats;
 pub use functions::{check_library, library_name};
+pub(crate) use messages::inspect;
 use place::{Apart, MOST_BYTES_IN_STEP, Place};
 
 /// The longest text of a script, in bytes.

@@ -13,7 +13,7 @@ use super::step::{Held, Phase};
 use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
 use crate::command::{Call, CommandError, CommandInfo, Flag, Group, Needs, TimeoutAt};
 use crate::gateway::reply::{Protocol, Reply};
-use crate::gateway::server::{InMulti, help, is_of_sentinel, running_function};
+use crate::gateway::server::{InMulti, help, is_of_sentinel, running_function, without_subscribers};
 use crate::gateway::table::Row;
 use crate::gateway::topology;
 use crate::gateway::trace::Terms;
@@ -254,6 +254,12 @@ impl Connection {
                 || Ok(Response::Request(self.request_of(info, arguments, step)?)),
                 |reply| Ok(Response::Reply(reply)),
             ),
+            Row::Data(info) if info.name.starts_with("pubsub|") => {
+                match without_subscribers(self, arguments, step) {
+                    Some(reply) => Ok(Response::Reply(reply)),
+                    None => Ok(Response::Request(self.request_of(info, arguments, step)?)),
+                }
+            }
             Row::Data(info) => Ok(Response::Request(self.request_of(info, arguments, step)?)),
         }
     }

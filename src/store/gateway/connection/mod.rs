@@ -379,6 +379,7 @@ pub(super) struct Modes {
     pub(super) rdb_only: bool,
     /// Set by REPLCONF: that file has only the functions.
     pub(super) functions_only: bool,
+    pub(super) signs: super::server::Signs,
 }
 
 /// The mode of CLIENT REPLY.

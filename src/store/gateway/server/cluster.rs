@@ -110,6 +110,7 @@ fn text(text: &str) -> Answer {
 }
 
 fn read_locally(connection: &mut Connection, reads_local: bool) -> Answer {
+    connection.modes.signs.note_readonly(reads_local);
     connection.modes.reads_local = reads_local;
     ok()
 }

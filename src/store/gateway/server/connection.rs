@@ -148,6 +148,7 @@ fn greet(connection: &Connection, context: &Context<'_>, out: &mut Vec<u8>) {
 }
 
 fn ping(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    connection.modes.signs.note_ping();
     if connection.is_in_subscriber_mode() && arguments.len() <= 2 {
         return answer(Reply::list([&b"pong"[..], argument(arguments, 1)]));
     }
@@ -180,6 +181,7 @@ fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answe
     connection.set_replies(Replies::On);
     step.context.process.watchers.remove_monitor(connection.id);
     (connection.modes.is_exempt, connection.modes.is_monitor) = (false, false);
+    connection.modes.signs.note_readonly(false);
     connection.log_out(step);
     connection.discard_transaction();
     connection.unwatch();

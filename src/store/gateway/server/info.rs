@@ -74,6 +74,7 @@ const OF_SENTINEL: [(&str, &str, Section); 4] = [
 
 /// The reply to INFO: the requested sections, or the default ones.
 fn info(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    connection.modes.signs.note_info();
     let all = if connection.modes.is_sentinel { &OF_SENTINEL[..] } else { &SECTIONS };
     answer(compose(arguments, all, |to, section| section(to, step.now, step.context)))
 }

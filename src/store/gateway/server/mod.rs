@@ -8,6 +8,7 @@ mod cluster;
 mod command;
 mod config;
 mod connection;
+mod counting;
 mod info;
 mod maps;
 mod member;
@@ -29,6 +30,7 @@ use bytes::Bytes;
 
 pub(crate) use cluster::serves;
 pub(super) use command::help;
+pub(super) use counting::{Signs, without_subscribers};
 pub(super) use memory::OF_MEMORY;
 pub(super) use scripts::running_function;
 pub(super) use sentinel::is_of_sentinel;

@@ -1,5 +1,6 @@
 //! SUBSCRIBE, PUBLISH and their relatives. The connection keeps its subscriptions. The runner of scripts answers
-//! PUBLISH and PUBSUB, because their replies are sums over all nodes.
+//! PUBLISH and PUBSUB, because their replies are sums over all nodes. `counting.rs` has the exception for clients that
+//! add up the nodes themselves.
 
 use alloc::format;
 

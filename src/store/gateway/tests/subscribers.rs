@@ -80,3 +80,38 @@ fn each_name_of_a_master_that_is_answered_is_announced_by_all_nodes() {
         assert_eq!((all.len(), &all[64].payload[..]), (65, &b"prod 10.0.0.1 7101 10.0.0.2 7102"[..]));
     }
 }
+
+#[test]
+fn one_connection_of_a_client_that_adds_up_all_nodes_reports_the_subscribers() {
+    const IOREDIS: &str = "client setinfo lib-name ioredis(tag)";
+    const GLIDE: &str = "client setinfo lib-name GlidePy";
+    // What the client sends as it connects, and whether the leader and a follower then report subscribers.
+    for (handshake, expected) in [
+        (&["ping"][..], [true, true]),
+        (&["cluster slots"], [true, true]),
+        (&["client setinfo lib-name redis-py", "readonly"], [true, true]),
+        (&[IOREDIS, "info"], [true, true]),
+        (&[IOREDIS, "info", "readonly"], [false, false]),
+        (&[IOREDIS, "readonly", "readwrite"], [true, true]),
+        (&["readonly"], [true, false]),
+        (&["readonly", "reset"], [true, true]),
+        (&[GLIDE, "ping", "info replication"], [true, false]),
+        (&[GLIDE, "readonly", "info"], [true, false]),
+        (&[GLIDE, "info replication", "ping"], [true, true]),
+    ] {
+        let reports = |role, is_standalone| {
+            let mut h = Harness::new();
+            (h.process.version.cluster, h.process.options.is_standalone) = (5, is_standalone);
+            h.status.raft.as_mut().unwrap().role = role;
+            handshake.iter().for_each(|line| drop(h.say(format!("{line}\r\n"))));
+            h.feed(b"pubsub numsub a\r\npubsub numpat\r\npubsub shardnumsub a\r\npubsub channels\r\n");
+            let asks_node = !h.requests.is_empty();
+            let nobody = "*2\r\n$1\r\na\r\n:0\r\n:0\r\n*2\r\n$1\r\na\r\n:0\r\n*0\r\n";
+            assert_eq!(h.text(), if asks_node { "" } else { nobody }, "{handshake:?}");
+            asks_node
+        };
+        let roles = [Role::Leader, Role::Follower];
+        assert_eq!(roles.map(|role| reports(role, false)), expected, "{handshake:?}");
+        assert_eq!(roles.map(|role| reports(role, true)), [true; 2], "{handshake:?} in standalone mode");
+    }
+}

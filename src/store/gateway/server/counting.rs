@@ -1,0 +1,74 @@
+//! Which connections report the subscribers of the cluster to PUBSUB.
+//!
+//! A node of Redis Cluster counts only its own subscribers, so cluster clients ask several nodes and add up the
+//! replies. A Quorate node counts the subscribers of all nodes of its group, which is what a plain client needs. With
+//! three nodes, a client that adds these up finds each subscriber three times, and Socket.IO then waits for the answers
+//! of servers that do not exist.
+//!
+//! Counting only a node's own subscribers would fail plain clients, and also node-redis, which asks only the masters.
+//! So one connection of a cluster client reports the whole group, and its other connections report nobody. No command
+//! says that a connection is one of those others, so they are recognised by what their libraries send:
+//!
+//! | library | sends | reports nobody |
+//! | --- | --- | --- |
+//! | ioredis | READONLY to each node that it takes for a replica, and READWRITE when that changes | after READONLY |
+//! | no name, such as older ioredis | READONLY, perhaps also to the master | after READONLY, at a follower |
+//! | valkey-glide | PING or READONLY first; its plain client sends INFO first | at a follower |
+//!
+//! The first row ignores the real roles. A former leader forwards writes, so ioredis may never learn of a transfer.
+
+use bytes::Bytes;
+
+use crate::gateway::connection::{Connection, Step};
+use crate::gateway::reply::Reply;
+use crate::gateway::topology::leads;
+use crate::pubsub::Audience;
+
+/// What a connection has shown of the client behind it.
+#[derive(Debug, Default)]
+pub(in crate::gateway) struct Signs {
+    /// Whether READONLY came after the last READWRITE.
+    is_for_replica: bool,
+    /// Whether INFO came before the first PING and READONLY. `None` until one of the three has come.
+    began_with_info: Option<bool>,
+}
+
+impl Signs {
+    pub(super) fn note_info(&mut self) {
+        self.began_with_info.get_or_insert(true);
+    }
+
+    pub(super) fn note_ping(&mut self) {
+        self.began_with_info.get_or_insert(false);
+    }
+
+    pub(super) fn note_readonly(&mut self, is_on: bool) {
+        self.is_for_replica = is_on;
+        self.began_with_info.get_or_insert(false);
+    }
+}
+
+/// Whether the client gets this group's subscribers through another of its connections.
+fn counts_elsewhere(connection: &Connection, step: &Step<'_>) -> bool {
+    let (signs, library) = (&connection.modes.signs, &connection.client.library[..]);
+    if step.context.process.options.is_standalone {
+        false
+    } else if library.starts_with(b"ioredis") || library.starts_with(b"iovalkey") {
+        signs.is_for_replica
+    } else if library.starts_with(b"Glide") {
+        signs.began_with_info == Some(false) && !leads(step.context.node)
+    } else {
+        library.is_empty() && signs.is_for_replica && !leads(step.context.node)
+    }
+}
+
+/// The reply to PUBSUB without any subscriber, if this connection must not report them.
+pub(in crate::gateway) fn without_subscribers(
+    connection: &Connection,
+    arguments: &[Bytes],
+    step: &Step<'_>,
+) -> Option<Reply> {
+    let [_, subcommand, rest @ ..] = arguments else { return None };
+    counts_elsewhere(connection, step)
+        .then(|| Reply::of(|out| crate::script::inspect(subcommand, rest, &Audience::default(), out)))
+}
