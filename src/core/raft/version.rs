@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 /// The highest cluster version that this build supports.
-pub const CLUSTER_VERSION: u16 = 7;
+pub const CLUSTER_VERSION: u16 = 8;
 
 /// What a log may contain, or what a build supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -86,7 +86,7 @@ fn perform(store: &mut KvStore, at: Context, effect: &[u8], out: &mut Vec<u8>) -
         [MAKE_ROOM] => _ = store.is_within_limit() || store.make_room(0),
         write => {
             store.remove_expired(EXPIRED_BY_ENTRY);
-            return table::write(store, at, write, false, out);
+            return table::write_whole(store, at, write, out);
         }
     }
     Ok(())

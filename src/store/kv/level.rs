@@ -24,3 +24,6 @@ pub(crate) const COUNTED_TREES: u64 = 2;
 
 /// The store can be a group of a sharded cluster.
 pub(crate) const SHARDS: u64 = 2;
+
+/// In a transaction or a script, XREADGROUP and XAUTOCLAIM fail for a limit instead of leaving entries out.
+pub(crate) const WHOLE_DELIVERIES: u64 = 3;

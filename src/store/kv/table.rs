@@ -222,6 +222,16 @@ pub(super) fn read_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &
     done
 }
 
+/// Runs a write on whose reply later writes may rely, as an XTRIM relies on the XREADGROUP before it. The write may
+/// meet a limit after it has changed data, so the caller must then roll the store back, or drop it.
+#[inline]
+pub(super) fn write_whole(store: &mut KvStore, at: Context, packed: &[u8], out: &mut Vec<u8>) -> Done {
+    store.is_all_or_nothing = store.has(super::level::WHOLE_DELIVERIES);
+    let done = write(store, at, packed, false, out);
+    store.is_all_or_nothing = false;
+    done
+}
+
 #[inline(never)]
 fn read_prefixed(
     store: &KvStore,

@@ -252,7 +252,7 @@ impl Transaction<'_> {
             if scripted::is_read(packed) {
                 table::read_whole(store, at, packed, out)
             } else {
-                table::write(store, at, packed, false, out)
+                table::write_whole(store, at, packed, out)
             }
         });
         test_assert!(has_run || checkpoint.is_some(), "a bounded command has met a limit");

@@ -251,3 +251,27 @@ fn no_client_announces_a_master() {
         assert!(run(store, call).starts_with("-ERR only nodes publish") && store.take_published().is_empty());
     }
 }
+
+#[test]
+fn a_consumer_in_a_script_gets_all_entries_or_the_script_is_aborted() {
+    // A reply may have 16 MiB here. Alone, XREADGROUP stops at half of that.
+    for (level, entries, delivered) in [(3, 12, 12), (3, 20, 0), (2, 12, 9)] {
+        let (store, mut limit) = (&mut store_at(level), crate::replica::MemoryLimit::default());
+        limit.ceilings[0] = 1 << 20;
+        store.limit_memory(limit);
+        run(store, script(0, "XGROUP CREATE s g 0 MKSTREAM"));
+        let add = format!("XADD s * job {}", "x".repeat((1 << 20) - 100));
+        (0..entries).for_each(|_| drop(run(store, script(0, &add))));
+        let Call::Write(consumer) = script(0, "XREADGROUP GROUP g c STREAMS s > / XTRIM s MAXLEN 0") else {
+            panic!("a script may write")
+        };
+        let (mut fork, at) = (store.fork_state().unwrap(), Context::at(9, 1_000));
+        let mut engine = Engine::new(CallsItsArguments, Settings::default());
+        let ran = engine.run(&mut fork, at, &Audience::default(), &consumer, &mut Vec::new());
+        store.apply(at, &ran.effects, &mut Vec::new());
+        assert!(ran.is_aborted || store.digest() == fork.digest());
+        let pending = run(store, script(0, "XPENDING s g"));
+        assert!(pending.starts_with(&format!("*4|:{delivered}|")), "level {level}: {pending}");
+        assert_eq!(run(store, script(0, "XLEN s")), if delivered == 0 { ":20|" } else { ":0|" });
+    }
+}

@@ -267,7 +267,7 @@ impl<'a> Db<'a> {
         self.peek(key).is_none() && (newest <= since || planted!("watch-overlooks-a-removed-key"))
     }
 
-    /// Whether a read must fail for a limit, where it would otherwise leave a part for the next call.
+    /// Whether a command must fail for a limit, where it would otherwise leave a part for the next call.
     pub(crate) const fn is_all_or_nothing(self) -> bool {
         self.store.is_all_or_nothing
     }

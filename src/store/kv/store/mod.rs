@@ -88,7 +88,7 @@ pub struct KvStore {
     pub(super) has_long_elements: bool,
     eviction: Eviction,
     tombstones: Tombstones,
-    /// Whether the running read stands beside writes that rely on it, so that it may not answer in part.
+    /// Whether the running command stands beside writes that rely on its reply, so that it may not answer in part.
     pub(super) is_all_or_nothing: bool,
     /// Statistics, not state. Queries share the store, and it must stay `Sync`.
     pub(super) hits: AtomicUsize,

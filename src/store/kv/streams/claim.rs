@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::arguments::{Rest, id, saturated, start};
 use super::pending::is_idle;
+use super::read::Portion;
 use super::shared::{checked, group_of, prepend, quoting, row, showing};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, WRITE_FAST};
 use crate::kv::collections::{write_entry, write_id};
@@ -221,7 +222,8 @@ impl Write for AutoClaim {
     fn run(db: &mut DbMut<'_>, (Key(key), words): Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
         let ceilings = db.ceilings();
         let (mut search, now) = (Search::parse(words)?, db.as_read().unix_ms());
-        search.count = search.count.min(ceilings.stream_read().0 / ATTEMPTS);
+        let portion = Portion::of(db.as_read());
+        search.count = search.count.min(portion.most().0 / ATTEMPTS);
         db.edit_stream(key, |stream| {
             let (old, start) = (stream.view(), out.len());
             let group = group_of(old, key, search.group, "")?;
@@ -229,8 +231,8 @@ impl Write for AutoClaim {
             for (seen, pending) in
                 old.pending_within(group, None, [search.first, StreamId::MAX]).walk().enumerate()
             {
-                let is_full = claimed.len() + gone.len() == search.count
-                    || out.len() - start >= ceilings.stream_read().1;
+                let is_full =
+                    claimed.len() + gone.len() == search.count || out.len() - start >= portion.most().1;
                 if is_full || seen == ATTEMPTS * search.count {
                     cursor = pending.id;
                     break;
@@ -262,7 +264,7 @@ impl Write for AutoClaim {
                 let deliveries = deliveries.wrapping_add((!search.is_just_id).into());
                 stream.assign(group, Pending { id, owner, delivered: now, deliveries });
             }
-            Ok(())
+            portion.check(out.len() - start)
         })?
     }
 }

@@ -239,6 +239,32 @@ impl Source {
     }
 }
 
+/// How much a command returns of entries that are too many for one reply.
+///
+/// Alone, it returns the first ones, and the client asks again. In a transaction or a script, the next command may trim
+/// the stream, and the rest would be lost. So there the command goes on to the limit of a reply, and fails at it.
+#[derive(Clone, Copy)]
+pub(super) struct Portion {
+    ceilings: Ceilings,
+    is_all_or_nothing: bool,
+}
+
+impl Portion {
+    pub(super) fn of(db: Db<'_>) -> Self {
+        Self { ceilings: db.ceilings(), is_all_or_nothing: db.is_all_or_nothing() }
+    }
+
+    /// The entries and the bytes behind which the command takes no further entry.
+    pub(super) fn most(self) -> (usize, usize) {
+        if self.is_all_or_nothing { (usize::MAX, self.ceilings.reply()) } else { self.ceilings.stream_read() }
+    }
+
+    /// Refuses a finished reply of `len` bytes if it lacks entries that it must have.
+    pub(super) fn check(self, len: usize) -> Replied {
+        if self.is_all_or_nothing { self.ceilings.check_reply(len) } else { Ok(()) }
+    }
+}
+
 /// What a reply may still take of one stream.
 #[derive(Clone, Copy)]
 struct Room {
@@ -343,13 +369,10 @@ impl Operation for ReadStreams {
 
 impl Read for ReadStreams {
     fn run(db: Db<'_>, words: Self::Arguments<'_>, out: &mut Vec<u8>) -> Replied {
-        let ceilings = db.ceilings();
-        let request = Request::parse(words, false)?.within(ceilings);
+        let request = Request::parse(words, false)?.within(db.ceilings());
         request.has_reply(db)?;
-        let most =
-            if db.is_all_or_nothing() { (usize::MAX, ceilings.reply()) } else { ceilings.stream_read() };
-        let start = out.len();
-        request.reply(most, db.protocol(), out, |key, word, room, out| {
+        let (portion, start) = (Portion::of(db), out.len());
+        request.reply(portion.most(), db.protocol(), out, |key, word, room, out| {
             let stream = db.stream(key)?;
             Ok(match request.source(stream, key, word)? {
                 Source::Entries(ranks) if !ranks.is_empty() => {
@@ -358,7 +381,7 @@ impl Read for ReadStreams {
                 _ => None,
             })
         })?;
-        if db.is_all_or_nothing() { ceilings.check_reply(out.len() - start) } else { Ok(()) }
+        portion.check(out.len() - start)
     }
 }
 
@@ -414,7 +437,8 @@ impl Write for ReadGroup {
         let hear = |stream: &mut StreamMut<'_, '_>, group| {
             if request.is_old { stream.see(group, consumer, now) } else { stream.hear(group, consumer, now) }
         };
-        request.reply(db.ceilings().stream_read(), protocol, out, |key, word, room, out| {
+        let (portion, start) = (Portion::of(db.as_read()), out.len());
+        request.reply(portion.most(), protocol, out, |key, word, room, out| {
             db.edit_stream(key, |stream| match request.source(stream.view(), key, word)? {
                 Source::New(mut group, ranks) => {
                     let claimed = request
@@ -447,7 +471,8 @@ impl Write for ReadGroup {
                 }
                 Source::Entries(_) => Ok(None),
             })?
-        })
+        })?;
+        portion.check(out.len() - start)
     }
 }
 

@@ -205,3 +205,29 @@ fn a_cache_takes_writes_behind_a_value_that_passes_its_overdraft() {
     client.check(&[("setbit second 400000000 1", ":0|")]);
     assert!(client.say("set a 1").starts_with("-OOM"), "the size stays bounded");
 }
+
+#[test]
+fn a_consumer_in_a_transaction_gets_all_entries_or_the_transaction_fails() {
+    let entry = format!("xadd s * job {}", "x".repeat(MIB as usize - 100));
+    // A reply may have 16 MiB here. Alone, these commands stop at half of that.
+    for (level, entries, expected) in [(3, 12, "*12\r\n"), (3, 20, "-EXECABORT"), (2, 12, "*9\r\n")] {
+        for read in [
+            "xreadgroup group new c streams s >",
+            "xreadgroup group old c streams s 0",
+            "xautoclaim s old d 0 0",
+        ] {
+            let mut client = with([MIB, 0, 0]);
+            client.store.raised(level);
+            client.say("xgroup create s new 0 mkstream");
+            client.say("xgroup create s old 0");
+            for _ in 0..entries {
+                client.say(&entry);
+                client.say("xreadgroup group old c streams s >");
+            }
+            let before = client.store.digest();
+            let reply = exec(&mut client, [read, "xtrim s maxlen 0"]);
+            assert!(reply.contains(expected), "level {level}, {read}: {reply}");
+            assert_eq!(client.store.digest() == before, reply.starts_with('-'), "{read}");
+        }
+    }
+}
