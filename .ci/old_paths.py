@@ -16,7 +16,9 @@ from typing import Any
 Item = dict[str, Any]
 
 ROOT = Path(__file__).resolve().parent.parent
-RELEASES = ["0a5451e", "4e3138e", "7a7c1b6"]
+RELEASES = ["0a5451e", "4e3138e", "7a7c1b6", "6a98960"]
+# From 6a98960 on, `quorate` re-exports the modules of these crates.
+INNER = ["quorate-core", "quorate-store"]
 TESTS = {"quorate": "tests/old_paths.rs", "quorate_driver": "driver/tests/old_paths.rs"}
 
 HEAD = f"""\
@@ -60,22 +62,37 @@ class Crate:
         read = json.loads(path.read_text(encoding="utf-8"))
         self.index: dict[str, Item] = read["index"]
         self.root: int = read["root"]
+        # They are read at once, because the folder is temporary.
+        others = [path.with_stem(name.replace("-", "_")) for name in INNER] if path.stem == "quorate" else []
+        self.inner: dict[str, Crate] = {other.stem: Crate(other) for other in others if other.exists()}
 
     def item(self, number: int | None) -> Item:
         return self.index.get(str(number), {})
 
-    def exports(self, module: int, path: str = "") -> Iterator[tuple[str, str, Item]]:
-        """Each item with the path of its module and its name there."""
+    def inner_module(self, source: str) -> tuple["Crate", int] | None:
+        """The crate and the id of a module such as `quorate_core::raft`. The JSON of `quorate` has only its name."""
+        crate_name, _, name = source.partition("::")
+        if crate_name not in self.inner or "::" in name:
+            return None
+        crate = self.inner[crate_name]
+        members = map(crate.item, crate.item(crate.root)["inner"]["module"]["items"])
+        return crate, next(member["id"] for member in members if member.get("name") == name)
+
+    def exports(self, module: int, path: str = "") -> Iterator[tuple[str, str, Item, "Crate"]]:
+        """Each item with the path of its module, its name there, and the crate that describes it."""
         for member in map(self.item, self.item(module)["inner"]["module"]["items"]):
             if not member or member["visibility"] != "public":
                 continue
             name = member["name"]
             if use := member["inner"].get("use"):
                 name, member = use["name"], self.item(use["id"])
+                if inner := self.inner_module(use["source"]):
+                    yield from inner[0].exports(inner[1], name)
+                    continue
             if "module" in member.get("inner", {}):
                 yield from self.exports(member["id"], f"{path}::{name}".removeprefix("::"))
             elif not path.startswith("sim") or name in OF_SIM.get(path, ()):
-                yield path, name, member
+                yield path, name, member, self
 
     def fields(self, kind: str | Item) -> tuple[list[str], str | None]:
         """The public fields of a struct or variant, and a pattern of all fields if none is private."""
@@ -137,7 +154,8 @@ def document(release: str) -> dict[str, Crate]:
         variables |= {"CARGO_BUILD_BUILD_DIR": str(ROOT / "target"), "CARGO_TARGET_DIR": f"{tree}/target"}
         line = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--locked", "--features", "quorate/sim"]
         # A setting of its own keeps cargo from taking a release's library for this checkout's.
-        line += ["--config", "profile.dev.package.quorate.codegen-units=1"]
+        for package in ["quorate", *(INNER if Path(tree, "src/core/Cargo.toml").exists() else [])]:
+            line += ["--config", f"profile.dev.package.{package}.codegen-units=1"]
         subprocess.run(line, cwd=tree, env=os.environ | variables, check=True)
         return {name: Crate(Path(tree, "target/doc", f"{name}.json")) for name in TESTS}
 
@@ -154,19 +172,20 @@ def test(crate_name: str, releases: list[Crate]) -> str:
     """The union of all releases. A type with several paths is checked at one of them."""
     imports: dict[str, set[str]] = defaultdict(set)
     checks: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
-    for crate in releases:
+    for release in releases:
         checked = set()
         # Paths of earlier releases come first, so that a type stays at the path that has its checks.
-        for module, name, item in sorted(crate.exports(crate.root), key=lambda it: it[1] not in imports[it[0]]):
+        exported = sorted(release.exports(release.root), key=lambda it: it[1] not in imports[it[0]])
+        for module, name, item, crate in exported:
             imports[module].add(name)
-            if item and item["id"] not in checked:
-                checked.add(item["id"])
+            if item and (crate, item["id"]) not in checked:
+                checked.add((crate, item["id"]))
                 for call, names in crate.checks(name, item):
                     checks[module][call] += names
     text = HEAD + ("" if crate_name == "quorate" else '#[path = "../../tests/released/mod.rs"]\n') + "mod released;\n"
-    for module, exported in sorted(imports.items()):
+    for module, names_in_module in sorted(imports.items()):
         path = f"{crate_name}::{module}".removesuffix("::")
-        text += f"\nmod {module.replace('::', '_') or 'root'} {{\n    use {path}::{{{', '.join(exported)}}};\n"
+        text += f"\nmod {module.replace('::', '_') or 'root'} {{\n    use {path}::{{{', '.join(names_in_module)}}};\n"
         calls = [
             call.replace("@", ", ".join(dict.fromkeys(names))).replace("  ", " ")
             for call, names in sorted(checks[module].items(), key=lambda check: check[0].split()[2::-2])

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
-//! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6.
+//! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
@@ -21,14 +21,17 @@ mod app {
     members! { AppState<A>: app }
     fields! { Call: at }
     members! { Call: new, now, len, is_empty, bytes, text, int }
-    members! { Command<A>: write, read, with_summary, with_keys, from_level }
+    members! { Command<A>: write, read, with_summary, with_keys, from_level, heavy }
     members! { Refusal: as_str }
     members! { Timer<A>: new }
     members! { Words: unpack, get, len, is_empty, iter }
 }
 
 mod budget {
-    use quorate::budget::CLIENTS;
+    use quorate::budget::{Allowance, CLIENTS, Pressure};
+    fields! { Allowance: maxmemory, limit, pressure }
+    members! { Allowance: needed, fitting_maxmemory, clients, request, measure }
+    variants! { Pressure: Low, High, Critical }
 }
 
 mod client {
@@ -85,7 +88,7 @@ mod codec_peer {
         PeerMessage: Hello(f0), Welcome(f0), Refuse { text, severity }, Formed { cluster }, Raft(f0), Forward
         { term, requests }, ForwardReply(f0), Digest { index, digest }, Promised { disk, promise }, Ping(f0),
         Pong(f0), Stamped { at, stamp }, Subscribers(f0), Submit { term, process, requests }, Seeking,
-        Sighting { has_leader }, Reads(f0), Vitals(f0); _
+        Sighting { has_leader }, Reads(f0), Vitals(f0), Paused(f0); _
     }
     variants! { Severity: Retry, Stranger(f0), Identity, Replaced(f0), Proof; _ }
 }
@@ -122,18 +125,38 @@ mod command {
         Call, CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, MAX_KEY, MAX_KEYS,
         MAX_VALUE, Pack,
     };
+    variants! { Call: Write(f0), Read(f0) }
+    members! { CommandError: unknown, reply }
+    variants! {
+        CommandError: Unknown(f0), Arity(f0), Syntax, NotInteger, DecrementOverflow, Offset, BitOffset, Bit,
+        BitSought, NotFloat, LcsForms, NotInt32, Database, SameKey, Cursor, KeyTooLong, TooManyKeys,
+        ValueTooLong, ExpireTime(f0), UnsupportedOption(f0), UnknownArgument(f0), Text(f0), Empty, TooNew(f0),
+        Quoting(f0), Limit(f0); _
+    }
+    fields! { CommandInfo: name, arity, flags, keys, group, summary, since, complexity }
+    members! {
+        CommandInfo: write, read, with_keys, with_key_specs, with_summary, with_arguments, from_level, level,
+        takes, find
+    }
+    members! { Group: name }
+    variants! {
+        Group: Bitmap, Generic, Server, String, Module, Cluster, Connection, Pubsub, Scripting, Transactions,
+        Hash, List, Set, SortedSet, Stream, HyperLogLog, Geo; _
+    }
     members! {
         KeyAccess: RO, RO_ACCESS, RW_UPDATE, RW_INSERT, RW_DELETE, RW_ACCESS_UPDATE, RW_ACCESS_DELETE,
         OW_UPDATE, OW_INSERT, RM_DELETE
     }
+    literal! { KeyPositions: { first, last, step, are_counted } }
+    members! { KeyPositions: NONE, ALL, among }
     members! { KeySpec: new, at, after }
 }
 
 mod gateway {
     use quorate::gateway::{
-        Access, Action, Actions, ClientMemory, CommandStats, Commands, Connection, Context, Deadlines, Event,
-        Health, Look, Notice, Order, Process, Push, Service, Settings, SlowCommand, SlowLog, Totals,
-        UserFile, UserFileError, Victims, parse_size,
+        Access, Action, Actions, ClientMemory, CommandStats, Commands, Connection, Context, Deadlines,
+        Encoding, Event, Health, Look, Notice, Options, Order, Process, Push, Service, Settings, SlowCommand,
+        SlowLog, Totals, UserFile, UserFileError, Victims, parse_size,
     };
     members! { Access: set_file, generation, is_open, has_users, refused, catalog, users_of }
     variants! {
@@ -148,29 +171,35 @@ mod gateway {
         Connection: new, with_deadlines, lend, give_back, space, advance, step, output, written, take_output,
         wants_input, wake_at, describe, commands_answered, deliver, serving, set_idle_timeout,
         reserve_for_admins, is_logged_in, is_waiting, memory, input_bytes, may_read_ahead, write_in_pieces,
-        has_read_garbage, set_local_address
+        has_read_garbage, set_local_address, serve_as_sentinel
     }
     literal! { Context: { node, process } }
     literal! { Deadlines: { first_command, stalled_command, idle } }
+    members! { Encoding: run }
     variants! {
         Event: Input, InputEnded, Reply { number, outcome }, Clients(f0), Wake, Kill, Invalidate(f0),
         Notice(f0), Missing(f0), Unblock { is_error }; _
     }
     fields! { Health: refusal, warnings, heard }
     members! { Health: REASONS, of }
+    members! { Options: within, is_standalone, get, set }
     variants! {
         Order: Kill(f0), LoadUsers, RandomDigits(f0), Configure(f0), OpenBackup, ReadBackup { id, offset,
         count }, CloseBackup(f0), Unblock { connection, is_error }, Find(f0), OpenDump { has_keys }, ReadDump,
-        Stop; _
+        Stop, Encode(f0); _
     }
     fields! {
         Process: pid, started, port, clients, connections_received, memory, log_syncs, log_sync_us,
         log_sync_max_us, slow_log, command_stats, commit, version, can_do, loading, disk_full, settings,
         access, takes_orders, delivers, topics, topic_bytes, slow_subscribers, usage, memory_peak,
         cpu_user_us, cpu_system_us, bytes_in, bytes_out, connections_refused, stranded, blocked_clients,
-        io_uring, direct_io, relays, os, busy_us, client_bytes, evicted_clients, session_bytes, reports
+        io_uring, direct_io, relays, os, busy_us, client_bytes, evicted_clients, session_bytes, reports,
+        starting_until, cut_off, draining, system_memory, discards
     }
-    members! { Process: switch_master }
+    members! {
+        Process: switch_master, follow_store, set_options, set_allowance, shard_table, shard_refusal,
+        asked_master_names
+    }
     members! { Push: new }
     trait_items! { Service: commands; Machine }
     literal! {
@@ -188,10 +217,10 @@ mod gateway {
 mod kv {
     use quorate::kv::{
         COMMANDS, Call, CommandError, CommandInfo, Group, Item, KeyPositions, KeyScanner, KeyType,
-        KvRestorer, KvStore, KvView, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS, MAX_LISTED_KEYS,
-        MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE, Pack, Scanner, StoredConsumer, StoredElement,
-        StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId, may_join, parse, parse_in, pipeline,
-        transaction, unanswered, versions, words,
+        KvRestorer, KvStore, KvView, MAX_BULK_LEN, MAX_ELEMENT_BYTES, MAX_ELEMENTS, MAX_KEY, MAX_KEYS,
+        MAX_LISTED_KEYS, MAX_PIPELINE, MAX_REPLY, MAX_SCAN_KEYS, MAX_VALUE, Pack, Scanner, StoredConsumer,
+        StoredElement, StoredGroup, StoredKey, StoredStream, StreamEntry, StreamId, may_join, parse,
+        parse_in, pipeline, transaction, unanswered, versions, watch, words,
     };
     variants! { Call: Write(f0), Read(f0) }
     members! { CommandError: unknown, reply }
@@ -216,7 +245,7 @@ mod kv {
     literal! { KeyPositions: { first, last, step, are_counted } }
     members! { KeyPositions: NONE, ALL, among }
     variants! { KeyType: String, List, Set, SortedSet, Hash, Stream; _ }
-    members! { KvStore: len, is_empty, items, libraries, stored_keys, flushes }
+    members! { KvStore: len, is_empty, items, libraries, stored_keys, flushes, newest, shard_table }
     members! { StoredConsumer: name, seen_at, pending }
     members! { StoredElement: name, value, score, expires_at }
     members! { StoredGroup: name, last_id, entries_read, consumers }
@@ -235,7 +264,7 @@ mod node {
     variants! {
         Action<S>: Log(f0), Job(f0), Dial { peer, address }, Send { link, frame }, CloseLink { link }, Reply {
         request, outcome }, WakeAt(f0), Discard(f0), Note(f0), Stopped, Halt(f0), Warn(f0), Deliver { to,
-        delivery }, Dismiss { connection }, RunScript(f0), Invalidate { connection, keys }; _
+        delivery }, Dismiss { connection }, RunScript(f0), Invalidate { connection, keys }, RunTask(f0); _
     }
     members! { Actions<S>: new, push, drain, iter, is_empty, with_warnings }
     literal! { Addresses: { peer, client } }
@@ -255,23 +284,25 @@ mod node {
         LinkFrame { link, frame }, LinkProgress { link }, LinkClosed { link, error }, Request { id, epoch,
         deadline, request }, ConnectionClosed { connection }, TakeSnapshot, Stop, Wake, DiskRoom(f0),
         DiskFree(f0), Listen { connection, topic, listens }, ScriptDone(f0), Observe { connection, interest },
-        Announce(f0), Vitals(f0); _
+        Announce(f0), Vitals(f0), TaskDone(f0), Drain; _
     }
     members! { Fault: DIRECTORY, DISK, FENCED, BROKEN, exit_code, OUTDATED }
     variants! { Fault: Raft(f0), Disk(f0), Directory(f0), Fenced(f0), Diverged { index }; _ }
     members! { Garbage<S>: drop_some }
     variants! { Garbage<S>: State(f0), Entries(f0), Leftovers(f0); _ }
-    members! { Job<S>: name, pace, keep_pace }
+    members! { Job<S>: name, pace, keep_pace, is_needed_to_start }
     members! {
         Node<S>: new, leads, is_snapshot_pressing, is_spare_pressing, replica, status, has_requests,
         awaits_catalog, audience, version, can_do, measure_log_by_restart, set_thrifty, run_scripts,
         is_recovering, is_disk_full, backup, keep_segments, is_stranded, blocked_clients, is_congested,
-        reports, reply_in_pieces, leader
+        reports, reply_in_pieces, leader, is_cut_off, can_serve, gather_writes, is_handing_over,
+        limit_tracked_keys, set_allowance, defer_heavy_work, step
     }
     literal! { Note: (f0) }
     variants! { Pace: Short, Ahead, Long, Leisure; _ }
+    members! { Phase: name }
     variants! { Phase: Recovering, Forming, Running, Stopping, Halted; _ }
-    fields! { Reports: vitals, heard_at, made_at, incidents, election_timeout }
+    fields! { Reports: vitals, heard_at, made_at, incidents, election_timeout, first_leader_at }
     literal! { RequestId: { connection, number } }
     literal! { Roster: { configuration, applicants } }
     literal! {
@@ -280,7 +311,8 @@ mod node {
     }
     fields! {
         Vitals: build, requests, latency_us, sync_us, cpu_us, memory_bytes, free_disk_bytes, is_disk_full,
-        version, term, leader, last, applied, stall_us, round_trips_us, lags
+        version, term, leader, last, applied, stall_us, round_trips_us, lags, master_names, second_port,
+        lacks_memory, busy_with
     }
 }
 
@@ -288,7 +320,8 @@ mod pubsub {
     use quorate::pubsub::{Audience, Delivery, Interest, MAX_NAME, MAX_TOPIC_BYTES, Message, Scope, Topic};
     members! { Audience: is_empty, subscribers, topics, names, reached_by }
     fields! { Delivery: index, topic, message }
-    variants! { Interest: Leaving(f0), Track { prefixes, skips_own }, Read(f0), Untrack; _ }
+    members! { Delivery: new }
+    variants! { Interest: Leaving(f0), Track { prefixes, skips_own }, Read(f0), Untrack, Unread(f0); _ }
     literal! { Message: { channel, payload } }
     variants! { Scope: Channel, Pattern, Shard }
     literal! { Topic: { scope, name } }
@@ -385,10 +418,11 @@ mod raft {
         set_thrifty, start, needs_snapshot, limit_machine, raised, set_priorities, priority
     }
     literal! { Recovered: { disk, vote, snapshot, entries, commit, life } }
-    members! { Recovered: formed }
+    members! { Recovered: formed, formed_at }
     variants! {
         Refusal: NotLeader(f0), UncommittedFull, TooLarge, ReadsFull, Transferring(f0), Change(f0), Halted; _
     }
+    members! { Role: name }
     variants! { Role: Follower, PreCandidate, Candidate, Leader; _ }
     literal! { RoleChange: { role, term, leader } }
     literal! { SnapshotId: { last, checksum } }
@@ -410,14 +444,29 @@ mod raft {
     members! { Version: FIRST, MAX_MACHINE, new, covers, common }
 }
 
+mod raft_testing {
+    use quorate::raft::testing::{
+        Cluster, Disk, Flight, One, append, configuration, entries, fuzz_messages, member, sent,
+    };
+    fields! { Cluster: now, flights, cut, held }
+    members! {
+        Cluster: of, join, start, crash, raft, leader, committed, deliver, isolate, wake, flush,
+        take_snapshot, fault, step, check_log_matching, settle, run_for
+    }
+    members! { Disk: new, recover, write, holds }
+    literal! { Flight: { from, to, message } }
+    fields! { One: raft, now }
+    members! { One: follower_of, leader_of, of, with, role, step, receive, sync, pass, lead }
+}
+
 mod replica {
     use super::released::{A, R, S, V};
     use quorate::replica::{
         Action, Actions, Amended, Amendment, Answer, Catalog, Config, Context, Demand, Event, Evictor,
-        FromView, Garbage, Kill, LongScript, MAX_NONCE, MemoryLimit, Outcome, RaiseRefused, Ran, Refused,
-        Replay, Replica, ReplicaRestorer, ReplicaView, Request, RestoreError, Restored, Restorer, Runner,
-        Saves, ScriptDone, SessionError, SessionId, Signed, StateMachine, StateSize, StopFlag, Summary, Tag,
-        Usage, View, Whole, Wrapped, request_of,
+        FromView, Garbage, Kill, LongScript, MAX_NONCE, MAX_REQUEST, MemoryLimit, Outcome, RaiseRefused, Ran,
+        Refused, Replay, Replica, ReplicaRestorer, ReplicaView, Request, RestoreError, Restored, Restorer,
+        Runner, Saves, ScriptDone, SessionError, SessionId, Signed, StateMachine, StateSize, StopFlag,
+        Summary, Tag, Task, TaskDone, Usage, View, Whole, Wrapped, request_of,
     };
     variants! {
         Action<S>: Persist(f0), Send { to, message }, Reply { tag, outcome }, SaveSnapshot { point, view },
@@ -425,7 +474,7 @@ mod replica {
         InstallSnapshot { snapshot, restorer }, DropSnapshot { snapshot }, RoleChanged(f0),
         ConfigurationChanged, Discard(f0), WakeAt(f0), Halt(f0), CheckSnapshot { refused_by, snapshot },
         ClockCorrected(f0), HandingOver { to, trouble }, LongReply { tag, view }, RunScript(f0), Yielding { to
-        }; _
+        }, RunTask(f0); _
     }
     members! { Actions<S>: new, push, drain, iter, is_empty }
     members! { Amended: decode }
@@ -449,12 +498,12 @@ mod replica {
         SnapshotSaved { snapshot }, SnapshotNotSaved, SnapshotInstalled { snapshot, restored }, SnapshotFailed
         { snapshot }, SnapshotChunkWritten { snapshot, written }, Unreachable { peer }, Contact { peer },
         TakeSnapshot, DiskRoom(f0), Stop, Wake, SnapshotLost { snapshot }, SnapshotUnreadable { snapshot },
-        Restarted { peer }, ScriptDone(f0), Unblock { tag }; _
+        Restarted { peer }, ScriptDone(f0), Unblock { tag }, TaskDone(f0); _
     }
     trait_items! { Evictor: take_reads, note_reads, take_work, growth, nominate; }
     trait_items! { FromView: from_view; }
     literal! { Kill: { reply, error, effects } }
-    members! { LongScript<S>: stop_flag, run }
+    members! { LongScript<S>: stop_flag, run, command }
     fields! { MemoryLimit: bytes, evicts }
     members! { MemoryLimit: new, policy }
     variants! {
@@ -471,14 +520,15 @@ mod replica {
     members! {
         Replica<S>: new, saves, is_snapshot_pressing, raft, status, state, context, load, run_scripts,
         ticks_in_vain, measure_log_by_restart, set_free_disk_bytes, set_thrifty, catalog, digest, usage,
-        applied, version, reply_in_pieces, session_bytes
+        applied, version, reply_in_pieces, session_bytes, defer_heavy_work, is_state_lent, step, NEWEST
     }
     members! { ReplicaRestorer<S>: new }
     members! { ReplicaView<S>: version }
     variants! {
         Request: Write(f0), Once { session, seq, ack, command }, OpenSession { nonce }, CloseSession { session
         }, Read(f0), ReadLocal(f0), Reconfigure(f0), Transfer(f0), Raise(f0), Amend(f0), Barrier, ReadIndex,
-        Signed(f0), Wrapped(f0), NextPiece, DropPieces, Block { command, is_query, waited }, Unblock; _
+        Signed(f0), Wrapped(f0), NextPiece, DropPieces, Block { command, is_query, waited }, Unblock, Part {
+        offset, len, bytes }; _
     }
     variants! { RestoreError: Length, Version(f0), Malformed(f0); _ }
     fields! { Restored<S>: state }
@@ -497,6 +547,7 @@ mod replica {
     literal! { StateSize: { keys, mortal } }
     members! { StopFlag: is_set }
     fields! { Summary: unix_ms, version, digest, keys, sessions, catalog }
+    members! { Task<S>: run }
     fields! { Usage: bytes, hits, misses, expired, evicted }
     trait_items! { View: read, retained_bytes; }
 }
@@ -513,15 +564,45 @@ mod rng {
 
 mod script {
     use quorate::script::{
-        Abort, Engine, Function, Host, Interpreter, MAX_EFFECTS, MAX_TEXT, Script, library_name, sha1hex,
+        Abort, Engine, Function, Host, Interpreter, MAX_EFFECTS, MAX_TEXT, Script, check_library,
+        library_name, sha1hex,
     };
-    variants! { Abort: Time, Memory, Size, Work; _ }
+    variants! { Abort: Time, Memory, Size, Work, Limit; _ }
     fields! { Function: name, description, flags }
     members! { Function: FLAGS }
     trait_items! { Host: call, may_call, call_for_resp2; }
     trait_items! { Interpreter: begin, spent, check_time, compile, run, load, call; }
     fields! { Script: sha, body }
-    members! { Script: name }
+    members! { Script: name, new }
+}
+
+mod shard {
+    use quorate::shard::{
+        Courier, Epoch, Errand, Group, GroupId, Letter, MAX_GROUPS, Member, Move, Mover, Moves, Order, Plan,
+        Sizes, Slots, Survey, Table, keys_of, slot_of,
+    };
+    members! { Courier: report, letters, answered }
+    variants! { Errand: Call(f0), Letter(f0) }
+    fields! { Group: cluster, generation, index, leader, term, members }
+    members! { Group: led_by, addresses, version }
+    fields! { Letter: to, address }
+    members! { Letter: words, call }
+    fields! { Member: address, is_up }
+    fields! { Move: slots, to, epoch }
+    members! { Mover: new, wake_at, stall, step, answered }
+    fields! { Moves: plan, outgoing, sent_bytes, pause_ms }
+    members! { Moves: remaining, are_open }
+    members! { Order: to, encode, call }
+    literal! { Slots: (f0, f1) }
+    members! { Slots: ALL, is_valid, iter, within }
+    members! {
+        Survey: balance, drain, enter, tables, rows, missing, check, add, remove, freeze, orphans, repair
+    }
+    fields! { Table: id, own, moves, retiring, is_removed, groups, unreached }
+    members! {
+        Table: leaving, serves, stuck, setup, replan, new, decode, ranges, held, slots_of, holder, is_frozen,
+        is_of, warnings
+    }
 }
 
 mod sim {
@@ -634,6 +715,11 @@ mod storage_survey {
     members! { RecordPart: lengths }
     literal! { Survey: { identity, vote, vote_proven, segments, records, snapshot } }
     members! { Survey: proven }
+}
+
+mod storage_testing {
+    use quorate::storage::testing::MemoryDisk;
+    members! { MemoryDisk: perform, crash, lose_unsynced, write_batch, names, bytes }
 }
 
 mod time {

@@ -1,5 +1,5 @@
 //! What was public in a release still is, and its values can still be written and matched. `.ci/old_paths.py`
-//! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6.
+//! writes this file from rustdoc's JSON of 0a5451e, 4e3138e, 7a7c1b6, 6a98960.
 //!
 //! Nothing here runs: it compiles, or a promise to users is broken. Then mend the library, not this file.
 #![allow(unused, dropping_copy_types, elided_lifetimes_in_paths, clippy::all)]
@@ -13,7 +13,7 @@ mod root {
     use quorate_driver::{
         Answer, App, AuthClients, Call, CallError, Command, Facts, Handle, LogFormat, LogLevel, PeerTlsMode,
         Pending, Refusal, Running, Server, ServerError, Settings, Timer, TlsFiles, TlsMode, TlsSettings,
-        main, packed, quorate,
+        await_memory_shortage, main, packed, quorate,
     };
     variants! { AuthClients: Yes, Optional, No; _ }
     variants! { CallError: NotDone(f0), Refused(f0), NotKnown; _ }
@@ -31,7 +31,9 @@ mod root {
         request_timeout, snapshot_log_bytes, snapshot_growth_percent, trailing_log_bytes, segment_bytes,
         max_clients, tls, aclfile, listen_http, timeout, tcp_keepalive, thrifty, busy_poll, slowlog_threshold,
         slowlog_max_len, log_level, log_format, history, history_bytes, io_uring, direct_io,
-        maxmemory_clients, unixsocket, unixsocketperm, sentinel_names, script_timeout
+        maxmemory_clients, unixsocket, unixsocketperm, sentinel_names, script_timeout, memory_limit,
+        shard_user, shard_password_file, shard_tls_ca_file, listen_sentinel, announce_sentinel, options,
+        max_tracked_keys, drain
     }
     literal! { TlsFiles: { certificate, key, ca } }
     variants! { TlsMode: Accept, Require; _ }

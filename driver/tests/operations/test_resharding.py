@@ -48,8 +48,8 @@ def pipeline(client, lines):
 
 @contextlib.contextmanager
 def upgraded(keys):
-    """A cluster that the last release has filled."""
-    subprocess.run([f"{ROOT}/.ci/upgrade", "build"], check=True)
+    """A cluster that the last release without shards has filled."""
+    subprocess.run([f"{ROOT}/.ci/upgrade", "build"], check=True, env=os.environ | {"QUORATE_RELEASE": "7a7c1b6"})
     nodes = Nodes(3, "--segment-bytes=16MiB", "--election-timeout-ms=1000")
     nodes.binary = str(Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache"), "quorate/7a7c1b6/quorate"))
     with nodes:

@@ -14,7 +14,9 @@ use std::time::Instant;
 
 use newer::Newer;
 use quorate::codec::resp::Value;
-use quorate::raft::CLUSTER_VERSION;
+use quorate::kv::KvStore;
+use quorate::raft::{CLUSTER_VERSION, Version};
+use quorate::replica::StateMachine;
 use quorate_driver::blocking_client::{BlockingConnection, Client};
 use support::{Cluster, PATIENCE, QUORATE, ask, get, lead, places};
 
@@ -31,6 +33,15 @@ fn released() -> PathBuf {
 fn released_version() -> u16 {
     let version = std::env::var("QUORATE_RELEASED_VERSION").ok().and_then(|text| text.parse().ok());
     version.expect("QUORATE_RELEASED_VERSION is a number: run .ci/upgrade")
+}
+
+/// The level of the store in the released build.
+fn released_level() -> u64 {
+    match released_version() {
+        ..6 => 0,
+        6 => 1,
+        _ => 2,
+    }
 }
 
 /// Starts all nodes with the released build, and waits until they have raised their cluster.
@@ -208,7 +219,7 @@ fn settled(cluster: &Cluster, connection: &mut BlockingConnection, command: &[&s
 
 #[test]
 fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serves() {
-    let (released, has_collections) = (released(), released_version() >= 6);
+    let (released, has_collections) = (released(), released_level() >= 1);
     for order in orders() {
         let mut cluster = released_cluster(&["--snapshot-log-bytes=256KiB"]);
         let kept = (released_version() >= Kept::SINCE).then(|| Kept::store(&cluster));
@@ -229,7 +240,10 @@ fn a_cluster_changes_its_build_node_by_node_and_back_and_is_raised_while_it_serv
             cluster.restart(id);
             cluster.leader();
             if has_collections {
-                cluster.ids().into_iter().for_each(|id| Newer(&cluster).has_transactions_of_level(1, id));
+                cluster
+                    .ids()
+                    .into_iter()
+                    .for_each(|id| Newer(&cluster).has_transactions_of_level(released_level(), id));
             } else if build == new {
                 Newer(&cluster).are_refused(id);
             }
@@ -298,7 +312,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     }
     let (code, text) = said(&cluster, &["upgrade", "--yes"]);
     assert_eq!(code, Some(3), "{text}");
-    let supported = if old < 6 { old.to_string() } else { format!("{old}, state machine 1") };
+    let supported = Version::new(old, released_level());
     assert!(
         text.contains(&format!("node 3 supports only version {supported}; start it with a newer build")),
         "{text}"
@@ -356,6 +370,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     }
 
     // A new node of the released build.
+    let newest = Version::new(CLUSTER_VERSION, KvStore::LEVEL);
     let place = places(cluster.directory.path(), 4).pop().unwrap();
     cluster.fleet.set_executable(4, &released);
     cluster.fleet.join(place);
@@ -363,7 +378,7 @@ fn the_released_build_refuses_a_raised_cluster_and_its_directories_and_changes_n
     assert_eq!(code, Some(4), "{log}");
     assert!(
         log.contains(&format!(
-            "this cluster is at version {CLUSTER_VERSION}, state machine 2, but node 4 supports only {supported}; \
+            "this cluster is at version {newest}, but node 4 supports only {supported}; \
              start it with a newer build"
         )),
         "{log}"
