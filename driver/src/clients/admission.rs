@@ -94,7 +94,7 @@ impl Clients {
     fn refuse(&mut self, now: Micros, mut stream: Stream, reply: &[u8]) {
         // The socket is new and its buffer empty: this does not block, and nothing can be done if it fails.
         let _ = stream.write(reply);
-        self.lingering.add(now, stream.finish(), lingering_close::LONG);
+        self.lingering.add(now, stream.finish(), lingering_close::LONG, false);
     }
 
     #[cold]
@@ -113,7 +113,7 @@ impl Clients {
             }
             return Ok(());
         }
-        let is_full = self.clients.len() - self.reserve.len() >= self.max_clients;
+        let is_full = self.clients.len() - self.reserve.len() + self.lingering.excess() >= self.max_clients;
         if is_full && !(process.access.has_users() && self.make_room_in_reserve(now.mono)) {
             self.refused.full += 1;
             self.refuse(now.mono, stream, FULL);
@@ -137,6 +137,7 @@ impl Clients {
             let mut connection = Connection::serving(key, &shown(from), now, settings, commands);
             connection.set_idle_timeout(self.timeout);
             connection.write_in_pieces();
+            self.memory.manage(&mut connection);
             let local = stream.socket.local_addr().unwrap_or(LOCAL);
             connection.set_local_address(&shown(local));
             if self.sentinel.is_some_and(|at| {
@@ -275,7 +276,7 @@ impl Clients {
         }
     }
 
-    fn keys(&self, wanted: impl Fn(&Client) -> bool) -> Vec<u64> {
+    pub(super) fn keys(&self, wanted: impl Fn(&Client) -> bool) -> Vec<u64> {
         self.clients.iter().filter(|(_, client)| wanted(client)).map(|(key, _)| key).collect()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 
 use quorate::gateway::Connection;
-use quorate::time::Micros;
+use quorate::time::{Micros, Now};
 
 use super::ring;
 use crate::net::read_size::ReadSize;
@@ -25,6 +25,10 @@ pub(super) const MAX_READ_SPACE: usize = 16 << 10;
 
 /// A read that brings more than this shows that the client has sent a long command.
 const LONG_READ: usize = 4 * MAX_READ_SPACE;
+
+/// How long the client of a closing connection may read none of its output, unless that has the reply to a
+/// write. Microseconds.
+const CLOSING: Micros = 2_000_000;
 
 /// The space for the next read of a client whose reads have brought `recent` bytes.
 fn read_space(recent: usize) -> usize {
@@ -66,8 +70,24 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn wants_input(&self) -> bool {
-        !(self.closing || self.ended || self.is_held || self.awaits_turn)
+        !(self.ended || self.is_held || self.awaits_turn)
             && (self.connection.wants_input() || (!self.writable && self.connection.may_read_ahead()))
+    }
+
+    /// Gives the client of a closing connection time to read more of its output.
+    pub(super) fn extend_closing(&mut self, now: Now) {
+        let patience = if self.connection.owes_reply() { Connection::PATIENCE } else { CLOSING };
+        self.close_by = Some(now.mono.saturating_add(patience));
+    }
+
+    /// Tries to write although the poll has not reported space. The kernel reports that only when a third of
+    /// its buffer is free, so a slow reader may look like one that has stopped. Returns whether bytes were taken.
+    pub(super) fn has_read_more(&mut self, now: Now, total: &mut u64) -> bool {
+        let before = *total;
+        self.writable |= !self.connection.output().is_empty();
+        let has_read = self.write(total).is_ok() && *total > before;
+        self.connection.note_progress(now);
+        has_read
     }
 
     /// Whether it has recently sent more than a few short commands at once.

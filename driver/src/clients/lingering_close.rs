@@ -3,15 +3,21 @@
 //! If a socket is closed while unread bytes wait in it, the last reply is lost. A client in the
 //! middle of a command that is too long would see a broken pipe, and no reason. So the driver reads
 //! and drops further bytes for a limited time, until the client closes the connection.
+//!
+//! The reset that destroys the last reply also destroys all output that the kernel has not sent yet. A socket
+//! that may hold the reply to a write therefore stays for as long as its client goes on reading.
 
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Read};
 use std::net::Shutdown;
 
 use mio::net::TcpStream;
+use quorate::gateway::Connection;
 use quorate::time::Micros;
 
-/// The most lingering sockets. Beyond that, the oldest is closed.
+use crate::net::send_queue::unacknowledged;
+
+/// The most lingering sockets. Beyond that, the oldest that has delivered its replies is closed.
 const MAX_SOCKETS: usize = 256;
 
 /// The interval between reads, in microseconds.
@@ -35,6 +41,8 @@ struct Socket {
     stream: TcpStream,
     silent_since: Micros,
     ends_at: Micros,
+    /// While the kernel may hold the reply to a write: its bytes for the client, and when they last became fewer.
+    undelivered: Option<(usize, Micros)>,
 }
 
 /// All lingering sockets.
@@ -47,17 +55,32 @@ pub(crate) struct Lingering {
 
 impl Lingering {
     /// Shuts the socket down for writing, and waits at most `time` for the client to close. It must be
-    /// deregistered from the poll.
-    pub(crate) fn add(&mut self, now: Micros, stream: TcpStream, time: Micros) {
+    /// deregistered from the poll. If it `has_replies` to writes, it also waits until the client has those.
+    pub(crate) fn add(&mut self, now: Micros, stream: TcpStream, time: Micros, has_replies: bool) {
         // The client is gone already.
         if stream.shutdown(Shutdown::Write).is_err() {
             return;
         }
-        if self.waiting.len() >= MAX_SOCKETS {
-            self.waiting.pop_front();
+        if self.waiting.len() >= MAX_SOCKETS
+            && let Some(oldest) = self.waiting.iter().position(|it| it.undelivered.is_none())
+        {
+            self.waiting.remove(oldest);
         }
-        self.waiting.push_back(Socket { stream, silent_since: now, ends_at: now.saturating_add(time) });
+        let (ends_at, undelivered) = (now.saturating_add(time), has_replies.then_some((usize::MAX, now)));
+        let mut socket = Socket { stream, silent_since: now, ends_at, undelivered };
+        socket.check_delivery(now);
+        self.waiting.push_back(socket);
         self.next_round = now.saturating_add(ROUND);
+    }
+
+    /// The sockets beyond the usual number. They count as clients, so that they cannot use up the file descriptors.
+    pub(crate) fn excess(&self) -> usize {
+        self.waiting.len().saturating_sub(MAX_SOCKETS)
+    }
+
+    /// Whether the kernel holds the reply to a write for a client that has read within `patience`.
+    pub(crate) fn is_delivering(&self, now: Micros, patience: Micros) -> bool {
+        self.waiting.iter().filter_map(|it| it.undelivered).any(|(_, read_at)| now < read_at + patience)
     }
 
     /// When to call [`turn`](Self::turn).
@@ -85,6 +108,7 @@ impl Socket {
     fn drain(&mut self, now: Micros, buffer: &mut [u8], pieces: usize) -> bool {
         for _ in 0..pieces {
             match self.stream.read(buffer) {
+                // A client that has sent its last byte causes no reset.
                 Ok(0) => return false,
                 Ok(_) => self.silent_since = now,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -92,7 +116,17 @@ impl Socket {
                 Err(_) => return false,
             }
         }
-        now < self.ends_at && now < self.silent_since.saturating_add(SILENCE)
+        self.check_delivery(now);
+        self.undelivered.is_some() || (now < self.ends_at && now < self.silent_since.saturating_add(SILENCE))
+    }
+
+    /// Stops waiting for the delivery once it is complete, or the client has stopped reading.
+    fn check_delivery(&mut self, now: Micros) {
+        let Some((before, read_at)) = self.undelivered else { return };
+        let left = unacknowledged(&self.stream);
+        let read_at = if left < before { now } else { read_at };
+        // The end of the stream counts as a byte.
+        self.undelivered = (left > 1 && now < read_at + Connection::PATIENCE).then_some((left, read_at));
     }
 }
 
@@ -117,7 +151,7 @@ mod tests {
         client.write_all(&[7; 100_000]).unwrap();
         server.write_all(b"-ERR too long\r\n").unwrap();
         let mut lingering = Lingering::default();
-        lingering.add(0, server, LONG);
+        lingering.add(0, server, LONG, false);
         // More than the sockets' buffers hold: it arrives only if it is read.
         let sender = std::thread::spawn(move || {
             client.write_all(&vec![7; 32 << 20]).unwrap();
@@ -144,10 +178,24 @@ mod tests {
     fn a_silent_client_is_closed_in_time() {
         let (_silent, server) = pair();
         let mut lingering = Lingering::default();
-        lingering.add(0, server, LONG);
+        lingering.add(0, server, LONG, false);
         lingering.turn(SILENCE - 1);
         assert_eq!(lingering.wake_at(), Some(SILENCE - 1 + ROUND));
         lingering.turn(SILENCE + ROUND);
         assert_eq!(lingering.wake_at(), None);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_socket_stays_while_its_client_reads_the_replies_to_writes() {
+        let (mut client, mut server) = pair();
+        let written: usize = std::iter::from_fn(|| server.write(&[7; 64 << 10]).ok()).sum();
+        let mut lingering = Lingering::default();
+        lingering.add(0, server, LONG, true);
+        lingering.turn(LONG + ROUND);
+        assert!(lingering.is_delivering(LONG, Connection::PATIENCE));
+        // A closed socket would answer this with a reset.
+        client.write_all(b"LPOP jobs\r\n").unwrap();
+        assert_eq!(client.read_to_end(&mut Vec::new()).unwrap(), written);
     }
 }

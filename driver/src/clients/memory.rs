@@ -2,12 +2,16 @@
 //!
 //! A crowd that sends long commands at once has done nothing wrong, and its bytes can wait in the sockets. So while
 //! memory is tight, such clients take turns. If the budget is exceeded all the same, the largest are closed.
+//!
+//! [`ClientMemory`](quorate::gateway::ClientMemory) decides about everything else: whom to evict, and whose write
+//! may run next when the replies to writes have used up their part of the budget.
 
 use std::collections::VecDeque;
 
+use quorate::gateway::Connection;
 use quorate::node;
 use quorate::replica::StateMachine;
-use quorate::time::Micros;
+use quorate::time::{Micros, Now};
 
 use super::{Client, Clients};
 
@@ -46,9 +50,29 @@ impl Turn {
 }
 
 impl Clients {
-    /// Sets the budget in bytes. 0 is none.
-    pub(crate) fn limit_memory(&mut self, bytes: u64) {
-        self.memory.set_limit(usize::try_from(bytes).ok().filter(|it| *it > 0).unwrap_or(usize::MAX));
+    /// Sets the budget, and the [hard limit](quorate::gateway::ClientMemory::set_hard_limit) for replies to writes.
+    /// Both are bytes, and 0 is none.
+    pub(crate) fn limit_memory(&mut self, budget: u64, hard_limit: u64) {
+        let bytes = |limit| usize::try_from(limit).ok().filter(|it| *it > 0).unwrap_or(usize::MAX);
+        self.memory.set_limit(bytes(budget));
+        self.memory.set_hard_limit(bytes(hard_limit).max(bytes(budget)));
+    }
+
+    /// Does what the budget asks for at the end of a turn.
+    pub(super) fn keep_budget<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
+        if self.memory.may_be_exceeded() {
+            self.evict(now, events);
+        }
+        if self.memory.is_search_due(now) {
+            self.drop_stalled(now, events);
+        }
+        while let Some(key) = self.memory.next_in_line()
+            && let Some(client) = self.clients.get_mut(key)
+        {
+            self.memory.count(&mut client.connection);
+            client.arm(key, &mut self.timers);
+        }
+        self.take_turns(now.mono);
     }
 
     /// Whether a client may only be read as far as short commands need.
@@ -68,7 +92,7 @@ impl Clients {
     }
 
     /// Ends turns and begins others, unless the node is congested.
-    pub(super) fn take_turns(&mut self, now: Micros) {
+    fn take_turns(&mut self, now: Micros) {
         let Uploads { turns, waiting } = &mut self.uploads;
         turns.retain_mut(|turn| {
             self.clients.get(turn.key).is_some_and(|it| turn.renew(now, it.connection.input_bytes()))
@@ -93,19 +117,41 @@ impl Clients {
         }
     }
 
-    /// Closes the largest connections if all together exceed the budget.
+    /// Ends the largest connections if all together exceed the budget.
     #[cold]
-    pub(super) fn evict<S: StateMachine>(&mut self, events: &mut Vec<node::Event<S>>) {
+    fn evict<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
         for key in self.memory.victims(self.clients.iter().map(|(_, client)| &client.connection)) {
-            let Some(client) = self.remove(key, events) else { continue };
-            let from = client.stream.socket.peer_addr().map(|it| format!(" at {it}")).unwrap_or_default();
-            self.evicted += 1;
-            self.handshakes.log(&format!(
-                "closed the connection of client {key}{from}: it holds {} KiB, and all together exceed \
-                 maxmemory-clients; let it read its replies sooner, or raise that",
-                client.connection.memory() >> 10
-            ));
+            self.log_eviction(
+                key,
+                "all together exceed maxmemory-clients; let it read its replies sooner, or raise that",
+            );
+            let Some(client) = self.clients.get_mut(key) else { continue };
+            if client.connection.evict() {
+                self.cut(now.mono, key, events);
+            } else {
+                client.awaits_turn = false;
+                self.after_step(now, key, events);
+            }
         }
+    }
+
+    /// Drops the clients that keep the memory for the replies to writes, and do not read.
+    #[cold]
+    fn drop_stalled<S: StateMachine>(&mut self, now: Now, events: &mut Vec<node::Event<S>>) {
+        self.probe_silent_clients(now, Connection::PATIENCE);
+        for key in self.memory.stalled(now, self.clients.values_mut().map(|client| &mut client.connection)) {
+            self.log_eviction(key, "does not read; its writes have run, and their replies are lost");
+            self.remove(key, events);
+        }
+    }
+
+    fn log_eviction(&mut self, key: u64, reason: &str) {
+        let Some(client) = self.clients.get(key) else { return };
+        let from = client.stream.socket.peer_addr().map(|it| format!(" at {it}")).unwrap_or_default();
+        let kib = client.connection.memory() >> 10;
+        self.evicted += 1;
+        self.handshakes
+            .log(&format!("closed the connection of client {key}{from}: it holds {kib} KiB, and {reason}"));
     }
 }
 

@@ -4,6 +4,7 @@
 mod admission;
 mod batch_io;
 mod client;
+mod closing;
 mod denials;
 mod lingering_close;
 mod memory;
@@ -16,7 +17,7 @@ use std::mem;
 use bytes::BytesMut;
 use mio::event::Event as Readiness;
 use mio::{Registry, Token};
-use quorate::gateway::{self, ClientMemory, Commands, Context, Order, Process};
+use quorate::gateway::{self, ClientMemory, Commands, Connection, Context, Order, Process};
 use quorate::node;
 use quorate::replica::{Outcome, Request, StateMachine};
 use quorate::time::{Micros, Now};
@@ -43,9 +44,6 @@ const LISTEN_BYTES: usize = 1 << 10;
 /// The most spare read buffers. A connection holds a buffer only while it has input. A turn that reads from
 /// more clients allocates new ones, which costs more than the rest of a small request.
 const MAX_SPARES: usize = 1024;
-
-/// How long the client of a closing connection may read none of its output, in microseconds.
-const CLOSING: Micros = 2_000_000;
 
 /// All connections of clients.
 #[derive(Debug)]
@@ -407,7 +405,7 @@ impl Clients {
                 self.slow_subscribers += 1;
                 self.handshakes
                     .log(&format!("closed the connection of client {key}: it reads its messages too slowly"));
-                self.remove(key, events);
+                self.cut(now.mono, key, events);
             }
         }
     }
@@ -454,9 +452,16 @@ impl Clients {
             self.timers.remove(&(at, key));
             let Some(client) = self.clients.get_mut(key) else { continue };
             client.timer = None;
-            if client.close_by.is_some_and(|by| by <= now.mono) {
-                self.remove(key, events);
-                continue;
+            let is_late = client.close_by.is_some_and(|by| by <= now.mono);
+            if is_late || !client.connection.is_reading(now, Connection::PATIENCE) {
+                match client.has_read_more(now, &mut self.bytes_out) {
+                    true if is_late => client.extend_closing(now),
+                    false if is_late => {
+                        self.cut(now.mono, key, events);
+                        continue;
+                    }
+                    true | false => {}
+                }
             }
             if client.connection.wake_at().is_some_and(|at| at <= now.mono) {
                 client.connection.step(now, gateway::Event::Wake, context, &mut self.actions);
@@ -515,7 +520,7 @@ impl Clients {
                     #[cfg(target_os = "linux")]
                     let _ = rustix::net::sockopt::set_tcp_cork(&client.stream.socket, true);
                     client.closing = true;
-                    client.close_by = Some(now.mono.saturating_add(CLOSING));
+                    client.extend_closing(now);
                 }
             }
             // An unknown action of a newer library is ignored, and the connection stays open.
@@ -537,7 +542,10 @@ impl Clients {
                 self.close(now.mono, key, events);
             } else {
                 // Its socket was writable, so the client reads.
-                client.close_by = client.close_by.map(|_| now.mono.saturating_add(CLOSING));
+                client.connection.note_progress(now);
+                if client.closing {
+                    client.extend_closing(now);
+                }
                 self.memory.count(&mut client.connection);
                 client.queue(key, &mut self.ready, &mut self.dirty);
                 // A connection that was paused by its output resumes once that is written.
@@ -545,44 +553,10 @@ impl Clients {
             }
         }
         self.dirty.give_back(dirty);
-        if self.memory.may_be_exceeded() {
-            self.evict(events);
-        }
-        self.take_turns(now.mono);
+        self.keep_budget(now, events);
         if let Some(line) = self.denials.summary(now.mono) {
             self.handshakes.stderr().audit(line);
         }
-    }
-
-    /// Closes a connection whose last reply is written.
-    #[cold]
-    fn close<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
-        let Some(client) = self.remove(key, events) else { return };
-        let mut socket = client.stream.finish();
-        if !(client.ended && client.ending) && self.registry.deregister(&mut socket).is_ok() {
-            let is_hopeless = client.connection.has_read_garbage();
-            self.lingering.add(
-                now,
-                socket,
-                if is_hopeless { lingering_close::SHORT } else { lingering_close::LONG },
-            );
-        }
-    }
-
-    #[cold]
-    fn remove<S: StateMachine>(&mut self, key: u64, events: &mut Vec<node::Event<S>>) -> Option<Client> {
-        self.forget(key).inspect(|_| events.push(node::Event::ConnectionClosed { connection: key }))
-    }
-
-    /// Removes a client without notifying the node.
-    fn forget(&mut self, key: u64) -> Option<Client> {
-        let mut client = self.clients.remove(key)?;
-        self.memory.forget(&mut client.connection);
-        if let Some(at) = client.timer {
-            self.timers.remove(&(at, key));
-        }
-        self.refused.full += u64::from(self.reserve.remove(&key) && !client.connection.is_logged_in());
-        Some(client)
     }
 }
 

@@ -50,7 +50,16 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         }
         self.node.set_allowance(*allowance);
         self.process.set_allowance(self.id, *allowance);
-        self.clients.limit_memory(self.memory_of_clients());
+        self.clients.limit_memory(self.memory_of_clients(), self.most_unread_replies());
+    }
+
+    /// The bytes of unread replies to writes at which the process is about to be killed. 0 while it has room.
+    fn most_unread_replies(&self) -> u64 {
+        match self.memory.allowance {
+            Allowance { limit: Some(limit), pressure: Pressure::Critical, .. } => limit / 4,
+            Allowance { limit: Some(_), .. } => 0,
+            Allowance { limit: None, .. } => self.process.system_memory / 2,
+        }
     }
 
     fn memory_of_clients(&self) -> u64 {

@@ -205,7 +205,7 @@ pub struct EventLoop<S: StateMachine> {
     /// Bound, but not polled until the node has recovered.
     peer_listener: Option<TcpListener>,
     signal: StopSignal,
-    stop: Option<stop::Stop>,
+    stop: Option<gateway::Stop>,
     stopped: bool,
     fault: Option<Fault>,
 }
@@ -298,7 +298,7 @@ where
             self.clients.wake_at(),
             calls,
             self.post.as_ref().and_then(|it| it.due),
-            self.stop.map(|it| it.until),
+            self.stop.map(|it| it.wake_at()),
         ];
         let until = due.into_iter().flatten().min().map_or(MAX_SLEEP, |at| at.saturating_sub(now));
         until.min(MAX_SLEEP)

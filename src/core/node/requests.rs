@@ -297,10 +297,14 @@ impl<S: StateMachine> Node<S> {
 
     /// Emits the single reply to a client's request.
     #[inline]
-    fn answer(&mut self, asked: &Asked, outcome: Outcome, out: &mut Actions<S>) {
+    fn answer(&mut self, asked: &Asked, mut outcome: Outcome, out: &mut Actions<S>) {
         match outcome {
             Outcome::Refused(_) if asked.request.is_write() => {
                 self.requests.refusals.note(asked.id.connection, asked.epoch, asked.id.number);
+            }
+            // A query has no effect that could be in doubt. After an empty reply, its client reads again.
+            Outcome::Undetermined if matches!(asked.request, Request::Block { is_query: true, .. }) => {
+                outcome = Outcome::Reply(Bytes::new());
             }
             Outcome::Undetermined => self.counters.undetermined += 1,
             _ => {}

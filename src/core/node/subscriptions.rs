@@ -3,7 +3,8 @@
 //!
 //! A node reports each change to its peers, and all counts on a new connection. The counts are
 //! valid while that connection lasts. A node that may miss messages closes its subscribers'
-//! connections, because they could not notice the gap otherwise.
+//! connections, because they could not notice the gap otherwise. So does a node that has stopped applying the
+//! log, for example because its disk hangs: its subscribers cannot tell that from a quiet channel.
 //!
 //! A client or a peer may have hundreds of thousands of topics. So to forget them, or to report all to a new peer,
 //! are *chores*, which are done in pieces.
@@ -22,12 +23,16 @@ use super::{Action, Actions, LinkId, Node};
 use crate::codec::peer::PeerMessage;
 use crate::cow_map::CowMap;
 use crate::pubsub::{Audience, MAX_TOPIC_BYTES, Scope, Topic, counted};
-use crate::raft::NodeId;
-use crate::replica::StateMachine;
+use crate::raft::{LogIndex, NodeId};
+use crate::replica::{self, Request, StateMachine, Tag};
 use crate::time::Micros;
 
 /// Subscribers stay for this many election timeouts without a leader, and for at least a second.
 const LEADERLESS_TIMEOUTS: u64 = 6;
+
+/// Subscribers also stay for this many seconds at a node that applies nothing although the cluster has committed more.
+/// A shorter stall of a disk only delays messages, while a closed subscriber misses some.
+const STALLED_SECONDS: u64 = 5;
 
 /// Chores get through so many topics in such a time. Peers have to keep up with the reports.
 const CHORES: (usize, Micros) = (1024, 8_000);
@@ -57,6 +62,10 @@ pub(super) struct Subscriptions {
     /// The replica's count of switches to a snapshot, as of its last step.
     switches: u64,
     pub(super) cut_off_since: Option<Micros>,
+    /// The applied index at the last check of the subscribers.
+    applied: LogIndex,
+    /// The barriers with which the checks have asked since then whether the log has more. One passes if it has not.
+    probes: Vec<Tag>,
 }
 
 impl Subscriptions {
@@ -116,6 +125,11 @@ impl Subscriptions {
         self.audience.recount(&topic, before, after);
         self.changed.insert(topic, after);
         self.has_work = true;
+    }
+
+    /// Returns whether a barrier that has passed was a probe. This node then has all committed messages.
+    pub(super) fn confirm(&mut self, tag: Tag) -> bool {
+        self.probes.contains(&tag).then(|| self.probes.clear()).is_some()
     }
 
     pub(super) fn forget(&mut self, connection: u64) {
@@ -260,11 +274,44 @@ impl<S: StateMachine> Node<S> {
         let is_cut_off = self.leader.is_none() || (self.is_disk_full() && !self.leads());
         let since = self.subscriptions.cut_off_since.unwrap_or(self.now.mono);
         self.subscriptions.cut_off_since = is_cut_off.then_some(since);
-        if is_cut_off
-            && self.now.mono - since > self.config.raft.election_timeout.saturating_mul(LEADERLESS_TIMEOUTS)
-        {
+        let patience = self.config.raft.election_timeout.saturating_mul(LEADERLESS_TIMEOUTS);
+        if is_cut_off && self.now.mono - since > patience {
+            self.dismiss_subscribers(out);
+        } else if self.is_stalled(STALLED_SECONDS.max(patience.div_ceil(1_000_000))) {
+            out.warn(
+                "closed all subscribers: this node has not applied the log for some seconds, so they would hear \
+                 nothing; check its disk, and see 'quorate status'"
+                    .into(),
+            );
             self.dismiss_subscribers(out);
         }
+    }
+
+    /// Whether this node has subscribers, and has neither applied an entry nor passed a barrier in so many checks.
+    /// Checks are counted instead of time, so that a process that was paused gets its chance to catch up.
+    fn is_stalled(&mut self, checks: u64) -> bool {
+        let Some(replica) = self.member.as_ref().map(|it| &it.replica) else { return false };
+        let (applied, it) = (replica.applied().index, &mut self.subscriptions);
+        let has_applied = mem::replace(&mut it.applied, applied) != applied;
+        let is_working = has_applied || replica.is_state_lent() || !it.undelivered.is_empty();
+        if is_working || it.topics.is_empty() || planted!("stalled-node-keeps-its-subscribers") {
+            it.probes.clear();
+            return false;
+        }
+        if it.probes.len() as u64 >= checks {
+            it.probes.clear();
+            return true;
+        }
+        let (tag, deadline) =
+            (self.requests.tag(), self.now.mono.saturating_add(self.config.request_timeout));
+        it.probes.push(tag);
+        self.inbox.push(replica::Event::Request {
+            tag,
+            client: u64::MAX,
+            deadline,
+            request: Request::Barrier,
+        });
+        false
     }
 
     #[cold]

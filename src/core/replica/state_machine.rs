@@ -432,8 +432,9 @@ pub trait View: Send + 'static {
     /// nothing more. [`Restorer::push`] gets the same bytes in chunks of any length.
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool;
 
-    /// The most bytes that it keeps in memory, if the state replaces all that they share. A node gives up the
-    /// oldest [long replies](Answer::Pieces) when they keep more than the state has.
+    /// About how many bytes it keeps in memory. An upper bound will do: all that it refers to. It is better to
+    /// divide bytes that it shares with the state or with other views by the number of their owners. A node gives
+    /// up the oldest [long replies](Answer::Pieces) to queries when they keep more than the state has.
     fn retained_bytes(&self) -> u64 {
         0
     }

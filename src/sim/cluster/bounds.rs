@@ -36,7 +36,15 @@ impl<S: StateMachine> Cluster<S> {
                 return Err(format!("bounds: a step went on with {what} after {done} ns of {most}"));
             }
         }
-        let clients = self.equip.map(|_| ("clients", self.client_bytes(node), process.client_memory.limit()));
+        // A scenario may lower the budget below one reply, which then has to be delivered all the same.
+        let clients = self.equip.into_iter().flat_map(|_| {
+            let [all, evictable] = self.client_bytes(node);
+            let limit = process.client_memory.limit();
+            [
+                ("clients", all, super::gateways::CLIENT_BYTES),
+                ("clients that are owed nothing", evictable, limit),
+            ]
+        });
         match process.node.budgets().into_iter().chain(clients).find(|(_, used, most)| used > most) {
             Some((what, used, most)) => Err(format!("bounds: {what} hold {used} bytes of {most}")),
             None => Ok(()),

@@ -17,6 +17,9 @@ use crate::replica::{SessionId, StateMachine};
 use crate::sim::census::met;
 use crate::time::Micros;
 
+/// The usual slow client reads so many bytes at a time.
+const SLOW_BYTES: usize = 100;
+
 /// Names a clerk of a cluster.
 pub type ClerkId = usize;
 
@@ -46,8 +49,10 @@ pub(super) struct Client {
     broken: BTreeSet<client::LinkId>,
     /// The only nodes that it reaches; `None` for all.
     pub(super) reach: Option<BTreeSet<NodeId>>,
-    /// Whether it reads a few bytes at a time.
-    pub(super) is_slow: bool,
+    /// For a slow client: how many bytes it reads at a time.
+    pub(super) pace: Option<usize>,
+    /// Whether a server that was running has decided to close its connection.
+    pub(super) was_closed: bool,
     /// Calls that have not ended, with their names in the log once they have one.
     open: BTreeMap<CallId, Option<(SessionId, u64)>>,
     done: BTreeMap<CallId, Result<Value, ClerkError>>,
@@ -89,7 +94,8 @@ impl Client {
             links: BTreeMap::new(),
             broken: BTreeSet::new(),
             reach: None,
-            is_slow: false,
+            pace: None,
+            was_closed: false,
             open: BTreeMap::new(),
             done: BTreeMap::new(),
         }
@@ -130,10 +136,20 @@ impl<S: StateMachine> Cluster<S> {
     /// Opens a connection to `node`, whose bytes the caller writes and reads.
     #[doc(hidden)]
     pub fn open_socket(&mut self, node: NodeId, is_slow: bool) -> ClerkId {
-        self.clients.push(Client { is_slow, ..Client::new(Caller::Socket) });
+        self.open_paced_socket(node, is_slow.then_some(SLOW_BYTES))
+    }
+
+    /// The same for a client that reads at most `pace` bytes in 10 ms.
+    pub(in crate::sim) fn open_paced_socket(&mut self, node: NodeId, pace: Option<usize>) -> ClerkId {
+        self.clients.push(Client { pace, ..Client::new(Caller::Socket) });
         let socket = self.clients.len() - 1;
         self.accept(socket, 0, &addresses(node).client);
         socket
+    }
+
+    /// Whether the server has closed a socket's connection by its own decision, and not by a crash.
+    pub(in crate::sim) fn has_server_closed(&self, socket: ClerkId) -> bool {
+        self.clients[socket].was_closed
     }
 
     #[doc(hidden)]

@@ -20,9 +20,8 @@ use crate::time::Micros;
 /// The bytes of two or three short commands.
 const SHORT_JOINED: usize = 64;
 
-/// A slow client reads so many bytes at a time, with such pauses. Its gateway takes no commands while
+/// A slow client reads some bytes at a time, with such pauses. Its gateway takes no commands while
 /// that much output waits.
-const SLOW_BYTES: usize = 100;
 const SLOW_PAUSE: Micros = 10_000;
 
 /// The budget for all connections of a whole server.
@@ -32,7 +31,7 @@ pub(super) const CLIENT_BYTES: usize = 8 << 20;
 #[derive(Debug)]
 pub(super) struct Gateway {
     pub(super) node: NodeId,
-    connection: Connection,
+    pub(super) connection: Connection,
     pub(super) clerk: ClerkId,
     pub(super) link: client::LinkId,
     /// What the clerk has written and the gateway has not read, in order: a stopped process reads it later.
@@ -61,7 +60,7 @@ impl<S: StateMachine> Cluster<S> {
     pub(super) fn accept(&mut self, clerk: ClerkId, link: client::LinkId, endpoint: &str) {
         let client = &self.clients[clerk];
         let found = self.machines.iter().find(|(id, machine)| {
-            machine.is_up()
+            machine.process.as_ref().is_some_and(|it| !it.shared.draining)
                 && addresses(**id).client == endpoint
                 && client.reach.as_ref().is_none_or(|nodes| nodes.contains(id))
         });
@@ -76,10 +75,10 @@ impl<S: StateMachine> Cluster<S> {
             redirect: !machine.config.forward,
             // What is one entry on one connection is several on the next, and many on the third.
             max_joined: [defaults.max_joined, SHORT_JOINED, 0][(id % 3) as usize],
-            output_soft_limit: if client.is_slow { SLOW_BYTES } else { defaults.output_soft_limit },
+            output_soft_limit: client.pace.unwrap_or(defaults.output_soft_limit),
             ..defaults
         };
-        let gateway = Gateway {
+        let mut gateway = Gateway {
             node,
             connection: Connection::new(id, "clerk:1", machine.clock.read(now), &settings),
             clerk,
@@ -89,9 +88,14 @@ impl<S: StateMachine> Cluster<S> {
             asked: now,
             answered: now,
             wakes_at: 0,
-            reads_at: client.is_slow.then_some(now),
+            reads_at: client.pace.map(|_| now),
             is_closing: false,
         };
+        if self.equip.is_some()
+            && let Some(process) = &mut self.machine(node).process
+        {
+            process.client_memory.manage(&mut gateway.connection);
+        }
         self.clients[clerk].links.insert(link, id);
         self.gateways.insert(id, gateway);
         self.tell_clerk(now, clerk, client::Event::Connected { link });
@@ -172,7 +176,7 @@ impl<S: StateMachine> Cluster<S> {
         for &connection in to {
             match self.gateways.get_mut(&connection).map(|gateway| gateway.connection.deliver(now, &push)) {
                 Some(true) => self.write_gateway(connection),
-                Some(false) => self.end_gateway(connection),
+                Some(false) => self.close_gateway(connection),
                 None => {}
             }
         }
@@ -244,8 +248,10 @@ impl<S: StateMachine> Cluster<S> {
             None => gateway.connection.take_output(),
             Some(at) if at > self.now || gateway.connection.output().is_empty() => Vec::new(),
             Some(_) => {
-                let piece: Vec<u8> = gateway.connection.output().iter().copied().take(SLOW_BYTES).collect();
+                let (output, pace) = (gateway.connection.output(), self.clients[gateway.clerk].pace);
+                let piece = output[..output.len().min(pace.unwrap_or(usize::MAX))].to_vec();
                 gateway.connection.written(piece.len());
+                gateway.connection.note_progress(self.machines[&gateway.node].clock.read(self.now));
                 gateway.reads_at = Some(self.now + SLOW_PAUSE);
                 self.queue.push(self.now + SLOW_PAUSE, Happening::Wire(Wire::Reads { connection }));
                 piece
@@ -254,34 +260,75 @@ impl<S: StateMachine> Cluster<S> {
         self.answer_clerk(connection, written.into());
         let Some(gateway) = self.gateways.get_mut(&connection) else { return };
         if gateway.is_closing && gateway.connection.output().is_empty() {
-            return self.end_gateway(connection);
-        }
-        if let Some(at) = gateway.connection.wake_at() {
-            gateway.wakes_at = self.machines[&gateway.node].clock.when(at).max(self.now);
-            self.queue.push(gateway.wakes_at, Happening::Wire(Wire::GatewayWakes { connection }));
+            return self.close_gateway(connection);
         }
         if gateway.unread > 0 && gateway.connection.wants_input() {
             gateway.unread -= 1;
             self.queue.push(self.now, Happening::Wire(Wire::Asks { connection }));
         }
-        let (node, is_whole) = (gateway.node, self.equip.is_some());
-        let process = self.machines.get_mut(&node).and_then(|it| it.process.as_mut()).filter(|_| is_whole);
-        let Some(memory) = process.map(|it| &mut it.client_memory) else { return };
-        memory.count(&mut gateway.connection);
-        if memory.may_be_exceeded() {
-            let all = self.gateways.values().filter(|it| it.node == node).map(|it| &it.connection);
-            memory.victims(all).into_iter().for_each(|victim| self.end_gateway(victim));
+        let node = gateway.node;
+        self.count_gateway(connection);
+        self.keep_client_budget(node);
+    }
+
+    /// Counts the memory of a connection, and plans its next wake-up.
+    fn count_gateway(&mut self, connection: u64) {
+        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
+        let Some(machine) = self.machines.get_mut(&gateway.node) else { return };
+        if let Some(process) = machine.process.as_mut().filter(|_| self.equip.is_some()) {
+            process.client_memory.count(&mut gateway.connection);
+        }
+        if let Some(at) = gateway.connection.wake_at() {
+            gateway.wakes_at = machine.clock.when(at).max(self.now);
+            self.queue.push(gateway.wakes_at, Happening::Wire(Wire::GatewayWakes { connection }));
         }
     }
 
-    /// What the connections of a node hold beyond 16 KiB each, counted anew.
-    pub(super) fn client_bytes(&self, node: NodeId) -> usize {
-        let all = self.gateways.values().filter(|it| it.node == node);
-        all.map(|it| it.connection.memory().saturating_sub(16 << 10)).sum()
+    /// Does what the budget of a node's connections asks of a driver.
+    pub(super) fn keep_client_budget(&mut self, node: NodeId) {
+        let Some(machine) = self.machines.get_mut(&node) else { return };
+        let now = machine.clock.read(self.now);
+        let Some(memory) = machine.process.as_mut().map(|it| &mut it.client_memory) else { return };
+        let (mut victims, mut stalled) = (Vec::new(), Vec::new());
+        if memory.may_be_exceeded() {
+            victims =
+                memory.victims(self.gateways.values().filter(|it| it.node == node).map(|it| &it.connection));
+        }
+        if memory.is_search_due(now) {
+            let all = self.gateways.values_mut().filter(|it| it.node == node);
+            stalled = memory.stalled(now, all.map(|it| &mut it.connection));
+        }
+        for victim in victims {
+            match self.gateways.get_mut(&victim).is_some_and(|it| it.connection.evict()) {
+                true => self.close_gateway(victim),
+                false => self.count_gateway(victim),
+            }
+        }
+        stalled.into_iter().for_each(|connection| self.close_gateway(connection));
+        while let Some(next) =
+            self.machine(node).process.as_ref().and_then(|it| it.client_memory.next_in_line())
+        {
+            self.count_gateway(next);
+        }
     }
 
-    fn gateways_of(&self, node: NodeId) -> Vec<u64> {
+    /// What the connections of a node hold beyond 16 KiB each, counted again: all, and those that owe no reply.
+    pub(super) fn client_bytes(&self, node: NodeId) -> [usize; 2] {
+        let all = self.gateways.values().filter(|it| it.node == node).map(|it| &it.connection);
+        let bytes = |it: &Connection| it.memory().saturating_sub(16 << 10);
+        [all.clone().map(bytes).sum(), all.filter(|it| !it.owes_reply()).map(bytes).sum()]
+    }
+
+    pub(super) fn gateways_of(&self, node: NodeId) -> Vec<u64> {
         self.gateways.iter().filter(|(_, gateway)| gateway.node == node).map(|(&id, _)| id).collect()
+    }
+
+    /// The server ends a connection by its own decision.
+    pub(super) fn close_gateway(&mut self, connection: u64) {
+        if let Some(gateway) = self.gateways.get(&connection) {
+            self.clients[gateway.clerk].was_closed = true;
+        }
+        self.end_gateway(connection);
     }
 
     /// The process of `node` ended, and its connections with it.

@@ -60,6 +60,8 @@ pub struct Machine<S: StateMachine> {
     pub(super) is_watched: bool,
     /// The process is paused until then. Events for it wait.
     pub paused_until: Micros,
+    /// No disk operation that begins ends before this time.
+    pub(in crate::sim) disk_hangs_until: Micros,
     /// What waits until it goes on, in order.
     pub(super) postponed: Vec<Happening<S>>,
     /// How long everything takes on this machine, in percent of the usual time.
@@ -92,6 +94,8 @@ pub(super) struct Process<S: StateMachine> {
     /// The generation of the users that all of them have seen.
     pub(super) users_seen: u64,
     pub(super) client_memory: gateway::ClientMemory,
+    /// A planned stop, and whether the node has reported its end.
+    pub(super) stop: Option<(gateway::Stop, bool)>,
     /// The node's work before its last step.
     pub(super) work_before: [crate::budget::Work; 3],
     pub(super) inbox: Vec<Event<S>>,
@@ -117,6 +121,7 @@ impl<S: StateMachine> Process<S> {
             shared: gateway::Process::default(),
             users_seen: 0,
             client_memory: gateway::ClientMemory::new(super::gateways::CLIENT_BYTES),
+            stop: None,
             work_before: Default::default(),
             inbox: Vec::new(),
             log: LogLane::default(),
@@ -155,6 +160,7 @@ impl<S: StateMachine> Machine<S> {
             is_enrolled,
             is_watched: true,
             paused_until: 0,
+            disk_hangs_until: 0,
             postponed: Vec::new(),
             slowness: 100,
             crash_within: None,

@@ -23,6 +23,7 @@ mod processes;
 mod promises;
 mod refounding;
 mod safety;
+mod server_faults;
 mod settings;
 mod tasks;
 mod watch;
@@ -65,6 +66,8 @@ const MAX_FRAME: usize = 64 << 20;
 /// Something that is going to happen.
 #[derive(Debug)]
 enum Happening<S: StateMachine> {
+    /// The next stage of a planned stop may begin.
+    Stops { node: NodeId, life: u64 },
     /// A node looks at its inbox.
     Turn { node: NodeId, life: u64 },
     /// A node may have to wake up.

@@ -27,6 +27,7 @@ impl<S: StateMachine> Cluster<S> {
                 }
             }
             Happening::Wire(wire) => self.wire(wire),
+            Happening::Stops { node, life } => self.advance_stop(node, life),
             Happening::Outside { node, life, event } => self.deliver(node, life, event),
             Happening::Opened { link, dialled } => self.deliver_on(link, Event::LinkOpened { link, dialled }),
             Happening::Frame { link, payload, message } => {
@@ -158,7 +159,10 @@ impl<S: StateMachine> Cluster<S> {
                 self.step_gateway(connection, crate::gateway::Event::Invalidate(keys))
             }
             Action::Discard(garbage) => drop(garbage),
-            Action::Stopped => self.end(node, super::Crash::Process),
+            Action::Stopped => match &mut process.stop {
+                Some((_, is_stopped)) => *is_stopped = true,
+                None => self.end(node, super::Crash::Process),
+            },
             Action::Halt(fault) => {
                 let words = format!("halted: {fault}");
                 self.trace.record(self.now, node, "halt", &[words.as_bytes()], || words.clone());
@@ -347,6 +351,7 @@ impl<S: StateMachine> Cluster<S> {
         let op = machine.process.as_ref().and_then(op);
         let is_sync = matches!(op, Some(DiskOp::Sync { .. } | DiskOp::SyncDirectory));
         let takes = machine.disk.duration(op, &mut self.rng) * machine.slowness / 100;
+        let takes = takes.max(machine.disk_hangs_until.saturating_sub(now));
         if let Some(crash) = machine.begins_op() {
             let life = machine.lives;
             let at = now + self.rng.below(takes.max(1));

@@ -122,6 +122,8 @@ pub(super) struct Conversation {
     /// The numbers of the messages that it got.
     pub(super) messages: Vec<usize>,
     pub(super) is_open: bool,
+    /// Whether the server has closed it by its own decision, while the client was reading.
+    pub(super) was_closed: bool,
     /// For each reply to come, the call that it ends.
     awaited: VecDeque<Option<usize>>,
     input: Vec<u8>,
@@ -142,6 +144,11 @@ impl Conversation {
     /// The reply to its last call, once that has come.
     pub(super) fn last_reply(&self) -> Option<&Value> {
         self.calls.last()?.answer.as_ref().map(|(reply, _)| reply)
+    }
+
+    /// Whether all its calls have their replies.
+    pub(super) fn is_answered(&self) -> bool {
+        self.awaited.is_empty()
     }
 
     fn is_subscribed(&self) -> bool {
@@ -384,10 +391,17 @@ impl Clients {
     }
 
     pub(super) fn connect(&mut self, cluster: &mut Cluster<KvStore>, node: NodeId, is_slow: bool) -> ClerkId {
-        let socket = cluster.open_socket(node, is_slow);
+        self.adopt(cluster.open_socket(node, is_slow), node)
+    }
+
+    /// Begins the history of a new socket.
+    pub(super) fn adopt(&mut self, socket: ClerkId, node: NodeId) -> ClerkId {
         let (calls, messages, awaited, input, cached) = Default::default();
-        self.history
-            .insert(socket, Conversation { node, calls, messages, is_open: true, awaited, input, cached });
+        let (is_open, was_closed) = (true, false);
+        self.history.insert(
+            socket,
+            Conversation { node, calls, messages, is_open, was_closed, awaited, input, cached },
+        );
         socket
     }
 
@@ -414,6 +428,7 @@ impl Clients {
         for (socket, bytes) in cluster.read_sockets() {
             let Some(conversation) = self.history.get_mut(&socket).filter(|it| it.is_open) else { continue };
             conversation.is_open = bytes.is_some();
+            conversation.was_closed = bytes.is_none() && cluster.has_server_closed(socket);
             if conversation.is_subscribed() {
                 self.last_message_at = cluster.now();
             }

@@ -77,6 +77,11 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
         let is_logged = || log.out_of_memory.iter().any(|index| is_once || *index > call.sent.committed);
         let (met, is_right) = match (reply, ran) {
             _ if refusal.is_some() && !is_once && ran.is_some() => ("", false),
+            (None, Some(_)) if conversation.was_closed && !is_once => {
+                return Err(format!(
+                    "replies: the server closed the connection after operation {number} ran"
+                ));
+            }
             (None, _) => ("writes: connection lost", true),
             (Some(reply), _) if reply.error_code() == Some(b"UNDETERMINED") => ("writes: undetermined", true),
             (Some(reply), _) if is_refusal(reply) => {
@@ -89,7 +94,7 @@ fn writes(conversation: &Conversation, ops: &[Op], log: &Log, tally: &mut Tally)
                 ("writes: refused before the raise", is_early && (is_once || ran.is_none()))
             }
             (Some(Value::Error(text)), _) if !call.spoilt_by.is_empty() && text.starts_with(b"EXECABORT") => {
-                ("writes: refused", is_once || ran.is_none())
+                ("writes: refused", ran.is_none())
             }
             (Some(Value::Error(text)), _)
                 if !is_once && text.starts_with(b"EXECABORT") && text.ends_with(OOM.as_bytes()) =>

@@ -14,6 +14,7 @@
 //! | `episodes` | what happens to the cluster | a situation |
 //! | `failovers` | the episode in which clients may see no error | a way to lose a leader |
 //! | `queues` | the episode in which workers block, and its judge | a blocking command |
+//! | `client_rules` | a run that checks replies, retries and silence, under shortages, stops and moves | a way to close or refuse |
 //! | `pressure` | a run in which queues meet limits, load and a full disk | a limit |
 //! | `large` | runs with heavy entries, requests in parts, and long pauses | a rule of those |
 //! | `cache`, `greed` | runs of their own, with a full cache and with clients beyond the budgets | a budget |
@@ -24,6 +25,7 @@
 //! [The page on testing](crate::docs::testing#the-whole-server) lists the promises.
 
 mod cache;
+mod client_rules;
 mod clients;
 mod collections;
 mod episodes;
@@ -63,6 +65,7 @@ const PATIENCE: Micros = 20 * SECOND;
 /// A promise was broken.
 pub fn run(seed: u64) -> Checked<Tally> {
     let mut tally = play(seed, seed % 8 == 7)?;
+    tally.merge(&client_rules::play(seed)?);
     if seed.is_multiple_of(5) {
         tally.merge(&play_cache(seed)?);
     }

@@ -9,7 +9,7 @@ fn the_whole_server_keeps_its_promises() {
     (0..14).for_each(|seed| tally.merge(&run(seed).unwrap()));
     // In this one, workers leave and pushes are heavy.
     tally.merge(&play_large(11).unwrap());
-    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 47, "{tally:?}");
+    assert!(tally.of("writes: acknowledged") > 1_000 && tally.iter().count() == 50, "{tally:?}");
 }
 
 /// Each bug is found by its checker, in a run that passes without it. The search begins at the first seed
@@ -159,6 +159,28 @@ fn each_budget_and_each_rule_of_caches_is_needed() {
 fn each_rule_of_caches_at_clients_is_needed() {
     is_found(play_tracking, "invalidation-overtakes-its-reply", "stale cache", 0);
     is_found(play_tracking, "silent-node-keeps-its-caches", "stale cache", 0);
+}
+
+#[test]
+#[ignore = "slow; see .ci/release rules"]
+fn each_rule_of_replies_retries_and_silence_is_needed() {
+    for (name, checker) in [
+        ("eviction-drops-owed-replies", "replies"),
+        ("kill-drops-owed-replies", "replies"),
+        ("stop-does-not-await-readers", "replies"),
+        ("view-of-a-write-is-given-up", "replies"),
+        ("write-runs-without-memory-for-its-reply", "bounds"),
+        ("guard-answers-a-retry", "retries"),
+        ("moved-transaction-is-aborted", "retries"),
+        ("refused-once-stays-in-multi", "retries"),
+        ("waiter-awaits-the-log-for-ever", "silence"),
+        ("stalled-node-keeps-its-subscribers", "silence"),
+        ("removed-group-keeps-its-subscribers", "silence"),
+        ("readonly-outlives-the-leadership", "stale read"),
+        ("readonly-misses-its-own-write", "stale read"),
+    ] {
+        is_found(client_rules::play, name, checker, 0);
+    }
 }
 
 /// Counterexample: a batch was admitted as one record, and written as several.

@@ -73,6 +73,8 @@ pub use connection::{
 pub use health::Health;
 pub(crate) use process::is_sentinel_channel;
 pub use process::{CommandStats, Options, Process, SlowCommand, SlowLog, Totals};
+#[doc(hidden)]
+pub use process::{Stop, StopFacts, StopStage};
 pub use settings::{Deadlines, Settings, parse_size};
 pub(crate) use table::is_reserved;
 pub use table::{Commands, Service};

@@ -111,6 +111,12 @@ impl Reply {
         self.bytes().first() == Some(&b'-')
     }
 
+    /// The text of an error, from its code on. Bytes of a client that are not UTF-8 end it early.
+    pub(super) fn error_text(&self) -> &str {
+        let bytes = self.bytes().get(1..).unwrap_or_default();
+        bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid().trim_end())
+    }
+
     /// Appends the reply in the version `protocol`.
     pub(super) fn render(&self, protocol: Protocol, out: &mut Vec<u8>) {
         match protocol {

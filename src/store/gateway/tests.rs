@@ -13,8 +13,11 @@ mod fuzz;
 mod generic;
 mod membership;
 mod mixed;
+mod once;
+mod owed_replies;
 mod pieces;
 mod pipelines;
+mod readonly;
 mod subscribers;
 mod table;
 mod transactions;
@@ -125,7 +128,7 @@ impl Harness {
             match action {
                 Action::Request { request: Request::Unblock, .. } => self.unblocks += 1,
                 Action::Request { id, epoch, request } => {
-                    assert_eq!(id.connection, 5);
+                    assert_eq!(id.connection, self.connection.id);
                     self.requests.push_back((id.number, epoch, request));
                 }
                 Action::ListClients => self.lists += 1,

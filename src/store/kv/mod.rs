@@ -76,6 +76,7 @@ mod number;
 mod pipeline;
 mod prefix;
 mod reply;
+mod returns;
 #[doc(hidden)]
 pub mod scripted;
 mod selection;
@@ -107,6 +108,7 @@ pub use pipeline::pipelined;
 pub(crate) use pipeline::{hides_entries, is_pop, join, removes_items};
 pub use pipeline::{may_join, pipeline, unanswered};
 pub(crate) use prefix::Prefix;
+pub(crate) use returns::{Returns, returns};
 pub use selection::parse_in;
 pub(crate) use shard::serving::{ONE_DATABASE, awaited_move};
 pub(crate) use store::Parcel;

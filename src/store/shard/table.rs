@@ -45,7 +45,7 @@ pub struct Table {
     pub(crate) era: Epoch,
     pub(super) promised: Epoch,
     /// The number of the next new group.
-    pub(super) next: GroupId,
+    pub(crate) next: GroupId,
     /// The group that is being removed.
     pub retiring: Option<GroupId>,
     /// Whether this group has been removed. It only redirects clients then.

@@ -1,4 +1,4 @@
-//! The kernel's side of a [`Ring`](super::Ring), and the only unsafe code of Quorate.
+//! The kernel's side of a [`Ring`](super::Ring). It needs unsafe code.
 
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::{fmt, fs, io};

@@ -1,11 +1,17 @@
 //! Replies that are too long for one step. The node that answered the read keeps a view of the reply,
 //! and reads a piece of it whenever the client's connection asks for one. So no node holds more of a reply
 //! than its client is about to take. A follower that has forwarded the read also forwards these requests.
+//!
+//! A view keeps the data that later writes replace, so views have a budget. Beyond it, the oldest views of plain
+//! reads are given up: their clients can ask again. A view that answers a write, such as `LRANGE` and `LTRIM`
+//! in one entry, is the only copy of what that write has removed. It is never given up. Instead the node reports
+//! that it [keeps old data](Node::keeps_old_data), and connections stop putting reads into entries.
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use core::cmp::Reverse;
 use core::ops::RangeInclusive;
 
 use bytes::Bytes;
@@ -28,14 +34,25 @@ const PIECES_PER_STEP: usize = 2;
 /// The long replies that have begun.
 #[derive(Debug, Default)]
 pub(in crate::node) struct LongReplies {
-    /// Each with the [turnover](Node::turnover) at which it was taken.
-    views: BTreeMap<Reader, (Box<dyn View>, u64)>,
+    views: BTreeMap<Reader, Kept>,
+    /// Whether the views of writes alone exceeded the budget when they were last compared with it.
+    keeps_old_data: bool,
     /// The turnover at which the views are next compared with their budget.
     checked_at: u64,
     /// The readers that wait for a piece, in the order in which they asked.
     asked: VecDeque<Reader>,
     /// Forwarded reads whose views are at the other end of a link, with their ids there.
     at_peers: BTreeMap<RequestId, (LinkId, u64)>,
+}
+
+/// The rest of a long reply.
+#[derive(Debug)]
+struct Kept {
+    view: Box<dyn View>,
+    /// The [turnover](Node::turnover) at which it was taken.
+    taken_at: u64,
+    /// Whether it answers an entry of the log, so that its client cannot ask for it again.
+    is_of_write: bool,
 }
 
 /// The read that a view answers.
@@ -64,9 +81,11 @@ impl LongReplies {
 
     fn discard<S: StateMachine>(&mut self, readers: RangeInclusive<Reader>, out: &mut Actions<S>) {
         while let Some((&reader, _)) = self.views.range(readers.clone()).next()
-            && let Some((view, _)) = self.views.remove(&reader)
+            && let Some(Kept { view, .. }) = self.views.remove(&reader)
         {
             discard(view, out);
+            // The views that are left may fit into the budget.
+            self.checked_at = if self.keeps_old_data { 0 } else { self.checked_at };
         }
     }
 }
@@ -88,9 +107,13 @@ impl<S: StateMachine> Node<S> {
             discard(view, out);
             return self.finish(tag, Outcome::Undetermined, out);
         }
-        let client = reads.local.get(tag).map(|read| read.id).or(writes.get_mut(tag).map(|write| write.id));
+        let writer = writes.get_mut(tag).map(|write| write.id);
+        let client = reads.local.get(tag).map(|read| read.id).or(writer);
+        let is_of_write = writer.is_some() && !planted!("view-of-a-write-is-given-up");
         let unused = match client.map(Reader::Client).or(peer.map(|it| Reader::Peer(it.link, it.id))) {
-            Some(reader) => long.views.insert(reader, (view, turnover)).map(|(view, _)| view),
+            Some(reader) => {
+                long.views.insert(reader, Kept { view, taken_at: turnover, is_of_write }).map(|it| it.view)
+            }
             None => Some(view),
         };
         if let Some(view) = unused {
@@ -106,7 +129,14 @@ impl<S: StateMachine> Node<S> {
         applying.total.saturating_mul(2).saturating_add(self.counters.log_bytes + (replica.switches() << 40))
     }
 
-    /// Gives up the oldest views if they may keep too much. A young one still shares nearly all with the state.
+    /// Whether long replies to writes keep more old data than their budget allows.
+    #[doc(hidden)]
+    #[inline]
+    pub fn keeps_old_data(&self) -> bool {
+        self.requests.long.keeps_old_data && !self.requests.long.views.is_empty()
+    }
+
+    /// Gives up the oldest views of reads if all keep too much. A young one still shares nearly all with the state.
     pub(in crate::node) fn bound_views(&mut self, out: &mut Actions<S>) {
         let turnover = self.turnover();
         if turnover < self.requests.long.checked_at {
@@ -115,15 +145,19 @@ impl<S: StateMachine> Node<S> {
         let size = self.replica().and_then(|it| it.usage().bytes).unwrap_or(0);
         let (long, least) = (&mut self.requests.long, self.allowance.hard(LONG_REPLIES as usize) as u64);
         long.checked_at = turnover.saturating_add(least / 16);
-        let aged = long
-            .views
+        let is_old = |it: &Kept| turnover.saturating_sub(it.taken_at) > least.max(size / 4);
+        let (of_writes, of_reads): (Vec<_>, Vec<_>) =
+            long.views.iter().filter(|(_, it)| is_old(it)).partition(|(_, it)| it.is_of_write);
+        let mut kept: u64 = of_writes.iter().map(|(_, it)| it.view.retained_bytes()).sum();
+        let mut youngest_first: Vec<_> = of_reads
             .iter()
-            .map(|(it, (view, at))| (turnover.saturating_sub(*at), *it, view.retained_bytes()));
-        let mut old: Vec<_> = aged.filter(|(age, ..)| *age > least.max(size / 4)).collect();
-        old.sort_unstable();
-        let (mut kept, count) = (0, long.views.len());
-        for (_, reader, bytes) in old {
-            if kept == 0 || bytes.saturating_add(kept) <= least.max(size) {
+            .map(|(reader, it)| (Reverse(it.taken_at), **reader, it.view.retained_bytes()))
+            .collect();
+        youngest_first.sort_unstable();
+        let (most, count) = (least.max(size), long.views.len());
+        long.keeps_old_data = kept > most;
+        for (_, reader, bytes) in youngest_first {
+            if kept == 0 || bytes.saturating_add(kept) <= most {
                 kept += bytes;
             } else {
                 // Its connection closes when it asks for the next piece.
@@ -171,7 +205,7 @@ impl<S: StateMachine> Node<S> {
             let long = &mut self.requests.long;
             let Some(reader) = long.asked.pop_front() else { return };
             let mut piece = Vec::new();
-            let outcome = match long.views.get_mut(&reader).map(|(view, _)| view.read(PIECE, &mut piece)) {
+            let outcome = match long.views.get_mut(&reader).map(|it| it.view.read(PIECE, &mut piece)) {
                 Some(true) => Outcome::Piece(piece.into()),
                 Some(false) => {
                     long.discard(reader..=reader, out);

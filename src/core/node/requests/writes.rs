@@ -385,11 +385,33 @@ impl<S: StateMachine> Node<S> {
             self.end_stray(tag, outcome, out);
             return None;
         }
-        let is_open = outcome == Outcome::Undetermined && writes.traced().is_some();
-        let is_ours = !is_open && writes.forwarded().is_some_and(|(other, _)| other == link);
-        let Some(write) = is_ours.then(|| writes.close(tag)).flatten() else { return Some(outcome) };
+        let is_traced = writes.traced().is_some();
+        let is_ours = writes.forwarded().is_some_and(|(other, _)| other == link);
+        if is_ours && is_traced && outcome == Outcome::Undetermined && self.await_own_log(tag) {
+            return None;
+        }
+        let Some(write) = is_ours.then(|| self.requests.writes.close(tag)).flatten() else {
+            return Some(outcome);
+        };
         self.end_write(tag, write, outcome, out);
         None
+    }
+
+    /// The leader cannot tell the outcome of `tag`, for example because the reply fits into no frame. Returns
+    /// whether that is an open write whose entry this node will apply. A blocked query has no entry.
+    #[cold]
+    fn await_own_log(&mut self, tag: Tag) -> bool {
+        let (deadline, grace) = (self.now.mono.saturating_add(self.config.request_timeout), self.grace());
+        let Some(write) = self.requests.writes.open.get_mut(tag) else { return false };
+        planted!("waiter-awaits-the-log-for-ever" => return true);
+        if let Request::Block { is_query: true, .. } = write.request {
+            return false;
+        }
+        // A blocked write has no deadline yet, and this node's disk may keep the entry from it for ever.
+        write.deadline = if write.request.is_block() { write.deadline.min(deadline) } else { write.deadline };
+        let end = write.deadline.saturating_add(grace);
+        self.requests.wake_by(end);
+        true
     }
 
     /// Answers a write, unless it was refused for a reason that passes.

@@ -158,7 +158,7 @@ impl<S: StateMachine> Node<S> {
     /// Answers a barrier once the messages before it are delivered.
     #[cold]
     pub(in crate::node) fn pass_barrier(&mut self, tag: Tag, index: LogIndex, out: &mut Actions<S>) {
-        if self.tracking.as_mut().is_some_and(|it| it.confirm(tag)) {
+        if self.tracking.as_mut().is_some_and(|it| it.confirm(tag)) || self.subscriptions.confirm(tag) {
             return;
         }
         match self.subscriptions.undelivered.is_empty() {

@@ -100,7 +100,7 @@ impl Connection {
             ('t', tracking.is_some()),
             ('R', tracking.is_some_and(|it| it.is_broken)),
             ('B', tracking.is_some_and(|it| !it.prefixes.is_empty())),
-            ('r', self.modes.reads_local),
+            ('r', self.modes.readonly != super::readonly::ReadOnly::Off),
             ('e', self.modes.is_exempt),
         ];
         let mut flags: String =

@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use super::blocking::Blocking;
 use super::continuation::CatchUp;
 use super::listing::Listing;
-use super::step::{Held, Phase};
+use super::queue::Stamp;
+use super::step::Held;
 use super::{Connection, Continuation, Kind, NodeRequest, Response, Step};
 use crate::command::{Call, CommandError, CommandInfo, Flag, Group, Needs, TimeoutAt};
 use crate::gateway::reply::{Protocol, Reply};
@@ -42,8 +43,8 @@ impl Connection {
             Some(row) if !self.modes.is_sentinel || is_of_sentinel(row.name) => {
                 self.admit_and_run(row, arguments, is_caught_up, step)
             }
-            None if is_http(arguments) => self.phase = Phase::Closing,
-            _ => self.reject(CommandError::unknown(arguments).into()),
+            None if is_http(arguments) => self.close_after_replies(),
+            _ => self.reject_invalid(CommandError::unknown(arguments).into()),
         }
     }
 
@@ -70,7 +71,7 @@ impl Connection {
                 let Some(subcommand) =
                     row.subcommand(name).filter(|it| !self.modes.is_sentinel || is_of_sentinel(it.name))
                 else {
-                    return self.reject(unknown_subcommand(&row, name));
+                    return self.reject_invalid(unknown_subcommand(&row, name));
                 };
                 self.current.part =
                     row.subcommands().position(|it| it.name == subcommand.name).map(|at| at as u8);
@@ -87,17 +88,19 @@ impl Connection {
         {
             return;
         }
+        let executes = in_multi(innermost) == InMulti::Executes;
         if let Err(error) = self.admit(row, arguments, is_caught_up, step) {
-            let ends = in_multi(innermost) == InMulti::Executes && self.commands.transactions.is_some();
-            let reply = if ends { self.abort_transaction(&error) } else { Reply::error(&error) };
-            return self.reject(reply);
+            return self.refuse(row, arguments, executes, &error, step);
         }
         match self.check_level(innermost, its_arguments, step) {
             Ok(()) if is_caught_up || !takes_old_form(&innermost, its_arguments, step) => {}
-            Err(error) if is_caught_up => return self.reject(error.into()),
+            // The level never falls, so no earlier attempt has run either.
+            Err(error) if is_caught_up => {
+                self.mark_invalid();
+                return self.refuse(row, arguments, executes, &error.to_string(), step);
+            }
             Ok(()) | Err(_) => return self.catch_up(arguments, step),
         }
-        let executes = in_multi(innermost) == InMulti::Executes;
         if executes && !is_caught_up && self.transaction.as_ref().is_some_and(|it| it.subscribes()) {
             return self.catch_up(arguments, step);
         }
@@ -106,7 +109,7 @@ impl Connection {
         // This node may not have applied the removals that its client has seen.
         if lacks_room
             && !is_caught_up
-            && self.transaction.as_ref().is_some_and(|it| !it.failed && !it.lacks_room)
+            && self.transaction.as_ref().is_some_and(|it| it.failure.is_none() && !it.lacks_room)
         {
             return self.catch_up(arguments, step);
         }
@@ -122,7 +125,31 @@ impl Connection {
         if is_queued {
             return self.enqueue(row, arguments, lacks_room, step);
         }
-        match (self.respond(row, arguments, step), row) {
+        let response = match self.respond(row, arguments, step) {
+            Err(error) if row.name == "once" => self.refuse_once(arguments, error, step),
+            response => response,
+        };
+        self.act_on(response, row, step);
+    }
+
+    /// Answers a command that was not admitted. If it `executes` a transaction, that ends.
+    #[cold]
+    fn refuse(&mut self, row: Row, arguments: &[Bytes], executes: bool, error: &str, step: &mut Step<'_>) {
+        let executes = executes && self.commands.transactions.is_some();
+        if row.name != "once" {
+            let reply = if executes { self.abort_transaction(error) } else { Reply::error(error) };
+            return self.reject(reply);
+        }
+        let error = if executes { super::transaction::error_of_once(error) } else { Reply::error(error) };
+        match self.refuse_once(arguments, error, step) {
+            Err(error) => self.reject(error),
+            response => self.act_on(response, row, step),
+        }
+    }
+
+    #[inline(always)]
+    fn act_on(&mut self, response: Result<Response, Reply>, row: Row, step: &mut Step<'_>) {
+        match (response, row) {
             (Ok(Response::Reply(reply)), _) | (Err(reply), Row::Server(_)) => self.answer_now(reply),
             (Err(error), Row::Data(_)) => self.reject(error),
             // Joined with the next command, its reply might be part of one long reply.
@@ -168,9 +195,11 @@ impl Connection {
     ) -> Result<(), String> {
         if row.server().is_some_and(|command| !self.commands.supports(command)) {
             let name = row.name.to_ascii_uppercase();
+            self.mark_invalid();
             return Err(format!("ERR this server has no {name}: each command runs by itself"));
         }
         if !row.takes(arguments.len()) {
+            self.mark_invalid();
             return Err(CommandError::Arity(row.name).to_string());
         }
         if row.server().is_some() || !self.login.passes(&row) {
@@ -226,9 +255,21 @@ impl Connection {
     /// Answers a command that did not run. A transaction that lacks it must not run either.
     #[cold]
     pub(super) fn reject(&mut self, error: Reply) {
-        self.fail_transaction();
+        self.fail_transaction(&error);
         self.current.rejected = true;
         self.answer_now(error);
+    }
+
+    /// The same for a command that no node can ever have run.
+    #[cold]
+    pub(super) fn reject_invalid(&mut self, error: Reply) {
+        self.mark_invalid();
+        self.reject(error);
+    }
+
+    /// Notes that no node can ever have run the current command, so its error is final also within `ONCE`.
+    pub(in crate::gateway) fn mark_invalid(&mut self) {
+        self.current.marks |= Stamp::INVALID;
     }
 
     /// A node that has just started, or whose cluster has, may not have applied the raise of the level yet.
@@ -272,7 +313,7 @@ impl Connection {
         step: &mut Step<'_>,
     ) -> Result<NodeRequest, CommandError> {
         let (call, slot) = self.encode(info, arguments, step)?;
-        let is_local = self.modes.reads_local && self.watched.is_empty();
+        let is_local = self.reads_locally(step) && self.watched.is_empty();
         Ok(match info.needs {
             Needs::Nothing | Needs::Help | Needs::Selection => NodeRequest::of(call, slot, is_local),
             Needs::RandomNumber => NodeRequest::of(call.drawing(|| self.draw(step.now)), slot, is_local),
@@ -343,7 +384,7 @@ impl Connection {
             })
         };
         let may_log = process.version.machine >= kv::level::REDIS_7_4
-            && !(process.disk_full || self.modes.reads_local || self.encoded.is_some());
+            && !(process.disk_full || self.reads_locally(step) || self.encoded.is_some());
         if !may_log || !process.scripts.sources.as_ref().is_some_and(is_new) {
             return call;
         }

@@ -35,7 +35,7 @@ impl Connection {
         self.drain.as_ref().is_some_and(|drain| drain.held_since.is_some())
     }
 
-    /// Handles an event at a node that is draining or cut off.
+    /// Handles an event at a node that is draining, is cut off, or belongs to a retired shard.
     #[cold]
     pub(super) fn on_event_while_leaving(&mut self, event: Event, step: &mut Step<'_>) {
         let (now, process) = (step.now.mono, step.context.process);
@@ -50,9 +50,13 @@ impl Connection {
         self.on_event(event, step);
         self.hold_output(is_reply, now);
         // An operator's connection asks only about the node, and one after READONLY can still read.
-        let is_stuck = has_failed || self.is_waiting() || (self.queue.is_empty() && !self.modes.reads_local);
-        let ends =
-            (process.cut_off && self.uses_data && is_stuck) || self.drained_at().is_some_and(|at| at <= now);
+        let is_stuck =
+            has_failed || self.is_waiting() || (self.queue.is_empty() && !self.reads_locally(step));
+        // These clients would wait for messages, elements or invalidations that only reach other groups.
+        let listens = self.subscriber.is_some() || self.is_waiting() || self.tracking.is_some();
+        let ends = (process.cut_off && self.uses_data && is_stuck)
+            || (process.is_retired && listens)
+            || self.drained_at().is_some_and(|at| at <= now);
         if ends && self.phase == Phase::Open {
             self.on_event(Event::Kill, step);
             self.hold_output(false, now);

@@ -5,7 +5,6 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
-use super::output::Output;
 use super::{Connection, Step};
 use crate::command::{Flag, Group, Pause};
 use crate::gateway::process::{Options, OutputLimit};
@@ -23,19 +22,28 @@ pub(super) struct Limits {
     pub(super) pubsub: OutputLimit,
     /// Since when more than the soft limit waits.
     slow_since: Option<Micros>,
+    /// Whether the connection was counted as a slow reader. It stays until it owes no reply.
+    is_exceeded: bool,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         let none = OutputLimit::default();
-        Self { request: usize::MAX, unchecked_output: 0, normal: none, pubsub: none, slow_since: None }
+        Self {
+            request: usize::MAX,
+            unchecked_output: 0,
+            normal: none,
+            pubsub: none,
+            slow_since: None,
+            is_exceeded: false,
+        }
     }
 }
 
 impl Limits {
     /// When the soft limit ends the connection.
     pub(super) fn due(&self) -> Option<Micros> {
-        self.slow_since.map(|since| self.normal.due(since))
+        self.slow_since.filter(|_| !self.is_exceeded).map(|since| self.normal.due(since))
     }
 }
 
@@ -46,19 +54,19 @@ impl Connection {
             Limits { request: options.max_request, unchecked_output: 0, normal, pubsub, ..self.limits };
     }
 
-    /// Closes the connection if its client does not read. Returns whether it stays.
+    /// Evicts the connection if more output waits than its limits allow.
     #[cold]
-    pub(super) fn check_output(&mut self, waiting: usize, step: &mut Step<'_>) -> bool {
+    pub(super) fn check_output(&mut self, waiting: usize, step: &mut Step<'_>) {
         let (it, most) = (&mut self.limits, self.settings.output_hard_limit);
         let counted = if self.subscriber.is_some() { 0 } else { waiting };
         let stays = waiting <= most && it.normal.allows(counted, 0, &mut it.slow_since, step.now.mono);
         it.unchecked_output = if it.slow_since.is_some() { 0 } else { it.normal.least().min(most) };
         if !stays {
-            step.context.process.slow_readers.update(|count| count + 1);
-            self.output = Output::default();
-            self.close(step);
+            if !core::mem::replace(&mut it.is_exceeded, true) {
+                step.context.process.slow_readers.update(|count| count + 1);
+            }
+            self.evict_now(step);
         }
-        stays
     }
 
     /// Whether a command may change data or publish, for CLIENT PAUSE.

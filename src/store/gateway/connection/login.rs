@@ -143,8 +143,6 @@ impl Connection {
         let (login, access) = (&mut self.login, &step.context.process.access);
         let timeout = if login.is_in_reserve { TIMEOUT_IN_RESERVE } else { TIMEOUT };
         self.inbound.parser.limit(if user.is_some() { full } else { Login::LIMITS });
-        self.output_limit =
-            if user.is_some() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes };
         login.deadline =
             user.is_none().then(|| login.deadline.unwrap_or(step.now.mono.saturating_add(timeout)));
         login.has_all_data = !self.modes.is_sentinel && user.as_ref().is_some_and(|user| user.has_all_data());
@@ -153,6 +151,12 @@ impl Connection {
         login.has_changed = true;
         (login.user, login.generation, login.catch_ups) =
             (user, Some(access.generation()), access.catch_ups.get());
+        self.output_limit = self.usual_output_limit();
+    }
+
+    /// The bytes of waiting output from which no command starts, unless memory is short.
+    pub(super) fn usual_output_limit(&self) -> usize {
+        if self.is_logged_in() { self.settings.output_soft_limit.max(1) } else { Login::LIMITS.bytes }
     }
 
     pub(in crate::gateway) fn log_in(

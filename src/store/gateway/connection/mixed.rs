@@ -19,7 +19,10 @@ impl Connection {
     /// Spares a command the wait for those of the other kind, if it can. It `joins` if it is short and cheap.
     #[inline(never)]
     pub(super) fn mix(&mut self, data: &mut NodeRequest, joins: bool, step: &mut Step<'_>) {
-        if !step.context.process.version.has_logged_reads() || self.commands.joining.is_none() {
+        let process = step.context.process;
+        // The long reply to a logged read cannot be given up, so none is added while such replies keep too
+        // much old data.
+        if !process.version.has_logged_reads() || self.commands.joining.is_none() || process.keeps_old_data {
             return;
         }
         let pending = self.queue.pending();

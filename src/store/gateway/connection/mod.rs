@@ -1,14 +1,17 @@
 //! One client connection.
 //!
 //! ```text
-//!  step          parses input, submits requests, writes replies in order, closes
+//!  step          parses input, submits requests, writes replies in order
+//!  closing       how it ends, without dropping the reply to a write
+//!  reservation   holds a write back until there is memory for its reply
+//!  once          lets no refusal end a retry that may have run  readonly       when reads may be stale
 //!  timer         when to wake it, and its timeouts
 //!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
 //!  pipeline      joins short commands                           transaction    between MULTI and EXEC
 //!  mixed         lets reads travel with the writes beside them
 //!  slots         the rules of a sharded cluster
 //!  guards        what the options of the node refuse            filter         selects connections
-//!  memory        counts what it holds, within one budget for all
+//!  memory        counts what it holds                           budget         one budget for all connections
 //!  pieces        takes a long reply from the node as the client reads
 //!  tracking      invalidates what its client caches             notice         what other connections tell it
 //!  monitor       MONITOR, SLOWLOG and CLIENT PAUSE              drain          sends its client to another node
@@ -18,7 +21,9 @@
 
 mod action;
 mod audit;
+mod budget;
 mod client_info;
+mod closing;
 mod continuation;
 mod dispatch;
 mod drain;
@@ -29,10 +34,13 @@ mod memory;
 mod mixed;
 mod monitor;
 mod notice;
+mod once;
 mod output;
 mod pieces;
 mod pipeline;
 mod queue;
+mod readonly;
+mod reservation;
 mod slots;
 mod step;
 mod timer;
@@ -46,11 +54,11 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 
 pub use action::{Action, Actions, Order, Victims};
+pub use budget::ClientMemory;
 pub(super) use edit::{Edit, too_many_rules};
 pub use encoding::Encoding;
 pub(super) use filter::Filter;
 pub(super) use login::Login;
-pub use memory::ClientMemory;
 pub(super) use notice::Content;
 pub use notice::Notice;
 pub use subscriber::Push;
@@ -97,7 +105,8 @@ pub enum Event {
     Notice(Notice),
     /// The connection that an [`Action::Tell`] of this one has named is gone.
     Missing(u64),
-    /// Run no more commands, and close after the pending replies.
+    /// Run no more commands, and close after the pending replies. A long reply is cut short, unless the
+    /// connection [owes the reply to a write](Connection::owes_reply) with it.
     Kill,
     /// End the command that [waits](Connection::is_waiting), as CLIENT UNBLOCK does.
     Unblock {
@@ -320,7 +329,11 @@ pub struct Connection {
     // Its accounts, and its end.
     answered: u64,
     /// Its share of the [`ClientMemory`].
-    counted: usize,
+    counted: budget::Share,
+    /// `None` unless a [`ClientMemory`] manages the connection.
+    reservations: Option<Box<reservation::Reservations>>,
+    /// Whether it has ever sent a write to the node.
+    has_sent_writes: bool,
     timing: monitor::Timing,
     /// Whether it has asked the node for more than a barrier, which handshakes and tools may need.
     uses_data: bool,
@@ -341,6 +354,8 @@ struct Inbound {
     /// Whether a complete command has arrived.
     has_sent_command: bool,
     has_ended: bool,
+    /// Whether parsing has failed at bytes that are not RESP.
+    is_garbage: bool,
 }
 
 /// What a refused command means for those behind it.
@@ -363,8 +378,7 @@ pub(super) struct Refusals {
 /// What the client has switched on.
 #[derive(Debug, Default)]
 pub(super) struct Modes {
-    /// Set by READONLY: reads are answered from this node's own state.
-    pub(super) reads_local: bool,
+    readonly: readonly::ReadOnly,
     /// After SHARD LOCAL.
     pub(super) crosses_slots: bool,
     /// Set by CLIENT NO-EVICT: it has no share of the [`ClientMemory`].
@@ -417,7 +431,7 @@ impl Connection {
     /// Whether it closes because the client does not speak RESP. Unlike a command that is too long, the rest of such
     /// input is not worth reading.
     pub fn has_read_garbage(&self) -> bool {
-        self.inbound.parser.has_found_garbage(&self.inbound.input)
+        self.inbound.is_garbage
     }
 
     /// Names the server's end of the socket, `host:port`, for CLIENT LIST.
@@ -476,7 +490,7 @@ impl Connection {
             self.select_after_exec(&event);
         }
         let step = &mut Step { now, context, out };
-        if context.process.draining || context.process.cut_off {
+        if context.process.draining | context.process.cut_off | context.process.is_retired {
             self.on_event_while_leaving(event, step);
         } else {
             self.on_event(event, step);
@@ -512,10 +526,12 @@ impl Connection {
     /// [`written`](Self::written).
     pub fn wake_at(&self) -> Option<Micros> {
         let own = if self.drain.is_none() { self.deadline() } else { self.wake_for_drain() };
-        self.limits
-            .due()
-            .filter(|_| self.phase != step::Phase::Closed)
-            .map_or(own, |due| Some(own.map_or(due, |at| at.min(due))))
+        let earlier = |one: Option<Micros>, other: Option<Micros>| match (one, other) {
+            (Some(one), Some(other)) => Some(one.min(other)),
+            (one, other) => one.or(other),
+        };
+        let limit = self.limits.due().filter(|_| self.phase != step::Phase::Closed);
+        earlier(earlier(own, limit), self.reservation_due())
     }
 
     /// Appends the line of this connection in CLIENT LIST.

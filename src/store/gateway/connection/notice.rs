@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::output::Output;
 use super::queue::Stamp;
 use super::step::Phase;
 use super::{Action, Connection, Step};
@@ -54,8 +53,7 @@ impl Connection {
             None => self.queue.answered(self.protocol, Stamp::default(), Reply::Encoded(bytes)),
         }
         if self.modes.is_monitor && self.output.len() + self.queue.reply_bytes() > HARD_LIMIT {
-            self.output = Output::default();
-            self.close(step);
+            self.evict_now(step);
         }
     }
 }

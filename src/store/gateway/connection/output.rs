@@ -33,6 +33,8 @@ pub(super) struct Output {
     downgrades: [Downgrade; 2],
     buffer: Vec<u8>,
     written: usize,
+    /// How many of the waiting bytes reach up to the end of the last reply to a write.
+    owed: usize,
 }
 
 impl Output {
@@ -91,6 +93,10 @@ impl Output {
         let len = len.unwrap_or(rest.len());
         rest.advance(len);
         (self.in_pieces, self.kept) = (self.in_pieces - len + first.len(), self.kept + PIECE);
+        // The piece is the first one, so it lies within the owed bytes if there are any.
+        if self.owed > 0 {
+            self.owed = self.owed.saturating_sub(len) + first.len();
+        }
         if rest.is_empty() {
             self.kept -= *kept;
             self.pieces.pop_front();
@@ -162,6 +168,17 @@ impl Output {
         self.push_piece(bytes.len(), bytes.clone());
     }
 
+    /// Notes that all waiting bytes belong to the reply to a write, or precede one.
+    #[inline]
+    pub(super) fn mark_owed(&mut self) {
+        self.owed = self.len();
+    }
+
+    /// Whether bytes that were [marked](Self::mark_owed) are still waiting.
+    pub(super) fn has_owed(&self) -> bool {
+        self.owed > 0
+    }
+
     pub(super) fn memory(&self) -> usize {
         self.kept + self.buffer.capacity()
     }
@@ -189,6 +206,7 @@ impl Output {
             let n = n.min(piece.len());
             piece.advance(n);
             self.in_pieces -= n;
+            self.owed = self.owed.saturating_sub(n);
             if piece.is_empty() {
                 self.kept -= *kept;
                 self.pieces.pop_front();
@@ -196,6 +214,7 @@ impl Output {
             }
             return;
         }
+        self.owed = self.owed.saturating_sub(n);
         self.written = self.written.saturating_add(n).min(self.buffer.len());
         if self.written == self.buffer.len() {
             self.clear();
@@ -213,6 +232,7 @@ impl Output {
             front.extend_from_slice(piece);
             self.written(piece.len());
         }
+        self.owed = 0;
         let mut taken = mem::take(&mut self.buffer);
         taken.splice(..mem::take(&mut self.written), front);
         taken

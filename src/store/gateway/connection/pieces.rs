@@ -13,10 +13,6 @@ use super::{Connection, Continuation, Order, Step};
 use crate::replica::{Outcome, Request};
 use crate::time::{Micros, Now};
 
-/// A client that reads nothing of a long reply for this long is closed, because a view keeps old data in
-/// memory. Microseconds.
-const STALLED: Micros = 60_000_000;
-
 /// The incomplete long replies of a connection.
 #[derive(Debug, Default)]
 pub(super) struct LongReplies {
@@ -112,7 +108,9 @@ impl Connection {
 
     fn stalls_at(&self) -> Option<Micros> {
         let long = self.long.as_ref().filter(|_| self.output.len() >= self.output_limit)?;
-        let patience = if long.count > 0 { STALLED } else { self.deadlines.idle? };
+        // A view keeps old data in memory.
+        let patience = if long.count > 0 { Self::PATIENCE } else { self.deadlines.idle? };
+        let patience = if self.queue.has_write() { patience.max(Self::PATIENCE) } else { patience };
         Some(self.client.last_activity.saturating_add(patience))
     }
 

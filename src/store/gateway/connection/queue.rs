@@ -5,6 +5,7 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 
 use super::Kind;
+use super::reservation::Forecast;
 use crate::gateway::process::CommandStats;
 use crate::gateway::reply::{Protocol, Reply};
 use crate::gateway::table::CommandId;
@@ -42,6 +43,8 @@ impl Stamp {
     pub(super) const TRACKED: u8 = 2;
     /// Its words wait for the slow log.
     pub(super) const SAID: u8 = 4;
+    /// It was refused because no node can ever have run these words, as for a wrong number of arguments.
+    pub(super) const INVALID: u8 = 8;
 
     /// Counts the command when its reply can be written.
     pub(super) fn count(&self, now: Micros, failed: bool, stats: &CommandStats) {
@@ -73,6 +76,8 @@ struct Place {
     slot: u16,
     /// Whether it counts in the [`Window`].
     may_be_long: bool,
+    /// For a write that returns data: the bytes that are reserved for its reply.
+    reserved: Option<u32>,
     reply: Option<Reply>,
 }
 
@@ -105,7 +110,10 @@ pub(super) struct Queue {
     /// The number of the first command in the queue.
     first: u64,
     pending: Pending,
+    /// The number behind that of the last write, or 0 if there was none.
+    writes_end: u64,
     window: Window,
+    pub(super) forecast: Forecast,
     /// Pushes that wait for the end of the first reply, which is being written in pieces.
     behind_pieces: alloc::vec::Vec<u8>,
     /// Bytes of replies that wait for an earlier one.
@@ -168,8 +176,24 @@ impl Queue {
         let number = self.next();
         *self.pending.count(kind) += 1;
         self.pending.bytes = self.pending.bytes.saturating_add(bytes);
-        self.places.push_back(Place { kind, protocol, stamp, bytes, slot, may_be_long: false, reply: None });
+        if kind == Kind::Write {
+            self.writes_end = number.wrapping_add(1);
+        }
+        let (may_be_long, reserved, reply) = (false, None, None);
+        self.places.push_back(Place { kind, protocol, stamp, bytes, slot, may_be_long, reserved, reply });
         number
+    }
+
+    /// Whether a write is pending, or its reply is still in the queue.
+    #[inline]
+    pub(super) fn has_write(&self) -> bool {
+        self.has_write_since(self.first)
+    }
+
+    /// Whether the command `number` or a later one was a write.
+    #[inline]
+    pub(super) fn has_write_since(&self, number: u64) -> bool {
+        self.writes_end > number
     }
 
     /// Whether a command whose reply may be long has to wait.
@@ -180,14 +204,22 @@ impl Queue {
     /// Notes that replies were long although their lengths are not known.
     pub(super) fn narrow_window(&mut self) {
         self.window.size = 1;
+        self.forecast.forget();
     }
 
-    /// Notes that the reply to the last request may be long.
-    pub(super) fn expect_long_reply(&mut self) {
+    /// Notes that the reply to the last request may be long, and how many bytes are reserved for it.
+    pub(super) fn expect_long_reply(&mut self, reserved: Option<u32>) {
         if let Some(place) = self.places.back_mut() {
-            place.may_be_long = true;
+            (place.may_be_long, place.reserved) = (true, reserved);
             self.window.used += 1;
+            self.forecast.reserved += reserved.unwrap_or(0) as usize;
         }
+    }
+
+    /// Releases what is reserved for the replies to pending writes.
+    pub(super) fn release_reserved(&mut self) {
+        self.places.iter_mut().filter_map(|place| place.reserved.as_mut()).for_each(|bytes| *bytes = 0);
+        self.forecast.reserved = 0;
     }
 
     /// Adds a command that is answered already.
@@ -201,6 +233,7 @@ impl Queue {
             bytes: 0,
             slot: 0,
             may_be_long: false,
+            reserved: None,
             reply: Some(reply),
         });
     }
@@ -259,6 +292,9 @@ impl Queue {
         self.reply_bytes = self.reply_bytes.saturating_add(reply.len());
         if place.may_be_long {
             self.window.answered(reply.len());
+            if let Some(reserved) = place.reserved.take() {
+                self.forecast.answered(reserved, &reply);
+            }
         }
         place.reply = Some(reply);
     }

@@ -17,6 +17,9 @@ use crate::time::Micros;
 
 pub(super) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
+const RETIRED: &str = "CLUSTERDOWN this group is not part of the cluster any more, and exchanges no messages with \
+    it: use another group; nothing was done";
+
 /// The longest that a command waits for its slot to arrive elsewhere.
 const LONGEST_WAIT: Micros = 10_000_000;
 
@@ -36,6 +39,10 @@ impl Connection {
         if let Some(why) = process.shard_refusal().filter(|_| uses_data) {
             return Err(format!("CLUSTERDOWN {why}"));
         }
+        if process.is_retired && uses_messages(row, arguments) {
+            self.close_after_replies();
+            return Err(RETIRED.into());
+        }
         if row.names().0 == "sentinel" {
             return Err("ERR a sharded cluster has no Sentinels: put the client into cluster mode".into());
         }
@@ -53,15 +60,16 @@ impl Connection {
             it.crosses_slots |= *it.first_slot.get_or_insert(slot) != slot;
         }
         // The store sees these too late, or never. A session may have the reply from before a move.
-        let is_checked = match carried {
-            Some(_) => planted!("slot-is-checked-before-the-session"),
-            None => row.group == Group::Pubsub || self.transaction.is_some(),
-        };
+        planted!("slot-is-checked-before-the-session" => if let Some(moved) = carried.and(table.redirect(slot)) {
+            self.mark_invalid();
+            return Err(elsewhere(&moved));
+        });
+        let is_checked = carried.is_none() && (row.group == Group::Pubsub || self.transaction.is_some());
         let redirect = table.redirect(slot).filter(|_| is_checked);
         if redirect.is_some() && process.has_old_table {
             return Err(crate::gateway::reply::LOADING.into());
         }
-        redirect.map_or(Ok(()), |it| Err(if carried.is_some() { elsewhere(&it) } else { it }))
+        redirect.map_or(Ok(()), Err)
     }
 
     /// Turns the store's refusal into a redirect. Returns `false` while the slot is still on its way: libraries fail
@@ -88,8 +96,7 @@ impl Connection {
             None if error.starts_with("MOVED ") => error.into(),
             Some(_) | None => return true,
         };
-        let is_once = stamp.command.and_then(|id| self.commands.row(id)).is_some_and(|it| it.name == "once");
-        *reply = Reply::error(&if is_once { elsewhere(&moved) } else { moved });
+        *reply = Reply::error(&if self.is_once(stamp) { elsewhere(&moved) } else { moved });
         true
     }
 }
@@ -97,4 +104,11 @@ impl Connection {
 /// A session keeps a refusal, so the same write must not be sent on.
 fn elsewhere(moved: &str) -> String {
     moved.replacen("MOVED", "ELSEWHERE", 1)
+}
+
+/// Whether a command subscribes or may publish, and has no key for which it would be redirected.
+fn uses_messages(row: Row, arguments: &[Bytes]) -> bool {
+    let is_script = row.name.starts_with("eval") || row.name.starts_with("fcall");
+    matches!(row.name, "publish" | "subscribe" | "psubscribe")
+        || (is_script && row.keys_in(arguments).next().is_none())
 }

@@ -1,4 +1,4 @@
-//! The steps of a connection: parse, send to the node or hold back, answer in order, close.
+//! The steps of a connection: parse, send to the node or hold back, and answer in order.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,15 +15,16 @@ use super::login::Login;
 use super::output::Output;
 use super::pipeline::{self, Pipelines};
 use super::queue::{Queue, Stamp};
+use super::reservation::Admission;
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Replies, Step};
 use crate::codec::input::Input;
-use crate::codec::resp::{RequestParser, write};
+use crate::codec::resp::{ProtocolError, RequestParser, write};
 use crate::gateway::reply::{self, Protocol, Reply};
 use crate::gateway::settings::{Deadlines, Settings};
 use crate::gateway::table::Commands;
 use crate::gateway::topology::Look;
 use crate::node::RequestId;
-use crate::replica::{Outcome, Request};
+use crate::replica::{Outcome, Refused, Request};
 use crate::time::{Micros, Now};
 
 /// Bytes that are read at a time.
@@ -34,6 +35,11 @@ const BEHIND_BLOCKED: usize = 1 << 20;
 
 /// Memory for this many arguments is kept between commands.
 const ARGUMENTS_KEPT: usize = 64;
+
+/// An empty buffer for input.
+pub(super) fn new_input() -> Input {
+    Input::new(CHUNK)
+}
 
 /// The phase of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,13 +89,14 @@ impl Connection {
             modes: Default::default(),
             refusals: Default::default(),
             inbound: super::Inbound {
-                input: Input::new(CHUNK),
+                input: new_input(),
                 parser: RequestParser::new(Login::LIMITS),
                 arguments: Vec::new(),
                 consumed: 0,
                 command_start: 0,
                 has_sent_command: false,
                 has_ended: false,
+                is_garbage: false,
             },
             login: Login::default(),
             output_limit: Login::LIMITS.bytes,
@@ -113,7 +120,9 @@ impl Connection {
             pipelines: Pipelines::default(),
             lone_reads: 0,
             long: None,
-            counted: 0,
+            counted: Default::default(),
+            reservations: None,
+            has_sent_writes: false,
             tracking: None,
             reads: None,
             timing: Default::default(),
@@ -121,11 +130,11 @@ impl Connection {
     }
 
     pub(super) fn on_event(&mut self, event: Event, step: &mut Step<'_>) {
-        if mem::take(&mut self.has_written) {
-            self.client.note_activity(step.now);
-        }
+        self.note_progress(step.now);
+        self.review_readonly(step);
         match event {
-            Event::Input => self.client.note_activity(step.now),
+            Event::Input if self.phase == Phase::Open => self.client.note_activity(step.now),
+            Event::Input => self.discard_input(),
             Event::InputEnded => self.end_input(),
             Event::Reply { number, outcome } => self.on_outcome(number, outcome, step),
             Event::Clients(lines) => self.on_clients(&lines),
@@ -140,9 +149,7 @@ impl Connection {
                 self.leave_moved_channels(step);
                 self.on_wake(step.now)
             }
-            // A long reply may take any time.
-            Event::Kill if self.long.is_some() => self.close(step),
-            Event::Kill => self.close_after_replies(),
+            Event::Kill => self.kill(step),
             Event::Unblock { is_error } => self.end_wait(End::Unblocked { is_error }, step),
         }
         if self.login.is_outdated(&step.context.process.access) {
@@ -164,26 +171,17 @@ impl Connection {
         if !step.out.batch.is_empty() {
             self.send_batch(step);
         }
+        self.tend_reservations(step);
         if self.phase == Phase::Closed {
             return;
         }
         let waiting = self.output.len().saturating_add(self.queue.reply_bytes());
-        if (waiting < self.limits.unchecked_output || self.check_output(waiting, step))
-            && self.phase == Phase::Closing
-            && self.queue.is_empty()
-            && self.held.is_none()
-        {
+        if waiting >= self.limits.unchecked_output {
+            self.check_output(waiting, step);
+        }
+        if self.is_finished() {
             self.close(step);
         }
-    }
-
-    pub(super) fn close(&mut self, step: &mut Step<'_>) {
-        self.phase = Phase::Closed;
-        self.held = None;
-        self.queue = Queue::default();
-        self.pipelines = Pipelines::default();
-        (self.long, self.refusals.spared) = (None, None);
-        step.out.push(Action::Close);
     }
 
     /// Accepts no more input. Commands that have arrived completely still run.
@@ -227,15 +225,25 @@ impl Connection {
                     return;
                 }
                 Err(error) => {
-                    self.current = Stamp::default();
-                    self.answer_now(reply::of_protocol_error(error, self.login.user().is_some()));
-                    self.phase = Phase::Closing;
+                    self.on_protocol_error(error, step);
                 }
             }
         }
     }
 
-    fn parse(&mut self) -> Result<bool, crate::codec::resp::ProtocolError> {
+    /// Answers input that is malformed or too long. Nothing behind it runs.
+    #[cold]
+    fn on_protocol_error(&mut self, error: ProtocolError, step: &mut Step<'_>) {
+        self.inbound.is_garbage = self.inbound.parser.has_found_garbage(&self.inbound.input);
+        self.current = Stamp { parsed: step.now.mono, ..Stamp::default() };
+        let error = reply::of_protocol_error(error, self.login.user().is_some());
+        if let Some(error) = self.refuse_long_once(error, step) {
+            self.answer_now(error);
+        }
+        self.phase = Phase::Closing;
+    }
+
+    fn parse(&mut self) -> Result<bool, ProtocolError> {
         if self.inbound.input.filled().is_empty() {
             return Ok(false);
         }
@@ -322,11 +330,18 @@ impl Connection {
             || (blocks && !self.queue.pending().is_empty())
             || (may_be_long && self.queue.is_window_full())
         {
+            self.cancel_reservation();
             self.held = Some(Held::Request(data));
-        } else {
+        } else if !may_be_long {
             self.start(data, joins, step);
-            if may_be_long {
-                self.queue.expect_long_reply();
+        } else {
+            match self.reserve(&data, step.now.mono) {
+                Admission::Now(reserved) => {
+                    self.start(data, joins, step);
+                    self.queue.expect_long_reply(reserved);
+                }
+                Admission::Later => self.held = Some(Held::Request(data)),
+                Admission::Refused => self.refuse_for_memory(&data),
             }
         }
     }
@@ -369,6 +384,11 @@ impl Connection {
     /// any more.
     fn release(&mut self, step: &mut Step<'_>) -> bool {
         match self.held.take() {
+            // The reply to a write would make all output before it impossible to drop.
+            Some(Held::Request(data)) if data.kind == Kind::Write && self.has_much_output() => {
+                self.cancel_reservation();
+                (self.held, self.stopped_by_output) = (Some(Held::Request(data)), true);
+            }
             Some(Held::Request(data)) => self.submit(data, step),
             Some(Held::Wait(reply)) if self.queue.pending().is_empty() => {
                 self.answer_now(reply(step.context.node))
@@ -423,6 +443,7 @@ impl Connection {
 
     pub(super) fn send_request(&mut self, number: u64, request: Request, step: &mut Step<'_>) {
         self.uses_data |= !matches!(request, Request::Barrier);
+        self.has_sent_writes |= self.queue.has_write();
         self.time_request(number, &request, step);
         let id = RequestId { connection: self.id, number };
         step.out.push(Action::Request { id, epoch: self.refusals.epoch, request });
@@ -437,13 +458,6 @@ impl Connection {
         self.queue.wait(Kind::List, self.protocol, self.current, 0, 0);
         (self.filter, self.is_blocked) = (filter, true);
         step.out.push(Action::ListClients);
-    }
-
-    /// Runs no more commands, and closes after the replies to those that the node has.
-    pub(in crate::gateway) fn close_after_replies(&mut self) {
-        if self.phase == Phase::Open {
-            (self.phase, self.held) = (Phase::Closing, None);
-        }
     }
 
     pub(super) fn on_reply(&mut self, number: u64, mut outcome: Outcome, step: &Step<'_>) {
@@ -467,6 +481,9 @@ impl Connection {
         if matches!(outcome, Outcome::Refused(_) | Outcome::Undetermined) {
             if waiting.kind == Kind::Read {
                 self.refusals.read_up_to = self.received();
+            }
+            if let (Outcome::Refused(Refused::TooLarge), Some(stamp)) = (&outcome, self.queue.stamp(number)) {
+                stamp.marks |= Stamp::INVALID;
             }
             self.explain_failure(waiting.kind, &mut outcome);
         }
@@ -525,12 +542,15 @@ impl Connection {
 
     /// Moves the replies that are next in order to the output.
     fn flush(&mut self, step: &mut Step<'_>) {
+        let has_write = self.queue.has_write();
         while let Some((protocol, mut stamp, mut reply)) = self.queue.pop() {
             if reply.is_error() {
+                self.keep_once_open(stamp, &mut reply);
                 if let Some(table) = &step.context.process.shards
                     && !self.settle_redirect(table, stamp, &mut reply, step.now.mono)
                 {
-                    return self.queue.put_back(protocol, stamp, reply);
+                    self.queue.put_back(protocol, stamp, reply);
+                    break;
                 }
                 step.context.process.command_stats.count_error(reply.bytes());
                 stamp.rejected |= reply.bytes().starts_with(b"-NOPERM ")
@@ -543,6 +563,9 @@ impl Connection {
                 self.add_marked(reply, protocol, stamp, step)
             }
             self.answered = self.answered.wrapping_add(1);
+        }
+        if has_write {
+            self.output.mark_owed();
         }
     }
 

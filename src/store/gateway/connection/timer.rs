@@ -13,6 +13,7 @@ impl Connection {
             Phase::Closed => return None,
             _ if self.redirect_due.is_some() => return self.redirect_due,
             _ if self.long.is_some() => return self.wake_for_piece(),
+            Phase::Closing if self.is_finished() => return Some(0),
             Phase::Closing => {}
             // Input that waited for the output is parsed at once.
             Phase::Open if self.is_runnable() => return Some(0),
@@ -23,6 +24,10 @@ impl Connection {
         }
         if !self.queue.pending().is_empty() {
             return self.blocking()?.due();
+        }
+        if self.held.is_some() && !self.stopped_by_output {
+            // The client is not idle: its write waits for memory.
+            return None;
         }
         let silence = self.timeout().map(|timeout| self.client.last_activity.saturating_add(timeout));
         self.login.deadline.map_or(silence, |login| Some(silence.map_or(login, |at| at.min(login))))
@@ -47,7 +52,8 @@ impl Connection {
     pub(super) fn on_wake(&mut self, now: Now) {
         let late =
             self.queue.pending().is_empty() && self.deadline().is_some_and(|at| at > 0 && at <= now.mono);
-        if late && self.redirect_due.is_none() && self.held.is_none() && self.phase == Phase::Open {
+        let waits_for_node = self.held.is_some() && !self.stopped_by_output;
+        if late && self.redirect_due.is_none() && !waits_for_node && self.phase == Phase::Open {
             self.current = Stamp::default();
             if self.login.is_in_reserve && self.login.user().is_none() {
                 let error = self.close_over_limit();
@@ -55,7 +61,7 @@ impl Connection {
             } else if self.inbound.parser.is_midway(&self.inbound.input) {
                 self.answer_now(Reply::error("ERR half a command came, and nothing more for a long time"));
             }
-            self.phase = Phase::Closing;
+            self.close_after_replies();
         }
         self.inbound.input.release();
     }

@@ -24,6 +24,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::dispatch::takes_old_form;
 use super::encoding::{Encoding, is_long};
+use super::once::leaves_open;
+use super::queue::Stamp;
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
 use crate::codec::resp::{RequestLimits, parse_integer, reply_length, write};
 use crate::command::{Call, CommandError, Flag, Needs};
@@ -63,8 +65,8 @@ pub(super) struct Transaction {
     space: BytesMut,
     /// Bytes of the commands.
     bytes: usize,
-    /// Whether a command could not be queued. EXEC then fails.
-    pub(super) failed: bool,
+    /// Why a command could not be queued. EXEC then fails.
+    pub(super) failure: Option<Failure>,
     /// Whether a command got `OOM`. That fails EXEC too, but not within ONCE, whose first attempt may have run.
     pub(super) lacks_room: bool,
     /// Whether CLIENT PAUSE WRITE holds its EXEC.
@@ -77,6 +79,24 @@ pub(super) struct Transaction {
     database: Prefix,
     /// Whether a command was encoded in a form that is right only at level 0.
     has_old_form: bool,
+}
+
+/// Why a transaction does not run.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// One of its commands can never have run, so no earlier attempt of a ONCE has run either.
+    Invalid,
+    /// The error of the first command that was refused for another reason.
+    Refused(String),
+}
+
+const ABORTED: &str = "EXECABORT Transaction discarded because of previous errors.";
+
+/// The reply to a `ONCE … EXEC` that is refused with `error`. `EXECABORT` would hide an error that means "ask
+/// again". Clients are told to look for missing rights within it.
+pub(super) fn error_of_once(error: &str) -> Reply {
+    let is_denial = error.starts_with("NOPERM ") || error.starts_with("NOAUTH ");
+    if leaves_open(error) && !is_denial { Reply::error(error) } else { Reply::error(&kv::discarded(error)) }
 }
 
 /// A command that waits for EXEC.
@@ -282,11 +302,24 @@ impl Connection {
         (self.watched, self.watched_bytes, self.watching) = (BTreeMap::new(), 0, None);
     }
 
-    /// Makes EXEC fail, because a command was not queued.
-    pub(in crate::gateway) fn fail_transaction(&mut self) {
-        if let Some(transaction) = &mut self.transaction {
-            transaction.failed = true;
+    /// Makes EXEC fail, because the current command was refused with `error` and not queued.
+    pub(super) fn fail_transaction(&mut self, error: &Reply) {
+        let most = self.request_limits();
+        let Some(transaction) = &mut self.transaction else { return };
+        if self.current.marks & Stamp::INVALID != 0 {
+            transaction.failure = Some(Failure::Invalid);
+            return;
         }
+        transaction.failure.get_or_insert_with(|| Failure::Refused(error.error_text().into()));
+        // The reply to an earlier attempt of a ONCE has a part for this command.
+        _ = transaction.push(Queued::Call(Call::Write(Bytes::new()), 0), 0, most);
+    }
+
+    /// Whether a command is EXEC, or a ONCE that contains it.
+    pub(super) fn executes(&self, arguments: &[Bytes]) -> bool {
+        let Some(row) = self.commands.resolve(arguments) else { return false };
+        let innermost = self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner);
+        innermost.server().is_some_and(|command| command.in_multi == InMulti::Executes)
     }
 
     /// Discards the transaction of an EXEC that is refused with `error`.
@@ -366,8 +399,8 @@ impl Connection {
         let (bytes, most) = (reply.len(), self.request_limits());
         let Some(transaction) = &mut self.transaction else { return reply };
         let pushed = transaction.push(Queued::Answer(reply), bytes, most);
-        transaction.failed |= pushed.is_err();
-        pushed.err().unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
+        let error = pushed.err().inspect(|error| self.fail_transaction(error));
+        error.unwrap_or_else(|| Reply::of(|out| write::simple(out, "QUEUED")))
     }
 
     fn swap_space(&mut self, step: &mut Step<'_>) {
@@ -382,6 +415,10 @@ impl Connection {
         }
         if let Row::Server(command) = row {
             if command.in_multi != InMulti::Queued {
+                // A ONCE may have run outside a transaction.
+                if row.name != "once" {
+                    self.mark_invalid();
+                }
                 return Err(Reply::error(NOT_IN_TRANSACTION));
             }
             // The arguments share the memory of the whole input, and may wait for long.
@@ -410,7 +447,7 @@ impl Connection {
             Ok(Response::Reply(reply)) | Err(reply) => return Ok(Queued::Answer(reply)),
             Ok(_) => return Err(Reply::error(NOT_IN_TRANSACTION)),
         };
-        let is_local = self.modes.reads_local && matches!(call, Call::Read(_));
+        let is_local = self.reads_locally(step) && matches!(call, Call::Read(_));
         match (self.settings.redirect && !is_local)
             .then(|| topology::leader_address(step.context.node))
             .flatten()
@@ -420,7 +457,7 @@ impl Connection {
         }
     }
 
-    /// Runs the queued server commands, and joins the others into one request.
+    /// EXEC, which ends the transaction and the watch of all keys whatever its reply is.
     pub(in crate::gateway) fn exec(
         &mut self,
         once: Option<OnceNumbers>,
@@ -429,23 +466,60 @@ impl Connection {
         if let Some(error) = self.revoked(step) {
             return Err(self.abort_transaction(&error));
         }
-        let transaction = self.transaction.take().ok_or_else(|| Reply::error("ERR EXEC without MULTI"))?;
+        let transaction = self.transaction.as_ref().ok_or_else(|| Reply::error("ERR EXEC without MULTI"))?;
+        let failure = transaction.failure.as_ref().filter(|_| !planted!("exec-runs-after-a-failed-queue"));
+        let error = match (failure, once) {
+            (Some(Failure::Invalid), _) => {
+                self.mark_invalid();
+                Reply::error(ABORTED)
+            }
+            // The slot of a queued command has moved. The session is still here, and its refusal becomes ELSEWHERE.
+            (Some(Failure::Refused(error)), Some(numbers))
+                if error.starts_with("MOVED ") && step.context.process.shards.is_some() =>
+            {
+                let error = Reply::error(error);
+                planted!("moved-transaction-is-aborted" => {
+                    self.mark_invalid();
+                    return Err(Reply::error(ABORTED));
+                });
+                match self.recorded_refusal(&error, step) {
+                    Some(refusal) => return self.run_transaction(Some(numbers), Some(refusal), step),
+                    None => error,
+                }
+            }
+            (Some(Failure::Refused(error)), Some(_)) if leaves_open(error) => error_of_once(error),
+            (Some(Failure::Refused(_)), _) => Reply::error(ABORTED),
+            (None, None) if transaction.lacks_room => Reply::error(ABORTED),
+            _ if transaction.crosses_slots => Reply::error(super::slots::CROSSSLOT),
+            _ if transaction.has_old_form && step.context.process.version.machine > 0 => {
+                Reply::error(&kv::discarded("the cluster was upgraded since MULTI; send it again"))
+            }
+            _ => return self.run_transaction(once, None, step),
+        };
+        // The refusal of a ONCE still needs the transaction, and ends it afterwards.
+        if once.is_none() {
+            self.discard_transaction();
+            self.unwatch();
+        }
+        Err(error)
+    }
+
+    /// Runs the queued server commands, and joins the others into one request.
+    ///
+    /// A `refusal` goes to the session in place of that request. If an earlier attempt has run, its reply is
+    /// completed with those of the server commands as usual.
+    pub(super) fn run_transaction(
+        &mut self,
+        once: Option<OnceNumbers>,
+        refusal: Option<Bytes>,
+        step: &mut Step<'_>,
+    ) -> Result<Response, Reply> {
+        let transaction = self.transaction.take().unwrap_or_default();
         let watched: Vec<_> = core::mem::take(&mut self.watched)
             .into_iter()
             .map(|((_, key), version)| (key, version))
             .collect();
         self.unwatch();
-        if (transaction.failed || transaction.lacks_room && once.is_none())
-            && !planted!("exec-runs-after-a-failed-queue")
-        {
-            return Err(Reply::error("EXECABORT Transaction discarded because of previous errors."));
-        }
-        if transaction.crosses_slots {
-            return Err(Reply::error(super::slots::CROSSSLOT));
-        }
-        if transaction.has_old_form && step.context.process.version.machine > 0 {
-            return Err(self.abort_transaction("the cluster was upgraded since MULTI; send it again"));
-        }
         let subscribes = transaction.subscribes();
         let (database_before, mut has_stray_write) = (self.client.database, false);
         let (calls, mut parts, mut reply_bytes, mut passed) = (transaction.calls, Vec::new(), 0, 0);
@@ -494,16 +568,18 @@ impl Connection {
             return Ok(Response::Reply(assembly.interleave(b"")));
         }
         self.client.database = database_before;
-        let is_apart = is_long(transaction.bytes, calls.len()) && self.encodes_apart(step);
-        let call = match is_apart {
-            true if transaction.writes => Call::Write(Bytes::new()),
-            true => Call::Read(Bytes::new()),
-            false => (self.transactions()?.join)(&watched, &calls),
+        let is_apart =
+            refusal.is_none() && is_long(transaction.bytes, calls.len()) && self.encodes_apart(step);
+        let call = match (refusal, is_apart) {
+            (Some(refusal), _) => Call::Write(refusal),
+            (None, true) if transaction.writes => Call::Write(Bytes::new()),
+            (None, true) => Call::Read(Bytes::new()),
+            (None, false) => (self.transactions()?.join)(&watched, &calls),
         };
         let slot = transaction.slot.unwrap_or_default();
         let request = match (call, once) {
             (Call::Write(command) | Call::Read(command), Some(once)) => self.once(once, command, slot, step),
-            (call, None) => NodeRequest::of(call, slot, self.modes.reads_local && watched.is_empty()),
+            (call, None) => NodeRequest::of(call, slot, self.reads_locally(step) && watched.is_empty()),
         };
         let request = NodeRequest { bytes: transaction.bytes, ..request }.then(Continuation::Exec(assembly));
         Ok(match is_apart {

@@ -5,6 +5,7 @@ mod masters;
 mod options;
 mod scripts;
 mod slow_log;
+mod stop;
 mod waits;
 mod watchers;
 
@@ -14,6 +15,7 @@ pub(crate) use masters::is_sentinel_channel;
 pub use options::Options;
 pub(super) use options::OutputLimit;
 pub use slow_log::{SlowCommand, SlowLog};
+pub use stop::{Stop, StopFacts, StopStage};
 pub(super) use waits::{Cause, Clocks};
 
 use super::acl::Access;
@@ -60,6 +62,10 @@ pub struct Process {
     /// Set by a driver that is about to stop, and never cleared. Each connection then closes at a moment at which its
     /// client loses nothing. Step [`Event::Wake`](super::Event::Wake) on all of them after setting it.
     pub draining: bool,
+    /// Whether the node leads.
+    pub(super) leads: bool,
+    /// Whether long replies that cannot be given up keep more old data than their budget allows.
+    pub(super) keeps_old_data: bool,
     /// Whether the node's disk has no space for the log.
     pub disk_full: bool,
     /// Connected clients.
@@ -108,6 +114,8 @@ pub struct Process {
     /// The table of a sharded cluster, and whether this is a restored or a replaced copy of its group.
     pub(super) shards: Option<alloc::sync::Arc<Table>>,
     pub(super) is_stray: bool,
+    /// Whether the group is such a copy, or was removed. Other groups exchange no messages with it.
+    pub(super) is_retired: bool,
     /// The commit index with which the node started.
     pub(super) replay_end: Option<crate::raft::LogIndex>,
     /// Whether the table is from before that index. It may then name groups that are long gone.
@@ -190,7 +198,8 @@ impl Process {
             self.asked_names.learn(&self.reports);
         }
         (self.stranded, self.blocked_clients) = (node.is_stranded(), node.blocked_clients());
-        self.cut_off = node.is_cut_off();
+        (self.cut_off, self.leads, self.keeps_old_data) =
+            (node.is_cut_off(), node.leads(), node.keeps_old_data());
         self.follow_loading(node);
     }
 
@@ -225,8 +234,8 @@ impl Process {
     }
 
     /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store). Returns whether
-    /// all connections need [`Event::Wake`](super::Event::Wake), because the loading may have ended, or shard
-    /// channels may have left.
+    /// all connections need [`Event::Wake`](super::Event::Wake), because the loading may have ended, shard
+    /// channels may have left, or the group may have been removed.
     #[inline]
     pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &crate::kv::KvStore) -> bool {
         let Some(replica) = node.replica() else { return false };
@@ -240,6 +249,9 @@ impl Process {
             (self.shards, self.is_stray) =
                 (Some(table.clone()), node.status().cluster.is_none_or(|id| !table.is_of(id)));
             self.update_guard();
+            let is_retired =
+                (self.is_stray || table.is_removed) && !planted!("removed-group-keeps-its-subscribers");
+            wakes |= !core::mem::replace(&mut self.is_retired, is_retired) && is_retired;
             wakes |= has_other_slots && self.topics[crate::pubsub::Scope::Shard as usize] > 0;
         }
         wakes

@@ -67,13 +67,13 @@ pub(super) const READONLY: ServerCommand =
     describe("readonly", 1, ANY_TIME_FAST, "", "Allows reads of this node's own, possibly older state.")
         .since(Group::Cluster, "3.0.0")
         .also_in(Categories::CONNECTION)
-        .runs(|connection, _, _| read_locally(connection, true));
+        .runs(|connection, _, step| read_locally(connection, true, step));
 
 pub(super) const READWRITE: ServerCommand =
     describe("readwrite", 1, ANY_TIME_FAST, "", "Makes reads linearizable again.")
         .since(Group::Cluster, "3.0.0")
         .also_in(Categories::CONNECTION)
-        .runs(|connection, _, _| read_locally(connection, false));
+        .runs(|connection, _, step| read_locally(connection, false, step));
 
 pub(super) const WAIT: ServerCommand = describe("wait", 3, &["blocking"], "numreplicas:int timeout:int", "")
     .docs(
@@ -109,9 +109,9 @@ fn text(text: &str) -> Answer {
     answer(Reply::of(|out| write::verbatim(out, text.as_bytes())))
 }
 
-fn read_locally(connection: &mut Connection, reads_local: bool) -> Answer {
-    connection.modes.signs.note_readonly(reads_local);
-    connection.modes.reads_local = reads_local;
+fn read_locally(connection: &mut Connection, is_on: bool, step: &Step<'_>) -> Answer {
+    connection.modes.signs.note_readonly(is_on);
+    connection.set_readonly(is_on, step);
     ok()
 }
 

@@ -187,8 +187,8 @@ fn reset(connection: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answe
     connection.unwatch();
     connection.client.name.clear();
     connection.client.database = Prefix::NONE;
-    (connection.protocol, connection.modes.reads_local, connection.refusals.has_missing_database) =
-        (Protocol::Resp2, false, false);
+    (connection.protocol, connection.refusals.has_missing_database) = (Protocol::Resp2, false);
+    connection.set_readonly(false, step);
     answer(Reply::of(|out| write::simple(out, "RESET")))
 }
 

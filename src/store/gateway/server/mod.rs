@@ -34,7 +34,7 @@ pub(super) use counting::{Signs, without_subscribers};
 pub(super) use memory::OF_MEMORY;
 pub(super) use scripts::running_function;
 pub(super) use sentinel::is_of_sentinel;
-pub(super) use session::{GROUP_SHIFT, kills_sessions_of_others};
+pub(super) use session::{GROUP_SHIFT, kills_sessions_of_others, once_numbers};
 
 use super::connection::{Connection, Response, Step};
 use super::reply::Reply;

@@ -121,6 +121,10 @@ fn own(id: SessionId, step: &Step<'_>) -> Result<SessionId, Reply> {
             let slot = table.ranges().find(|it| it.1 == group).map_or(0, |it| it.0.0);
             Err(Reply::error(&table.moved(slot, group)))
         }
+        // This node may not have heard of a group that has just joined.
+        None if id >> GROUP_SHIFT == u64::from(table.next) => Err(Reply::error(
+            "TRYAGAIN this node does not know the group of that session: use another node; nothing was done",
+        )),
         None => Ok(0),
     }
 }
@@ -130,26 +134,44 @@ fn closing(owner: Owner, id: SessionId) -> Answer {
     Ok(Response::Request(NodeRequest::new(Kind::Write, request, MAX_NONCE)))
 }
 
+/// The numbers of a ONCE. The client of another group's session is sent there.
+pub(in crate::gateway) fn once_numbers(
+    connection: &mut Connection,
+    arguments: &[Bytes],
+    step: &Step<'_>,
+) -> Result<OnceNumbers, Reply> {
+    let mut number = |at| unsigned(argument(arguments, at)).inspect_err(|_| connection.mark_invalid());
+    let (session, seq, ack) = (number(1)?, number(2)?, number(3)?);
+    Ok(OnceNumbers { session: own(session, step)?, seq, ack })
+}
+
+/// An error of this handler goes to the session, unless the command is marked as invalid.
 fn once(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
-    let number = |at| unsigned(argument(arguments, at));
-    let numbers =
-        || Ok::<_, Reply>(OnceNumbers { session: own(number(1)?, step)?, seq: number(2)?, ack: number(3)? });
-    // After MULTI, only a ONCE with EXEC arrives here. Its error fails the transaction, as any other does.
-    let numbers = numbers().inspect_err(|_| connection.fail_transaction())?;
+    let numbers = once_numbers(connection, arguments, step)?;
     let inner = rest(arguments, 4);
-    let row = connection.commands.resolve(inner).ok_or_else(|| CommandError::unknown(inner))?;
-    if row.server().is_some_and(|command| command.in_multi == InMulti::Executes) && inner.len() == 1 {
+    let row = connection.commands.resolve(inner);
+    if row.and_then(|row| row.server()).is_some_and(|it| it.in_multi == InMulti::Executes) && inner.len() == 1
+    {
         return connection.exec(Some(numbers), step);
     }
-    let (mut call, slot) =
-        connection.encode(&row, inner, step).inspect_err(|_| connection.fail_transaction())?;
-    if row.needs == Needs::RandomNumber {
-        call = call.drawing(|| connection.draw(step.now));
-    }
-    match call {
-        Call::Write(command) => Ok(Response::Request(connection.once(numbers, command, slot, step))),
-        Call::Read(_) => Err(Reply::error(
+    let encoded = row.ok_or_else(|| CommandError::unknown(inner)).and_then(|row| {
+        let (call, slot) = connection.encode(&row, inner, step)?;
+        let draws = row.needs == Needs::RandomNumber;
+        Ok((if draws { call.drawing(|| connection.draw(step.now)) } else { call }, slot))
+    });
+    let error = match encoded {
+        Ok((Call::Write(command), slot)) => {
+            return Ok(Response::Request(connection.once(numbers, command, slot, step)));
+        }
+        Ok((Call::Read(_), _)) => CommandError::Text(
             "ERR a command that changes nothing may be sent again as it is: send it without ONCE",
-        )),
+        ),
+        Err(error) => error,
+    };
+    // An operator may have lowered a limit since the first attempt. Where refusals cannot be recorded, the limits
+    // are fixed.
+    if error.limit().is_none() || !connection.can_record_refusals(step) {
+        connection.mark_invalid();
     }
+    Err(error.into())
 }

@@ -37,9 +37,9 @@ fn a_pipeline_of_writes_with_long_replies_runs_as_its_client_reads() {
     (0..200).for_each(|n| h.store_runs(&format!("SETRANGE {n} {} x", MIB - 1)));
     h.feed((0..200).map(|n| format!("GETDEL {n}\r\n")).collect::<Vec<_>>().concat().as_bytes());
     h.settle();
-    assert_eq!(h.store.len(), 200 - 33);
+    assert_eq!(h.store.len(), 200 - 32);
     let (read, most) = read_to_the_end(&mut h);
-    assert_eq!((read, most / MIB, h.closed), (200 * (MIB + 12), 33, false));
+    assert_eq!((read, most / MIB, h.closed), (200 * (MIB + 12), 32, false));
 }
 
 #[test]

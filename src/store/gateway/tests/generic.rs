@@ -44,7 +44,12 @@ fn a_pattern_needs_the_right_to_read_all_keys() {
         let denied = format!("-ERR {option} option of SORT denied due to insufficient ACL permissions.|");
         for rules in ["+@all ~k ~w*", "+@all ~k %W~*", "+@all ~k (+get ~*)"] {
             assert_eq!(run(rules, line), denied, "{rules}");
-            assert_eq!(run(rules, &format!("once 1 1 0 {line}")), denied, "{rules}");
+            // The right may have ended since a first attempt, and this cluster is too old to ask the session.
+            let once = run(rules, &format!("once 1 1 0 {line}"));
+            assert!(
+                once.starts_with("-TRYAGAIN") && once.contains(denied.trim_matches(['-', '|'])),
+                "{rules}"
+            );
             assert!(
                 run(rules, &format!("multi;{line};exec")).starts_with(&format!("+OK|{denied}-EXECABORT"))
             );

@@ -61,7 +61,7 @@ fn what_is_of_another_kind_or_long_or_slow_goes_by_itself() {
     h.feed(b"SET a 1\r\nSET b 1\r\nGET a\r\nGET b\r\nSET a 2\r\n");
     assert_eq!(h.waiting(), "W", "reads wait for the writes before them");
     h.answer(Outcome::Reply(Bytes::from_static(b"+OK\r\n+OK\r\n")));
-    assert_eq!(h.waiting(), "L");
+    assert_eq!(h.waiting(), "R", "a write ends READONLY");
     h.answer(Outcome::Reply(Bytes::from_static(b"$1\r\n1\r\n$1\r\n1\r\n")));
     assert_eq!(h.waiting(), "W");
 }

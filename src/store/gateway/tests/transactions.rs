@@ -210,7 +210,7 @@ fn once_runs_a_transaction_once() {
     assert_eq!((*session, *seq, *ack), (100, 7, 6));
     h.settle();
     assert!(h.output().ends_with(b"*2\r\n+OK\r\n$1\r\n1\r\n"));
-    assert_eq!(h.say("ONCE 100 8 6 EXEC\r\n"), "-ERR EXEC without MULTI\r\n");
+    assert!(h.say("ONCE 100 8 6 EXEC\r\n").ends_with("again (ERR EXEC without MULTI)\r\n"));
     let said = h.say("MULTI\r\nSET a 2\r\nONCE x 8 6 EXEC\r\nEXEC\r\n");
     assert!(said.contains("-ERR value is not an integer or out of range\r\n"), "{said}");
 }

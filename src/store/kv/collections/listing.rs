@@ -246,7 +246,7 @@ impl Rest {
 
 impl View for Rest {
     fn retained_bytes(&self) -> u64 {
-        self.shared.collection().size() as u64
+        self.shared.share() as u64
     }
 
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {

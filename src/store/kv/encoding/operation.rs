@@ -13,6 +13,7 @@ use super::packing::{Packer, READ_BIT, Refused, Unpacker};
 use super::parser::{Parse, Parser};
 use super::words::Words;
 use crate::command::{Call, CommandError, CommandInfo};
+use crate::kv::Returns;
 use crate::kv::limits::Ceilings;
 use crate::kv::store::{Db, DbMut};
 use crate::replica::Answer;
@@ -102,6 +103,11 @@ pub(crate) trait Operation: 'static {
     /// Override it if [`IS_BOUNDED`](Self::IS_BOUNDED) depends on the arguments.
     fn is_bounded(_packed: &[u8]) -> bool {
         Self::IS_BOUNDED
+    }
+
+    /// Override it for a write whose reply contains stored data, so that memory is reserved for that.
+    fn returns(_packed: &[u8]) -> Returns {
+        Returns::Status
     }
 
     /// An estimate of its time in nanoseconds, so that a step knows when to stop. Each node decides
@@ -220,6 +226,7 @@ pub(crate) struct Row {
     pub(crate) keys: VisitKeys,
     pub(crate) draws: bool,
     pub(crate) is_bounded: fn(&[u8]) -> bool,
+    pub(crate) returns: fn(&[u8]) -> Returns,
     pub(crate) run: Run,
     /// Only a listing has it.
     pub(crate) in_pieces: Option<InPieces>,
@@ -282,6 +289,7 @@ impl Row {
             keys: |packed, visit| whole::<T>(packed).map_or(Ok(()), |it| T::keys(it, visit)),
             draws: T::DRAWS,
             is_bounded: T::is_bounded,
+            returns: T::returns,
             run,
             in_pieces: None,
             blocking: None,

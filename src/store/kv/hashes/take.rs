@@ -10,6 +10,7 @@ use super::options::{self, Condition, only_fields, show_fields};
 use super::type_first;
 use super::{Names, expiry};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, KeyPositions, WRITE_FAST, command};
+use crate::kv::Returns;
 use crate::kv::collections::refusal::refuse;
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
@@ -112,6 +113,10 @@ impl Operation for HGetEx {
             _ => (key, lifetime).words(Words::of(Self::NAME)).flag(lifetime == Lifetime::Forever, "PERSIST"),
         };
         show_fields(words, names)
+    }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Many
     }
 }
 

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use super::end::{End, bytes_of};
 use crate::command::TimeoutAt::Last;
 use crate::command::{CommandInfo, GROW, Group, KeyAccess, KeyPositions, KeySpec, command};
+use crate::kv::Returns;
 use crate::kv::encoding::meter::{copying, touching};
 use crate::kv::encoding::*;
 use crate::kv::store::{Db, DbMut, Kind};
@@ -60,6 +61,10 @@ impl Operation for Move {
         let bytes = bytes_of(meter, source, 1);
         meter.adds(destination, 1, bytes);
         2 * (touching(1) + copying(bytes))
+    }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Element
     }
 }
 

@@ -9,6 +9,7 @@ use crate::command::TimeoutAt::{First, Last};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, Pack, WRITE_FAST, command,
 };
+use crate::kv::Returns;
 use crate::kv::collections::check_popped;
 use crate::kv::encoding::meter::{FIND, copying, touching, walking};
 use crate::kv::encoding::*;
@@ -103,6 +104,10 @@ impl Operation for Pop {
     fn words((end, key): Self::Arguments<'_>) -> Words {
         key.words(Words::of(end.choose("LPOP", "RPOP")))
     }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Element
+    }
 }
 
 impl Write for Pop {
@@ -157,6 +162,10 @@ impl Operation for PopMany {
     fn words((end, key, count): Self::Arguments<'_>) -> Words {
         Pop::words((end, key)).unsigned(count)
     }
+
+    fn returns(packed: &[u8]) -> Returns {
+        whole::<Self>(packed).map_or(Returns::Status, |(.., count)| Returns::of_count(count))
+    }
 }
 
 impl Write for PopMany {
@@ -193,6 +202,10 @@ impl Operation for PopFirst {
             return keys.words(Words::of(end.choose("BLPOP", "BRPOP"))).unsigned(0);
         }
         (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
+    }
+
+    fn returns(packed: &[u8]) -> Returns {
+        whole::<Self>(packed).map_or(Returns::Status, |(_, count, _)| Returns::of_count(count))
     }
 }
 

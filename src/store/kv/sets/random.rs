@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, Needs, READ, WRITE_FAST, command,
 };
+use crate::kv::Returns;
 use crate::kv::collections::{Draw, Form, check_popped, sample};
 use crate::kv::encoding::meter::touching;
 use crate::kv::encoding::*;
@@ -56,6 +57,11 @@ impl Operation for SPop {
 
     fn is_valid((_, _, mut count): Self::Arguments<'_>) -> bool {
         count.len() <= 1 && !count.any(i64::is_negative)
+    }
+
+    fn returns(packed: &[u8]) -> Returns {
+        let count = whole::<Self>(packed).ok().and_then(|(.., mut count)| count.next());
+        Returns::of_count(count.map_or(1, i64::unsigned_abs))
     }
 }
 

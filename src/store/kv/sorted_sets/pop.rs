@@ -9,6 +9,7 @@ use crate::command::TimeoutAt::{First, Last};
 use crate::command::{
     CommandError, CommandInfo, Group, KeyAccess, KeyPositions, KeySpec, WRITE_FAST, command,
 };
+use crate::kv::Returns;
 use crate::kv::blocking;
 use crate::kv::collections::{Form, check_popped};
 use crate::kv::encoding::meter::{FIND, touching};
@@ -151,6 +152,10 @@ impl Operation for ZPop {
                 (keys.len() as u64, keys, end).words(Words::of(Self::NAME)).and(b"COUNT").unsigned(count)
             }
         }
+    }
+
+    fn returns(packed: &[u8]) -> Returns {
+        whole::<Self>(packed).map_or(Returns::Status, |(.., count, _)| Returns::of_count(count))
     }
 }
 

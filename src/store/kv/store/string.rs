@@ -64,6 +64,11 @@ impl SharedString {
         entry.value().as_text().map(|_| Self(entry.0.clone()))
     }
 
+    /// Its part of the string's bytes, which the store and other replies may hold too.
+    pub(crate) fn share(&self) -> usize {
+        self.text().len() / self.0.owners()
+    }
+
     pub(crate) fn text(&self) -> Text<'_> {
         self.0.value().as_text().unwrap_or_default()
     }

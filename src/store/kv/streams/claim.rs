@@ -7,6 +7,7 @@ use super::pending::is_idle;
 use super::read::Portion;
 use super::shared::{checked, group_of, prepend, quoting, row, showing};
 use crate::command::{CommandError, CommandInfo, Group, KeyAccess, WRITE_FAST};
+use crate::kv::Returns;
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, touching};
 use crate::kv::encoding::*;
@@ -116,6 +117,10 @@ impl Operation for Claim {
         touching(words.len() + 4 * ids.len())
             + if is_just_id { 0 } else { 2 * showing(meter, key, ids.len()) }
     }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Many
+    }
 }
 
 impl Write for Claim {
@@ -213,6 +218,10 @@ impl Operation for AutoClaim {
         let (seen, count) = (pending.min(ATTEMPTS * count), pending.min(count));
         meter.adds(key, count, 0);
         touching(2 + seen / 2 + 3 * count) + showing(meter, key, count)
+    }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Many
     }
 }
 

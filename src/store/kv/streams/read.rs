@@ -14,6 +14,7 @@ use super::pending::is_idle;
 use super::shared::{group_of, prepend, quoting, row, showing};
 use crate::codec::resp::Value;
 use crate::command::{Call, CommandError, CommandInfo, KeyAccess, KeyPositions, KeySpec, TimeoutAt};
+use crate::kv::Returns;
 use crate::kv::collections::{write_entry, write_id};
 use crate::kv::encoding::meter::{FIND, combining, touching, walking};
 use crate::kv::encoding::*;
@@ -420,6 +421,10 @@ impl Operation for ReadGroup {
 
     fn is_extended(words: Self::Arguments<'_>) -> bool {
         Request::parse(words, true).is_ok_and(|it| it.claim_ms.is_some())
+    }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Many
     }
 }
 

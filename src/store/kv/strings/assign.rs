@@ -8,6 +8,7 @@ use crate::command::{
     CommandError, CommandInfo, GROW, GROW_FAST, Group, KeyAccess, KeyPositions, KeySpec, READ_FAST,
     WRITE_FAST, command,
 };
+use crate::kv::Returns;
 use crate::kv::encoding::meter::{FIND, STORE, copying, reading};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -278,6 +279,10 @@ impl Operation for SetWith {
     fn is_extended((_, compare, ..): Self::Arguments<'_>) -> bool {
         matches!(compare, Compare::Digest { .. })
     }
+
+    fn returns(packed: &[u8]) -> Returns {
+        if Self::is_bounded(packed) { Returns::Status } else { Returns::Element }
+    }
 }
 
 impl Write for SetWith {
@@ -340,6 +345,10 @@ impl Operation for Set {
 
     fn work(db: Db<'_>, packed: &[u8]) -> u64 {
         work_of_set::<Self>(db, packed)
+    }
+
+    fn returns(packed: &[u8]) -> Returns {
+        if Self::is_bounded(packed) { Returns::Status } else { Returns::Element }
     }
 }
 

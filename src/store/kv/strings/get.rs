@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::long_reply::{ReturnsStrings, Strings};
 use crate::command::{CommandInfo, Group, KeyAccess, KeyPositions, READ_FAST, WRITE_FAST, command};
+use crate::kv::Returns;
 use crate::kv::encoding::meter::{FIND, STORE, copying};
 use crate::kv::encoding::*;
 use crate::kv::reply;
@@ -102,6 +103,10 @@ impl Operation for GetDel {
     fn cost<'a>(meter: &mut Meter<'a>, Key(key): Key<'a>) -> u64 {
         STORE + copying(meter.len(key))
     }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Element
+    }
 }
 
 impl Write for GetDel {
@@ -132,6 +137,10 @@ impl Operation for GetEx {
 
     fn words((lifetime, key): Self::Arguments<'_>) -> Words {
         (key, lifetime).words(Words::of(Self::NAME)).flag(lifetime == Lifetime::Forever, "PERSIST")
+    }
+
+    fn returns(_: &[u8]) -> Returns {
+        Returns::Element
     }
 }
 

@@ -48,7 +48,6 @@ pub(crate) struct Strings {
     rest: VecDeque<Option<(SharedString, Range<usize>)>>,
     /// Whether the length of the first one was written.
     has_begun: bool,
-    bytes: u64,
 }
 
 impl Strings {
@@ -56,7 +55,6 @@ impl Strings {
     pub(super) fn and(mut self, db: Db<'_>, key: &[u8], range: impl Fn(usize) -> Range<usize>) -> Self {
         let string = db.peek(key).and_then(SharedString::of);
         let len = string.as_ref().map_or(0, |it| it.text().len());
-        self.bytes += len as u64;
         self.rest.push_back(string.map(|it| (it, range(len))));
         self
     }
@@ -64,7 +62,7 @@ impl Strings {
 
 impl View for Strings {
     fn retained_bytes(&self) -> u64 {
-        self.bytes
+        self.rest.iter().flatten().map(|(string, _)| string.share() as u64).sum()
     }
 
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {

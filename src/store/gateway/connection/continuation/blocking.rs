@@ -107,6 +107,14 @@ impl Blocking {
         request.then(Continuation::Block(blocking))
     }
 
+    /// What its reply contains, if it takes that from the store.
+    pub(in crate::gateway) fn returns(&self) -> kv::Returns {
+        match &self.call {
+            Call::Write(command) => kv::returns(command),
+            Call::Read(_) => kv::Returns::Status,
+        }
+    }
+
     fn request(&self, now: Micros) -> Request {
         let (Call::Write(command) | Call::Read(command)) = self.call.clone();
         let (is_query, waited) = (matches!(self.call, Call::Read(_)), now.saturating_sub(self.since));

@@ -104,7 +104,7 @@ impl Connection {
         if self.may_miss_ceilings(step) && !is_caught_up {
             self.catch_up(words, step);
         } else if self.may_miss_ceilings(step) && words.iter().any(|word| word.len() > MAX_VALUE) {
-            self.reject(Reply::error(NOT_UPGRADED));
+            self.reject_invalid(Reply::error(NOT_UPGRADED));
         } else if self.encoded.is_some() || !self.encodes_apart(step) || self.may_miss_ceilings(step) {
             self.run(words, is_caught_up, step);
         } else {

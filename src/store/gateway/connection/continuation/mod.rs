@@ -18,6 +18,9 @@ use crate::gateway::reply::Reply;
 use crate::raft::Version;
 use crate::replica::{Outcome, Refused, Request};
 
+const NO_BARRIER: &str = "TRYAGAIN this node could not reach the leader for a command of the transaction; nothing \
+    was done";
+
 /// A command that waits until this node knows the cluster's level.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
@@ -113,8 +116,13 @@ impl Connection {
                 self.held = (self.phase == Phase::Open).then_some(retry);
                 return self.end_silently(number);
             }
-            (Some(Continuation::CatchUp(_)), outcome) => {
-                self.fail_transaction();
+            (Some(Continuation::CatchUp(waiting)), outcome) => {
+                let arguments = mem::take(&mut waiting.arguments);
+                if self.executes(&arguments) {
+                    self.discard_transaction();
+                    self.unwatch();
+                }
+                self.fail_transaction(&Reply::error(NO_BARRIER));
                 // The command was never sent, whatever became of the barrier.
                 Err(if outcome == Outcome::Undetermined {
                     Outcome::Refused(Refused::TimedOut)

@@ -174,7 +174,8 @@ impl Subscriber {
 
 impl Connection {
     /// Adds a message to the [output](Self::output), if the connection has subscribed to it. Returns `false` if
-    /// the client reads too slowly: then drop the connection without writing the rest.
+    /// the client reads too slowly: then drop the connection without writing the rest. A slow subscriber that
+    /// is [owed a reply](Self::owes_reply) gets no further message, and closes by itself after that reply.
     #[must_use]
     pub fn deliver(&mut self, now: Now, push: &Push) -> bool {
         let Some(subscriber) = self.subscriber.as_mut().filter(|_| self.phase == Phase::Open) else {
@@ -197,7 +198,7 @@ impl Connection {
             }
         }
         let waiting = self.output.len() + self.queue.reply_bytes() + subscriber.held_bytes;
-        self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.mono)
+        self.limits.pubsub.allows(waiting, bytes.len(), &mut subscriber.slow_since, now.mono) || !self.evict()
     }
 
     /// The numbers of its channels, patterns and shard channels.

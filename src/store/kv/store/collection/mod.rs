@@ -282,6 +282,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Its part of the collection's bytes, which the store and other replies may hold too.
+    pub(crate) fn share(&self) -> usize {
+        self.large.elements.share() + self.large.index.share()
+    }
+
     pub(crate) const fn collection(&self) -> Collection<'_> {
         Collection::new(self.kind, Stored::Large(&self.large)).at(self.time)
     }

@@ -89,6 +89,17 @@ impl Node {
         nodes.iter().filter(|node| node.sum.bytes > least).map(of).max().unwrap_or(0)
     }
 
+    /// The bytes of `nodes`, where a node with several owners counts in equal parts for each. Below
+    /// `depth` levels, nodes count as wholly owned, so that the answer takes bounded time.
+    fn share(nodes: &[Self], depth: usize) -> usize {
+        let of = |node: &Self| match &node.below {
+            Below::Inner(children) if depth > 1 && children.is_unique() => Self::share(children, depth - 1),
+            Below::Inner(children) => node.sum.bytes / Arc::count(children),
+            Below::Leaf(bytes) => node.sum.bytes / Arc::count(bytes),
+        };
+        nodes.iter().map(of).sum()
+    }
+
     fn children(&self) -> &[Self] {
         match &self.below {
             Below::Leaf(_) => &[],
@@ -125,6 +136,12 @@ pub(super) struct Rope {
 impl Rope {
     pub(super) fn longest_leaf(&self, least: usize) -> usize {
         Node::longest(&self.children, least)
+    }
+
+    /// This tree's part of the bytes that it shares with its clones. A list of 30 MB that the store and
+    /// two replies hold unchanged counts 10 MB for each.
+    pub(super) fn share(&self) -> usize {
+        Node::share(&self.children, 2)
     }
 
     pub(super) fn of(leaves: Vec<Node>) -> Self {

@@ -1,0 +1,84 @@
+//! The ends of sockets. A connection decides whether it may end, and this file makes sure that the replies which it
+//! has written to the kernel reach the client too.
+
+use quorate::gateway;
+use quorate::node;
+use quorate::replica::StateMachine;
+use quorate::time::{Micros, Now};
+
+use super::{Client, Clients, lingering_close};
+
+impl Clients {
+    /// Checks whether the clients that are owed a reply, and seem silent for `patience`, have read after all.
+    pub(super) fn probe_silent_clients(&mut self, now: Now, patience: Micros) {
+        let is_silent = |it: &Client| it.connection.owes_reply() && !it.connection.is_reading(now, patience);
+        for key in self.keys(is_silent) {
+            let Some(client) = self.clients.get_mut(key) else { continue };
+            if client.has_read_more(now, &mut self.bytes_out) {
+                // The next flush goes on with it, also if nothing is left to write.
+                client.in_dirty = true;
+                self.dirty.push(key);
+            }
+        }
+    }
+
+    /// Whether a planned stop has to wait, because the reply to a write is on its way to a client that reads.
+    pub(crate) fn are_delivering(&mut self, now: Now, can_serve: bool) -> bool {
+        self.probe_silent_clients(now, gateway::Stop::PATIENCE);
+        self.lingering.is_delivering(now.mono, gateway::Stop::PATIENCE)
+            || self.clients.iter().any(|(_, client)| client.connection.delays_stop(now, can_serve))
+    }
+
+    /// The number of clients that have not got the reply to a write.
+    pub(crate) fn owed_replies(&self) -> usize {
+        self.clients.iter().filter(|(_, client)| client.connection.owes_reply()).count()
+    }
+
+    /// Closes a connection without writing the rest of its output. Replies to writes that the kernel has taken
+    /// still reach a client that reads.
+    #[cold]
+    pub(super) fn cut<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
+        if self
+            .clients
+            .get(key)
+            .is_some_and(|it| it.connection.has_sent_writes() && !it.connection.owes_reply())
+        {
+            self.close(now, key, events);
+        } else {
+            self.remove(key, events);
+        }
+    }
+
+    /// Closes a connection whose last reply is written.
+    #[cold]
+    pub(super) fn close<S: StateMachine>(&mut self, now: Micros, key: u64, events: &mut Vec<node::Event<S>>) {
+        let Some(client) = self.remove(key, events) else { return };
+        let mut socket = client.stream.finish();
+        if !(client.ended && client.ending) && self.registry.deregister(&mut socket).is_ok() {
+            let is_hopeless = client.connection.has_read_garbage();
+            let time = if is_hopeless { lingering_close::SHORT } else { lingering_close::LONG };
+            self.lingering.add(now, socket, time, client.connection.has_sent_writes());
+        }
+    }
+
+    /// Drops a client and its socket, because the socket has failed or the client has stopped reading.
+    #[cold]
+    pub(super) fn remove<S: StateMachine>(
+        &mut self,
+        key: u64,
+        events: &mut Vec<node::Event<S>>,
+    ) -> Option<Client> {
+        self.forget(key).inspect(|_| events.push(node::Event::ConnectionClosed { connection: key }))
+    }
+
+    /// Removes a client without notifying the node.
+    pub(super) fn forget(&mut self, key: u64) -> Option<Client> {
+        let mut client = self.clients.remove(key)?;
+        self.memory.forget(&mut client.connection);
+        if let Some(at) = client.timer {
+            self.timers.remove(&(at, key));
+        }
+        self.refused.full += u64::from(self.reserve.remove(&key) && !client.connection.is_logged_in());
+        Some(client)
+    }
+}

@@ -1,0 +1,204 @@
+//! A run that checks what the server promises between the log and its clients:
+//!
+//! | checker | rule | clients |
+//! | --- | --- | --- |
+//! | `replies` | the reply to a write that has run reaches a client that reads | `consumers` |
+//! | `retries` | a `ONCE` reaches its session, or gets an error that means "ask again" | `payers` |
+//! | `silence` | a client that cannot be served is told so, or disconnected | `listeners` |
+//! | `stale read` | a client that uses a node as its master reads no old value | `listeners` |
+//!
+//! The cluster is one group of a sharded cluster, and `other_group` is the second. All clients work while the
+//! [`Trouble`]s strike in a random order. At the end, the group is removed.
+
+mod consumers;
+mod listeners;
+mod other_group;
+mod payers;
+
+use self::consumers::Consumer;
+use self::listeners::{Reader, Subscribers};
+use self::other_group::OtherGroup;
+use self::payers::Payer;
+use super::{MS, Run, SECOND};
+use crate::codec::resp::Value;
+use crate::gateway::Options;
+use crate::kv::KvStore;
+use crate::raft::NodeId;
+use crate::replica::{Request, StateMachine};
+use crate::sim::{Checked, ClerkId, Settings, Tally};
+use crate::time::Micros;
+
+/// The bytes for all clients of a node that is short of memory: about four replies of a consumer.
+const SMALL_BUDGET: usize = 256 << 10;
+
+/// A client hears of a message, an entry or an error within this time: a timeout, and some checks of a node.
+const LONGEST_SILENCE: Micros = 9 * SECOND;
+
+/// What happens to a node.
+#[derive(Debug, Clone, Copy)]
+enum Trouble {
+    /// It comes to its limit of memory, and a crowd of consumers arrives.
+    ShortMemory,
+    /// An operator sets options that refuse writes and limit output.
+    StrictOptions,
+    PlannedStop,
+    HangingDisk,
+    Transfer,
+    /// The slot of a payer moves to the other group.
+    Move,
+}
+
+struct Scene {
+    run: Run,
+    /// The node that the current trouble strikes. Most clients use it.
+    target: NodeId,
+    consumers: Vec<Consumer>,
+    payers: Vec<Payer>,
+    readers: Vec<Reader>,
+    subscribers: Subscribers,
+    other_group: OtherGroup,
+}
+
+pub(super) fn play(seed: u64) -> Checked<Tally> {
+    let mut run = Run::with(seed, |_| {
+        let mut settings = Settings::new(seed, 3);
+        let node = &mut settings.node;
+        (node.snapshot_log_bytes, node.segment_bytes, node.raft.trailing_bytes) = (None, 1 << 20, 8 << 20);
+        // Small frames, so that a reply can be too long for one.
+        (node.raft.max_entry_bytes, node.raft.max_append_bytes) = (64 << 10, 64 << 10);
+        settings
+    })?;
+    run.is_busy = false;
+    run.raise(KvStore::LEVEL)?;
+    let other_group = OtherGroup::join(&mut run)?;
+    let (consumers, payers) = (consumers::start(&mut run)?, payers::start(&mut run)?);
+    let (readers, subscribers) = (listeners::start(), Subscribers::default());
+    let mut scene = Scene { run, target: NodeId(1), consumers, payers, readers, subscribers, other_group };
+    use Trouble::{HangingDisk, Move, PlannedStop, ShortMemory, StrictOptions, Transfer};
+    let mut troubles = vec![ShortMemory, StrictOptions, PlannedStop, HangingDisk, Transfer, Move];
+    while !troubles.is_empty() {
+        let next = scene.run.rng.below(troubles.len() as u64) as usize;
+        scene.strike(troubles.swap_remove(next))?;
+    }
+    scene.end().map(|()| scene.run.tally)
+}
+
+impl Scene {
+    /// Lets all clients work for some time.
+    fn pass(&mut self, lasts: Micros) -> Checked<()> {
+        let (end, run) = (self.run.cluster.now() + lasts, &mut self.run);
+        while run.cluster.now() < end {
+            self.consumers.iter_mut().for_each(|it| it.act(run, self.target));
+            self.payers.iter_mut().try_for_each(|it| it.act(run, self.target))?;
+            self.readers.iter_mut().try_for_each(|it| it.act(run))?;
+            self.subscribers.act(run)?;
+            self.other_group.move_slots(run);
+            run.tick()?;
+        }
+        Ok(())
+    }
+
+    fn pass_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) -> Checked<()> {
+        let end = self.run.cluster.now() + 3 * super::PATIENCE;
+        while !holds(self) {
+            if self.run.cluster.now() > end {
+                return Err(self.run.violation(format!("silence: {what} did not happen")));
+            }
+            self.pass(50 * MS)?;
+        }
+        Ok(())
+    }
+
+    fn strike(&mut self, trouble: Trouble) -> Checked<()> {
+        let node = self.run.any(&self.run.members());
+        self.target = node;
+        self.consumers.iter_mut().for_each(Consumer::begin_shift);
+        let before = self.run.rng.below(300 * MS);
+        self.pass(before)?;
+        match trouble {
+            Trouble::ShortMemory => {
+                self.run.cluster.limit_memory(node, Some(SMALL_BUDGET));
+                consumers::replace_much_data(&mut self.run, node)?;
+                self.pass(SECOND)?;
+                self.pass_until("the end of the shift", |it| it.consumers.iter().all(Consumer::is_done))?;
+                consumers::crowd(&mut self.run, node)?;
+                self.run.cluster.limit_memory(node, None);
+            }
+            Trouble::StrictOptions => {
+                let mut options = Options::default();
+                let all = [("min-replicas-to-write", "3"), ("client-output-buffer-limit", "normal 32kb 0 0")];
+                let (name, value) = self.run.any(&all);
+                options.set(name, value).map_err(|what| self.run.violation(what))?;
+                self.run.cluster.set_options(node, options);
+                self.pass(SECOND)?;
+                self.run.cluster.set_options(node, Options::default());
+            }
+            Trouble::PlannedStop => {
+                let drain = self.run.rng.below(300 * MS);
+                self.run.cluster.drain_and_stop(node, drain);
+                self.pass_until("the end of a stop", |it| !it.run.cluster.is_up(node))?;
+                self.run.cluster.start(node)?;
+            }
+            Trouble::HangingDisk => {
+                let lasts = self.run.any(&[SECOND, LONGEST_SILENCE + SECOND]);
+                self.run.cluster.machine(node).disk_hangs_until = self.run.cluster.now() + lasts;
+                self.pass(lasts)?;
+            }
+            Trouble::Transfer => {
+                let leader = self.run.cluster.leader().unwrap_or(node);
+                self.run.cluster.request(leader, Request::Transfer(None));
+                self.pass(SECOND)?;
+            }
+            Trouble::Move => {
+                let slot = self.payers[0].slot();
+                self.other_group.plan(&mut self.run, slot, slot)?;
+                self.pass_until("the end of a move", |it| it.other_group.serves(slot))?;
+            }
+        }
+        self.pass_until("the end of the shift", |it| it.consumers.iter().all(Consumer::is_done))
+    }
+
+    /// Judges what is left of the data, and removes the group under its subscribers.
+    fn end(&mut self) -> Checked<()> {
+        self.payers.iter_mut().for_each(Payer::retire);
+        self.pass_until("the last payment", |it| it.payers.iter().all(Payer::is_done))?;
+        self.readers.clear();
+        let run = &mut self.run;
+        self.consumers.drain(..).try_for_each(|it| it.judge(run))?;
+        self.payers.drain(..).try_for_each(|it| it.judge(run, &self.other_group))?;
+        listeners::wake_with_a_long_reply(run)?;
+        self.pass(100 * MS)?;
+        self.other_group.take_over(&mut self.run)?;
+        self.subscribers.expect_closed(&mut self.run)
+    }
+}
+
+impl Run {
+    /// Opens a connection whose client reads at most `pace` bytes in 10 ms.
+    fn dial(&mut self, node: NodeId, pace: Option<usize>) -> ClerkId {
+        self.clients.adopt(self.cluster.open_paced_socket(node, pace), node)
+    }
+
+    /// Sends commands as one call, whose reply is that of the last.
+    fn say(&mut self, socket: ClerkId, lines: &[impl AsRef<str>]) {
+        self.clients.ask_more(&mut self.cluster, socket, super::pressure::requests(lines));
+    }
+
+    fn hang_up(&mut self, socket: ClerkId) {
+        self.clients.close(&mut self.cluster, socket);
+    }
+
+    /// Whether a connection has all its replies, or has ended.
+    fn is_settled_with(&self, socket: ClerkId) -> bool {
+        let conversation = self.clients.conversation(socket);
+        conversation.is_answered() || !conversation.is_open
+    }
+
+    /// The number with which a command answers.
+    fn count(&mut self, line: &str) -> Checked<i64> {
+        match self.insist_anywhere(line)? {
+            Value::Integer(number) => Ok(number),
+            other => Err(self.violation(format!("replies: {line} got {other:?}"))),
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Holds a write back until there is memory for its reply.
+//!
+//! The reply to a write that has run is never dropped (see `closing.rs`), so the only way to bound such
+//! replies is to delay the write. A reply's length is known only afterwards. The connection therefore
+//! predicts it from its own last replies, and reserves that much in the [`ClientMemory`](super::ClientMemory)
+//! of the node before it sends the write.
+//!
+//! For example, four consumers send `LPOP jobs 1000` to a node whose budget has room for two replies.
+//! Two pops run at once. The other two wait in line, and each runs when an earlier reply has been read.
+//!
+//! Most writes reserve nothing, and so never wait for another client: those that return no data, and all
+//! writes of a connection whose recent replies were short.
+
+use super::step::Held;
+use super::{Connection, Continuation, Kind, NodeRequest, Step};
+use crate::gateway::reply::Reply;
+use crate::kv::{self, Returns};
+use crate::replica::Request;
+use crate::time::Micros;
+
+/// A reply that is predicted to have at most this many bytes needs no reservation.
+const SHORT: usize = 16 << 10;
+
+/// The bytes that are reserved for a connection's first reply with one element, and with many.
+const FIRST_ELEMENT: usize = 256 << 10;
+const FIRST_MANY: usize = 4 << 20;
+
+/// A write is refused if the line has not moved for this long: the clients that hold the memory are not reading.
+const STANDSTILL: Micros = 5_000_000;
+
+/// How often a waiting connection checks whether the line has moved.
+const CHECK_INTERVAL: Micros = 250_000;
+
+/// A blocking command that has no reply after this long has found its queue empty. It releases its
+/// reservation, or idle workers would use up the budget.
+const BLOCKED_AFTER: Micros = 50_000;
+
+const NO_MEMORY: &str = "TRYAGAIN there is no memory for the reply until other clients have read theirs \
+    (maxmemory-clients); nothing was done";
+
+/// What a connection knows about the replies to its writes that return data.
+#[derive(Debug, Default)]
+pub(super) struct Forecast {
+    /// The predicted length of the next reply in bytes, or `None` before the first one.
+    expected: Option<usize>,
+    /// The bytes that are reserved for pending writes.
+    pub(super) reserved: usize,
+}
+
+impl Forecast {
+    /// The prediction rises at once and falls slowly, because a worker mixes pops with short acknowledgements.
+    pub(super) fn answered(&mut self, reserved: u32, reply: &Reply) {
+        self.reserved -= reserved as usize;
+        if !reply.is_error() {
+            self.expected = Some(reply.len().max(self.expected.map_or(0, |bytes| bytes - bytes / 4)));
+        }
+    }
+
+    /// Treats the connection as a new one, after a reply of unknown length.
+    pub(super) fn forget(&mut self) {
+        self.expected = None;
+    }
+
+    fn bytes_to_reserve(&self, returns: Returns) -> usize {
+        match self.expected {
+            Some(..=SHORT) => 0,
+            Some(bytes) => bytes,
+            None if returns == Returns::Many => FIRST_MANY,
+            None => FIRST_ELEMENT,
+        }
+    }
+}
+
+/// The state of a connection's reservations. Only one that a `ClientMemory` manages has it.
+#[derive(Debug, Default)]
+pub(super) struct Reservations {
+    /// The reservation for the write that is held back.
+    pub(super) next: Option<Reservation>,
+    /// While its pending writes have reserved this many bytes, the connection asks for no more.
+    pub(super) most: usize,
+    /// When a blocking command releases its reservation.
+    pub(super) releases_at: Option<Micros>,
+}
+
+/// A request for memory.
+#[derive(Debug)]
+pub(super) struct Reservation {
+    pub(super) bytes: usize,
+    pub(super) is_granted: bool,
+    /// The connection's number in the line, once it stands there.
+    pub(super) ticket: Option<u64>,
+    /// How many reservations the node had granted when the connection last looked.
+    grants: u64,
+    asked_at: Micros,
+    moved_at: Micros,
+    checked_at: Micros,
+}
+
+impl Reservation {
+    /// Takes note of the number of reservations that the node has granted so far.
+    pub(super) fn follow_line(&mut self, grants: u64) {
+        if core::mem::replace(&mut self.grants, grants) != grants {
+            self.moved_at = self.checked_at;
+        }
+    }
+}
+
+/// Whether a request may be sent to the node.
+pub(super) enum Admission {
+    /// It may, with these bytes reserved. `None` if it returns no data.
+    Now(Option<u32>),
+    Later,
+    Refused,
+}
+
+impl Connection {
+    /// Reserves memory for the reply to a request, as far as that is needed.
+    pub(super) fn reserve(&mut self, data: &NodeRequest, now: Micros) -> Admission {
+        let Some(reservations) = self.reservations.as_deref_mut().filter(|_| data.kind == Kind::Write) else {
+            return Admission::Now(None);
+        };
+        let returns = match (&data.continuation, data.request.bare()) {
+            (Continuation::Block(blocking), _) => blocking.returns(),
+            (_, Request::Write(command) | Request::Once { command, .. }) if self.commands.has_scripts() => {
+                kv::returns(command)
+            }
+            // The commands of another service do not say what they return.
+            (_, Request::Write(_) | Request::Once { .. }) => Returns::Element,
+            _ => Returns::Status,
+        };
+        if returns == Returns::Status {
+            return Admission::Now(None);
+        }
+        let bytes = self.queue.forecast.bytes_to_reserve(returns);
+        if bytes == 0 || planted!("write-runs-without-memory-for-its-reply") {
+            reservations.next = None;
+            return Admission::Now(Some(0));
+        }
+        let Some(next) = &mut reservations.next else {
+            reservations.next = (self.queue.forecast.reserved < reservations.most).then_some(Reservation {
+                bytes,
+                is_granted: false,
+                ticket: None,
+                grants: 0,
+                asked_at: now,
+                moved_at: now,
+                checked_at: now,
+            });
+            return Admission::Later;
+        };
+        // A client that has closed its connection during the wait would not get what the write takes.
+        let is_abandoned = self.inbound.has_ended && now - next.asked_at >= CHECK_INTERVAL;
+        if is_abandoned || (!next.is_granted && now - next.moved_at >= STANDSTILL) {
+            return Admission::Refused;
+        }
+        if !next.is_granted {
+            next.checked_at = now;
+            return Admission::Later;
+        }
+        if matches!(data.continuation, Continuation::Block(_)) {
+            reservations.releases_at = Some(now + BLOCKED_AFTER);
+        }
+        Admission::Now(reservations.next.take().map(|it| it.bytes.try_into().unwrap_or(u32::MAX)))
+    }
+
+    /// Refuses a write that got no reservation, and the rest of its pipeline.
+    #[cold]
+    pub(super) fn refuse_for_memory(&mut self, data: &NodeRequest) {
+        self.begin_refusal();
+        self.reject(Reply::error(NO_MEMORY));
+        // The subscriptions of a transaction cannot be taken back.
+        if matches!(&data.continuation, Continuation::Exec(assembly) if assembly.subscribes) {
+            self.close_after_replies();
+        }
+    }
+
+    /// Gives up the reservations that are not needed any more. Called at the end of each step.
+    #[inline]
+    pub(super) fn tend_reservations(&mut self, step: &Step<'_>) {
+        let Some(it) = self.reservations.as_deref_mut() else { return };
+        // No held write is tried during a long reply. Its reservation would ask for steps without end.
+        if it.next.is_some() && (self.long.is_some() || !matches!(self.held, Some(Held::Request(_)))) {
+            it.next = None;
+        }
+        if it.releases_at.take_if(|at| *at <= step.now.mono || !self.is_blocked).is_some() && self.is_blocked
+        {
+            self.queue.release_reserved();
+        }
+    }
+
+    /// When a reservation needs a step: at once if it was granted.
+    #[inline]
+    pub(super) fn reservation_due(&self) -> Option<Micros> {
+        let it = self.reservations.as_deref()?;
+        let next = it.next.as_ref().map(|it| if it.is_granted { 0 } else { it.checked_at + CHECK_INTERVAL });
+        next.or(it.releases_at)
+    }
+
+    /// Leaves the line, because the held write has to wait for something else first.
+    pub(super) fn cancel_reservation(&mut self) {
+        if let Some(it) = self.reservations.as_deref_mut() {
+            it.next = None;
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! No guard of the gateway gives a final answer to a `ONCE`.
+
+use super::*;
+use crate::budget::Allowance;
+use crate::gateway::Options;
+use crate::replica::Refused;
+
+fn raised() -> Harness {
+    let mut h = Harness::new();
+    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
+    h.store.raised(KvStore::LEVEL);
+    h.store.cluster_raised(raft::CLUSTER_VERSION, 0);
+    h
+}
+
+fn set(h: &mut Harness, name: &str, value: &str) {
+    let mut options = Options::default();
+    options.set(name, value).unwrap();
+    h.process.set_options(options);
+    h.step(Event::Wake);
+}
+
+fn short_of_memory(h: &mut Harness) {
+    let mut allowance = Allowance::default();
+    allowance.limit = Some(1 << 30);
+    allowance.measure(1 << 30, 0);
+    h.process.set_allowance(NodeId(1), allowance);
+}
+
+fn last_line(text: &str) -> &str {
+    text.trim_end().rsplit("\r\n").next().unwrap()
+}
+
+#[test]
+fn a_refusal_goes_to_the_session_in_place_of_the_command() {
+    let (single, several) = ("ONCE 7 1 1 INCR n\r\n", "MULTI\r\nPING\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n");
+    let long = format!("*7\r\n$4\r\nONCE\r\n{}$3\r\nSET\r\n$1\r\nk\r\n$2000000\r\n", "$1\r\n7\r\n".repeat(3));
+    let no_replicas = |h: &mut Harness| set(h, "min-replicas-to-write", "5");
+    type Guard = fn(&mut Harness);
+    let cases: [(Guard, &str, &str); 7] = [
+        (short_of_memory, single, "-OOM"),
+        (short_of_memory, several, "-EXECABORT"),
+        (no_replicas, single, "-NOREPLICAS"),
+        (no_replicas, several, "-EXECABORT"),
+        (|h| h.connection.max_value = 0, single, "-ERR string exceeds"),
+        (|h| set(h, "client-query-buffer-limit", "1mb"), &long, "-ERR Protocol error"),
+        // A library has connected again, and repeats only the last command.
+        (|_| {}, "ONCE 7 1 1 EXEC\r\n", "-ERR EXEC without MULTI"),
+    ];
+    for (guard, input, error) in cases {
+        let [mut first, mut retry] = [(); 2].map(|()| {
+            let mut h = raised();
+            h.say("PING\r\n");
+            guard(&mut h);
+            h.feed(input.as_bytes());
+            assert_eq!(h.waiting(), "O", "{input}");
+            h
+        });
+        assert!(last_line(&first.say("")).starts_with(error) && first.store.is_empty(), "{input}");
+        retry.answer(Outcome::Reply("*1\r\n:100\r\n".into()));
+        let whole = if input == several { "*2\r\n+PONG\r\n:100\r\n" } else { "*1\r\n:100\r\n" };
+        assert!(retry.text().ends_with(whole) && !retry.connection.is_in_transaction(), "{input}");
+    }
+}
+
+#[test]
+fn a_refusal_that_cannot_reach_the_session_says_ask_again() {
+    let mut old = Harness::new();
+    short_of_memory(&mut old);
+    assert!(old.say("ONCE 7 1 1 INCR n\r\n").starts_with("-TRYAGAIN"));
+    for before in ["MULTI\r\n", "SELECT 99\r\n"] {
+        let mut h = raised();
+        h.say(before);
+        assert!(h.say("ONCE 7 1 1 INCR n\r\n").starts_with("-TRYAGAIN") && h.store.is_empty(), "{before}");
+    }
+    let mut h = raised();
+    h.feed(b"ONCE 7 1 1 INCR n\r\n");
+    h.answer(Outcome::Refused(Refused::NotRaised));
+    assert!(h.text().starts_with("-TRYAGAIN"));
+}
+
+#[test]
+fn a_transaction_keeps_the_error_that_says_ask_again() {
+    let mut h = raised();
+    h.connection.settings.redirect = true;
+    h.status.raft.as_mut().unwrap().leader = Some(NodeId(2));
+    assert!(last_line(&h.say("MULTI\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n")).starts_with("-MOVED"));
+    assert_eq!(h.say("PING\r\n"), "+PONG\r\n");
+}
+
+#[test]
+fn words_that_can_never_have_run_are_refused_at_once() {
+    for input in [
+        "ONCE 7 1 1 NOSUCH\r\n",
+        "ONCE 7 1 1 INCRBY n x\r\n",
+        "ONCE 7 x 1 INCR n\r\n",
+        "ONCE 7 1 1 GET n\r\n",
+        "MULTI\r\nINCR\r\nONCE 7 1 1 EXEC\r\n",
+        "MULTI\r\nINCR n\r\nONCE x 1 1 EXEC\r\n",
+    ] {
+        let mut h = raised();
+        h.feed(input.as_bytes());
+        assert!(last_line(&h.text()).starts_with("-E") && h.waiting().is_empty(), "{input}");
+        assert_eq!(h.say("PING\r\n"), "+PONG\r\n", "{input}");
+    }
+}

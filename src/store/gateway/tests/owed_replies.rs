@@ -1,0 +1,204 @@
+//! The reply to a write that has run is not dropped, and a write waits while there is no memory for its reply.
+
+use super::*;
+use crate::gateway::{ClientMemory, Options};
+
+const MIB: usize = 1 << 20;
+
+/// A connection that `memory` manages, at a store with a value of 1 MiB at `job`.
+fn consumer(memory: &mut ClientMemory, id: u64) -> Harness {
+    let mut h = Harness::new();
+    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
+    h.store.raised(KvStore::LEVEL);
+    h.store_runs(&format!("SETRANGE job {} x", MIB - 1));
+    h.connection.id = id;
+    memory.manage(&mut h.connection);
+    h
+}
+
+/// Does what a driver does after a step, until the connection waits for something.
+fn drive(memory: &mut ClientMemory, h: &mut Harness) {
+    loop {
+        h.settle();
+        memory.count(&mut h.connection);
+        if h.connection.wake_at().is_none_or(|at| at > h.now.mono) {
+            return;
+        }
+        h.step(Event::Wake);
+    }
+}
+
+fn send(memory: &mut ClientMemory, h: &mut Harness, text: &str) {
+    h.feed(text.as_bytes());
+    drive(memory, h);
+}
+
+/// Two consumers that hold their replies unread, and so use up the room of a budget of 2 MiB.
+fn full_room() -> (ClientMemory, [Harness; 2]) {
+    let mut memory = ClientMemory::new(2 * MIB);
+    let holders = [1, 2].map(|id| {
+        let mut h = consumer(&mut memory, id);
+        send(&mut memory, &mut h, "GETDEL job\r\n");
+        assert!(h.store.is_empty());
+        h
+    });
+    (memory, holders)
+}
+
+#[test]
+fn a_pop_waits_until_an_earlier_reply_is_read() {
+    let (mut memory, mut holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    send(&mut memory, &mut h, "GETDEL job\r\n");
+    assert_eq!((h.store.len(), memory.next_in_line()), (1, None));
+    assert!(!memory.may_be_exceeded());
+
+    assert!(holders[0].connection.take_output().len() > MIB);
+    memory.count(&mut holders[0].connection);
+    assert_eq!(memory.next_in_line(), Some(3));
+    drive(&mut memory, &mut h);
+    assert!(h.store.is_empty() && h.connection.take_output().len() > MIB);
+}
+
+#[test]
+fn writes_with_short_replies_do_not_wait_for_other_clients() {
+    let mut memory = ClientMemory::new(2 * MIB);
+    let mut known = consumer(&mut memory, 3);
+    send(&mut memory, &mut known, "GETDEL nothing\r\n");
+    let (mut memory, _holders) = full_room();
+    send(&mut memory, &mut known, "GETDEL nothing\r\n");
+    assert_eq!(known.text(), "$-1\r\n$-1\r\n");
+    let mut new = consumer(&mut memory, 4);
+    send(&mut memory, &mut new, "DEL job\r\nMULTI\r\nINCR n\r\nEXEC\r\n");
+    assert_eq!(new.text(), ":1\r\n+OK\r\n+QUEUED\r\n*1\r\n:1\r\n");
+}
+
+#[test]
+fn a_pop_is_refused_with_its_pipeline_if_the_line_stands_still() {
+    let (mut memory, _holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    send(&mut memory, &mut h, "GETDEL job\r\nSET done 1\r\n");
+    let began = h.now.mono;
+    while h.connection.output().is_empty() {
+        h.now.mono = h.connection.wake_at().unwrap();
+        drive(&mut memory, &mut h);
+    }
+    assert_eq!((h.text().matches("-TRYAGAIN").count(), h.now.mono - began, h.store.len()), (2, 5_000_000, 1));
+    memory.set_limit(usize::MAX);
+    assert_eq!(memory.next_in_line(), None, "it has left the line");
+}
+
+#[test]
+fn a_pop_does_not_run_for_a_client_that_has_left_during_its_wait() {
+    let (mut memory, _holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    send(&mut memory, &mut h, "GETDEL job\r\n");
+    h.now.mono += 1_000_000;
+    h.step(Event::InputEnded);
+    memory.set_limit(usize::MAX);
+    drive(&mut memory, &mut h);
+    assert_eq!((h.store.len(), h.closed), (1, true));
+}
+
+#[test]
+fn an_idle_worker_releases_its_reservation() {
+    let mut memory = ClientMemory::new(MIB);
+    let mut workers = [1, 2, 3].map(|id| {
+        let mut h = consumer(&mut memory, id);
+        h.feed(b"BLPOP jobs 0\r\n");
+        memory.count(&mut h.connection);
+        h.step(Event::Wake);
+        h
+    });
+    assert_eq!(workers.each_ref().map(Harness::waiting), ["B", "B", ""]);
+    workers[0].now.mono = workers[0].connection.wake_at().unwrap();
+    workers[0].step(Event::Wake);
+    memory.count(&mut workers[0].connection);
+    assert_eq!(memory.next_in_line(), Some(3));
+}
+
+#[test]
+fn only_a_client_that_has_stopped_reading_loses_its_reply() {
+    let (mut memory, mut holders) = full_room();
+    let mut stalled = |memory: &mut ClientMemory, seconds: u64, reader: Option<usize>| {
+        let now = Now::new(1_000_000 + seconds * 1_000_000, 0);
+        if let Some(h) = reader.map(|at| &mut holders[at]) {
+            h.connection.written(1);
+            h.connection.note_progress(now);
+        }
+        assert!(memory.is_search_due(now));
+        memory.stalled(now, holders.iter_mut().map(|h| &mut h.connection))
+    };
+    assert_eq!(stalled(&mut memory, 59, Some(0)), []);
+    assert_eq!(stalled(&mut memory, 60, None), [2]);
+    // The last resort takes the one that has been silent for longer.
+    memory.set_hard_limit(MIB / 2);
+    assert_eq!(stalled(&mut memory, 61, Some(1)), [1]);
+}
+
+#[test]
+fn an_evicted_client_gets_the_replies_to_its_writes_and_runs_no_more() {
+    let mut memory = ClientMemory::new(2 * MIB);
+    let mut h = consumer(&mut memory, 1);
+    send(&mut memory, &mut h, "GETDEL job\r\n");
+    // Many clients send a whole pipeline before they read.
+    let flood = "INCR n\r\n".repeat(MIB / 2);
+    send(&mut memory, &mut h, &flood);
+    assert_eq!(memory.victims([&h.connection].into_iter()), [1]);
+    assert!(!h.connection.evict());
+    drive(&mut memory, &mut h);
+    assert!(h.closed && h.connection.may_read_ahead());
+    send(&mut memory, &mut h, &flood);
+    assert!(h.connection.memory() < 2 * MIB && h.store.is_empty());
+    assert_eq!(h.connection.take_output().len(), MIB + 12);
+    assert!(!h.connection.owes_reply());
+}
+
+#[test]
+fn a_limit_of_output_drops_the_reply_to_a_read_and_not_to_a_write() {
+    for (command, bytes) in [("GET job\r\n", 0), ("GETDEL job\r\n", MIB + 12)] {
+        let (mut memory, mut options) = (ClientMemory::new(usize::MAX), Options::default());
+        let mut h = consumer(&mut memory, 1);
+        options.set("client-output-buffer-limit", "normal 1kb 0 0").unwrap();
+        h.process.set_options(options);
+        send(&mut memory, &mut h, command);
+        assert_eq!((h.closed, h.connection.take_output().len()), (true, bytes), "{command}");
+    }
+}
+
+#[test]
+fn a_killed_connection_completes_the_long_reply_before_its_write() {
+    let mut h = consumer(&mut ClientMemory::new(MIB), 1);
+    h.feed(b"LRANGE jobs 0 9\r\nLTRIM jobs 10 -1\r\n");
+    h.answer(Outcome::Piece(Bytes::new()));
+    h.step(Event::Kill);
+    h.answer(Outcome::Piece("*1\r\n:7\r\n".into()));
+    assert!(!h.closed);
+    h.answer(Outcome::Reply("+OK\r\n".into()));
+    assert_eq!((h.text().as_str(), h.closed), ("*1\r\n:7\r\n+OK\r\n", true));
+}
+
+#[test]
+fn a_write_waits_until_the_long_output_before_it_is_read() {
+    let mut memory = ClientMemory::new(usize::MAX);
+    let mut h = consumer(&mut memory, 1);
+    h.process.keeps_old_data = true;
+    send(&mut memory, &mut h, "GET job\r\nDEL job\r\n");
+    assert_eq!((h.store.len(), h.connection.owes_reply()), (1, false));
+    h.connection.take_output();
+    drive(&mut memory, &mut h);
+    assert_eq!(h.text(), ":1\r\n");
+}
+
+#[test]
+fn a_pop_behind_a_long_reply_asks_for_memory_only_after_that() {
+    let mut memory = ClientMemory::new(2 * MIB);
+    let mut h = consumer(&mut memory, 1);
+    h.feed(b"LRANGE jobs 0 9\r\nLTRIM jobs 10 -1\r\nGETDEL job\r\n");
+    h.answer(Outcome::Piece(Bytes::new()));
+    memory.count(&mut h.connection);
+    assert_eq!((h.waiting().as_str(), h.connection.wake_at()), ("P", None));
+    h.answer(Outcome::Reply("*0\r\n+OK\r\n".into()));
+    drive(&mut memory, &mut h);
+    assert!(h.store.is_empty());
+}

@@ -1,0 +1,40 @@
+//! `READONLY` allows stale reads only to a client that uses its node as a replica.
+
+use super::*;
+
+/// `L` if the next read is answered from the node's own state, and `R` if it is linearizable.
+fn read(h: &mut Harness, leads: bool) -> String {
+    h.process.leads = leads;
+    h.feed(b"GET k\r\n");
+    let kind = h.waiting();
+    h.say("");
+    kind
+}
+
+#[test]
+fn readonly_ends_when_the_node_leads() {
+    let mut h = Harness::new();
+    h.say("READONLY\r\n");
+    assert_eq!([false, true, false].map(|leads| read(&mut h, leads)), ["L", "R", "R"]);
+    h.process.leads = true;
+    h.say("READONLY\r\n");
+    assert_eq!(read(&mut h, false), "R");
+    h.say("READONLY\r\n");
+    assert_eq!(read(&mut h, false), "L");
+}
+
+#[test]
+fn readonly_ends_with_a_write() {
+    let mut h = Harness::new();
+    h.say("SET k 1\r\nREADONLY\r\n");
+    assert_eq!(read(&mut h, false), "L");
+    h.say("SET k 2\r\n");
+    assert_eq!(read(&mut h, false), "R");
+}
+
+#[test]
+fn a_follower_that_redirects_writes_stays_a_replica() {
+    let mut h = Harness::with(&Settings { redirect: true, ..Settings::default() });
+    h.say("READONLY\r\nSET k 1\r\n");
+    assert_eq!([true, false].map(|leads| read(&mut h, leads)), ["R", "L"]);
+}
