@@ -45,7 +45,7 @@ impl<S: StateMachine> Replica<S> {
             },
             _ => return false,
         };
-        // Starting anew forgets entries that are not applied yet, so the real lag can be twice the bound. In return,
+        // A new count forgets entries that are not applied yet, so the real lag can be twice the bound. In return,
         // no entry needs a record.
         let lag = &mut self.heavy.lag;
         if self.machine.applied.index >= lag.first {

@@ -120,7 +120,7 @@ pub(super) struct Scripts<S> {
     turns: Turns,
     long_write: Option<LongWrite>,
     pub(super) long_reads: LongReads,
-    /// The queue waits until this entry is applied: a heavy one, behind which the fork is taken anew, or one at which
+    /// The queue waits until this entry is applied: a heavy one, behind which a new fork is taken, or one at which
     /// the log is [too far ahead](super::lag) of the state.
     pub(super) awaits_entry: LogId,
     /// All writes pass the queue until this index is applied.

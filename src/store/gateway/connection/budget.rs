@@ -17,7 +17,7 @@ use super::memory::LONG;
 use super::step::Phase;
 use crate::time::{Micros, Now};
 
-/// So much of each connection is not counted: the limit of clients bounds it, and an idle one must stay.
+/// The bytes of each connection that are not counted. `max-clients` bounds them, and an idle connection must stay.
 const ALLOWANCE: usize = 16 << 10;
 
 /// The interval between two searches for clients that have stopped reading.

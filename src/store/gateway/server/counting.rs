@@ -6,7 +6,7 @@
 //! of servers that do not exist.
 //!
 //! Counting only a node's own subscribers would fail plain clients, and also node-redis, which asks only the masters.
-//! So one connection of a cluster client reports the whole group, and its other connections report nobody. No command
+//! One connection of a cluster client therefore reports the whole group, and its others report nobody. No command
 //! says that a connection is one of those others, so they are recognised by what their libraries send:
 //!
 //! | library | sends | reports nobody |
