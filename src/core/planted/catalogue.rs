@@ -266,6 +266,7 @@ pub(super) const GUARDS: &[Bug] = &[
     bug("stop-does-not-await-readers", Gateway, "the process ends while a slow consumer reads its jobs", "replies"),
     bug("view-of-a-write-is-given-up", Node, "the budget for old data cuts a long reply behind which a write has run", "replies"),
     bug("write-runs-without-memory-for-its-reply", Gateway, "the replies to pops pile up without a bound", "bounds"),
+    bug("reservation-outlasts-a-long-reply", Gateway, "a pop behind a long reply keeps the event loop spinning", "silence"),
     bug("guard-answers-a-retry", Gateway, "the retry of a ONCE that has run gets OOM", "retries"),
     bug("moved-transaction-is-aborted", Gateway, "the retry of ONCE with EXEC gets EXECABORT after its slot has moved", "retries"),
     bug("refused-once-stays-in-multi", Gateway, "a connection stays within MULTI after its ONCE with EXEC was refused", "retries"),

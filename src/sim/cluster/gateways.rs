@@ -43,6 +43,8 @@ pub(super) struct Gateway {
     pub(super) answered: Micros,
     /// When it was last planned to wake.
     wakes_at: Micros,
+    /// When it last woke, and how often at that very time.
+    woke: (Micros, u32),
     /// For a slow client: when it reads again.
     reads_at: Option<Micros>,
     /// Whether it ends once its output is written.
@@ -88,6 +90,7 @@ impl<S: StateMachine> Cluster<S> {
             asked: now,
             answered: now,
             wakes_at: 0,
+            woke: (0, 0),
             reads_at: client.pace.map(|_| now),
             is_closing: false,
         };
@@ -113,11 +116,20 @@ impl<S: StateMachine> Cluster<S> {
         }
     }
 
+    /// Fails if a connection asks for step after step while no time passes. A real driver would spin.
+    pub(super) fn check_wake_ups(&self, connection: u64) -> crate::sim::Checked<()> {
+        match self.gateways.get(&connection).filter(|it| it.woke.1 > 10_000) {
+            Some(it) => Err(self.violation(it.node, "silence: a connection wakes without end".into())),
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn wake_gateway(&mut self, connection: u64) {
-        let Some(gateway) = self.gateways.get(&connection) else { return };
+        let Some(gateway) = self.gateways.get_mut(&connection) else { return };
         let clock = self.machines.get(&gateway.node).map(|machine| machine.clock);
         let local = clock.unwrap_or_default().read(self.now).mono;
         if gateway.connection.wake_at().is_some_and(|at| at <= local) {
+            gateway.woke = (self.now, if gateway.woke.0 == self.now { gateway.woke.1 + 1 } else { 0 });
             self.step_gateway(connection, gateway::Event::Wake);
         } else if gateway.wakes_at == self.now {
             // Its clock has become slower since then.

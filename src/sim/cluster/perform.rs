@@ -26,6 +26,10 @@ impl<S: StateMachine> Cluster<S> {
                     self.crash(node, crash);
                 }
             }
+            Happening::Wire(wire @ Wire::GatewayWakes { connection }) => {
+                self.wire(wire);
+                return self.check_wake_ups(connection);
+            }
             Happening::Wire(wire) => self.wire(wire),
             Happening::Stops { node, life } => self.advance_stop(node, life),
             Happening::Outside { node, life, event } => self.deliver(node, life, event),

@@ -170,6 +170,7 @@ fn each_rule_of_replies_retries_and_silence_is_needed() {
         ("stop-does-not-await-readers", "replies"),
         ("view-of-a-write-is-given-up", "replies"),
         ("write-runs-without-memory-for-its-reply", "bounds"),
+        ("reservation-outlasts-a-long-reply", "silence"),
         ("guard-answers-a-retry", "retries"),
         ("moved-transaction-is-aborted", "retries"),
         ("refused-once-stays-in-multi", "retries"),

@@ -15,8 +15,10 @@ const JOBS: i64 = 30 * BATCH;
 const SHIFT: usize = 5;
 
 /// The ways to take a batch. `#` is the queue.
-const TAKES: [&[&str]; 5] = [
+const TAKES: [&[&str]; 6] = [
     &["LRANGE # 0 59", "LTRIM # 60 -1"],
+    // The pop waits behind a reply in pieces.
+    &["LRANGE # 0 59", "LPOP # 60"],
     &["LRANGE # 0 59", "LTRIM # 60 -1"],
     &["LPOP # 60"],
     &["BLMPOP 0 1 # LEFT COUNT 60"],

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::assembly::split_reply;
 use super::step::Held;
-use super::transaction::split_reply;
 use super::{Connection, Step};
 use crate::codec::resp::{RequestLimits, Value};
 use crate::command::{CommandInfo, Flag, Group};

@@ -1,25 +1,32 @@
 //! One client connection.
 //!
-//! ```text
-//!  step          parses input, submits requests, writes replies in order
-//!  closing       how it ends, without dropping the reply to a write
-//!  reservation   holds a write back until there is memory for its reply
-//!  once          lets no refusal end a retry that may have run  readonly       when reads may be stale
-//!  timer         when to wake it, and its timeouts
-//!  dispatch      admits one command, and runs or queues it      login, audit   who may, and who did
-//!  pipeline      joins short commands                           transaction    between MULTI and EXEC
-//!  mixed         lets reads travel with the writes beside them
-//!  slots         the rules of a sharded cluster
-//!  guards        what the options of the node refuse            filter         selects connections
-//!  memory        counts what it holds                           budget         one budget for all connections
-//!  pieces        takes a long reply from the node as the client reads
-//!  tracking      invalidates what its client caches             notice         what other connections tell it
-//!  monitor       MONITOR, SLOWLOG and CLIENT PAUSE              drain          sends its client to another node
-//!  continuation  commands of several requests: blocking, edit, encoding, listing, subscriber
-//!  queue, output, client_info    its state                      action         what it asks of the driver
-//! ```
+//! The path of a command:
+//!
+//! * `step` parses input, submits requests and writes replies in order. `timer` says when to wake it.
+//! * `dispatch` admits one command. It asks `login` who may run it, `guards` what the node's options refuse, and
+//!   `slots` what a sharded cluster refuses. `audit` records denials.
+//! * `pipeline` joins short commands, and `mixed` lets reads travel with the writes beside them.
+//! * `continuation` has the commands that take several requests, and `pieces` the replies that do.
+//! * `transaction`, `watch` and `assembly` implement `MULTI`, `WATCH` and the reply to `EXEC`.
+//!
+//! Rules that hold for every command:
+//!
+//! * `closing`: the reply to a write is not dropped. `reservation` holds a write until its reply has memory.
+//! * `once`: no guard gives a final answer to a retry that may have run.
+//! * `refusal`: nothing in a pipeline overtakes a refused write.
+//! * `readonly`: when reads may be stale.
+//! * `memory` counts what one connection holds, and `budget` bounds all connections together.
+//!
+//! Dealings with other connections and nodes:
+//!
+//! * `tracking` invalidates what the client caches, and `monitor` has `MONITOR`, `SLOWLOG` and `CLIENT PAUSE`.
+//! * `notice` is what connections tell each other, and `filter` selects connections.
+//! * `drain` sends the client to another node.
+//!
+//! `queue`, `output` and `client_info` are the connection's state. `action` is what it asks of the driver.
 
 mod action;
+mod assembly;
 mod audit;
 mod budget;
 mod client_info;
@@ -40,12 +47,14 @@ mod pieces;
 mod pipeline;
 mod queue;
 mod readonly;
+mod refusal;
 mod reservation;
 mod slots;
 mod step;
 mod timer;
 mod tracking;
 mod transaction;
+mod watch;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -221,9 +230,9 @@ pub(super) enum Continuation {
     /// The same, and later commands wait for it.
     Resume,
     /// It contains the versions of watched keys.
-    Watch(Box<transaction::Watch>),
+    Watch(Box<watch::Watch>),
     /// It belongs to EXEC.
-    Exec(transaction::Assembly),
+    Exec(assembly::Assembly),
     /// It belongs to KEYS, and may be only a part of the list.
     List(Box<listing::Listing>),
     /// It belongs to a change of the catalog.
@@ -299,7 +308,7 @@ pub struct Connection {
     pipelines: pipeline::Pipelines,
     /// How many reads have passed the log since a write was last pending.
     lone_reads: u16,
-    pub(super) refusals: Refusals,
+    pub(super) refusals: refusal::Refusals,
     /// The replies in pieces that are not complete. No more commands are parsed meanwhile.
     long: Option<Box<pieces::LongReplies>>,
     /// While the next reply waits for a slot to move: when to look again.
@@ -356,23 +365,6 @@ struct Inbound {
     has_ended: bool,
     /// Whether parsing has failed at bytes that are not RESP.
     is_garbage: bool,
-}
-
-/// What a refused command means for those behind it.
-#[derive(Debug, Default)]
-pub(super) struct Refusals {
-    epoch: u32,
-    /// During a refusal: how many bytes had arrived when it started.
-    up_to: Option<u64>,
-    /// The same for the last read that was refused. A write behind it may remove what it was to return.
-    read_up_to: u64,
-    /// SELECT of a missing database was refused, or its outcome is unknown. Later writes are meant for that
-    /// database, so they are refused too.
-    pub(super) has_missing_database: bool,
-    /// A full disk has refused only reads, so the next write has to name the cause.
-    hides_full_disk: bool,
-    /// Reads that a full disk has refused with a write, and that have yet to be sent again.
-    spared: Option<Box<pipeline::Sent>>,
 }
 
 /// What the client has switched on.

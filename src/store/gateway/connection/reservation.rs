@@ -179,7 +179,8 @@ impl Connection {
     pub(super) fn tend_reservations(&mut self, step: &Step<'_>) {
         let Some(it) = self.reservations.as_deref_mut() else { return };
         // No held write is tried during a long reply. Its reservation would ask for steps without end.
-        if it.next.is_some() && (self.long.is_some() || !matches!(self.held, Some(Held::Request(_)))) {
+        let is_behind_pieces = || self.long.is_some() && !planted!("reservation-outlasts-a-long-reply");
+        if it.next.is_some() && (is_behind_pieces() || !matches!(self.held, Some(Held::Request(_)))) {
             it.next = None;
         }
         if it.releases_at.take_if(|at| *at <= step.now.mono || !self.is_blocked).is_some() && self.is_blocked

@@ -346,29 +346,6 @@ impl Connection {
         }
     }
 
-    /// Why a request is refused, or `None` if it is accepted.
-    #[cold]
-    fn refusal(&mut self, data: &NodeRequest, step: &Step<'_>) -> Option<Reply> {
-        let is_loading = step.context.process.loading;
-        if is_loading || self.refusals.up_to.is_some() {
-            // The cause may be over before the rest of this command's pipeline is parsed.
-            let is_covered = self.refusals.up_to.is_some_and(|mark| self.inbound.command_start < mark);
-            let is_needed = data.kind == Kind::Write || matches!(data.continuation, Continuation::Watch(_));
-            if is_needed && !is_covered && !planted!("own-refusal-leaves-a-gap") {
-                self.refusals.up_to = Some(self.received());
-            }
-            return Some(if is_loading { Reply::error(reply::LOADING) } else { reply::after_refusal() });
-        }
-        let writes =
-            matches!(data.request.bare(), Request::Write(_) | Request::Once { .. } | Request::Block { .. });
-        (self.refusals.has_missing_database && writes).then(|| {
-            Reply::error(
-                "ERR this connection has selected a database that is not there, or its SELECT has failed; nothing is \
-                 written until a SELECT succeeds",
-            )
-        })
-    }
-
     /// Whether a request has to wait for the pending ones.
     fn has_to_wait(&self, kind: Kind) -> bool {
         let pending = self.queue.pending();
@@ -510,34 +487,6 @@ impl Connection {
         let reply = Reply::of(|out| write::verbatim(out, &filter.apply(lines)));
         let reply = self.queue_answer(reply);
         self.queue.answer(number, reply);
-    }
-
-    /// How many bytes of input have arrived.
-    fn received(&self) -> u64 {
-        self.inbound.consumed.wrapping_add(self.inbound.input.filled().len() as u64)
-    }
-
-    /// Refuses the commands that have arrived, because they may rely on a refused write.
-    pub(super) fn begin_refusal(&mut self) {
-        self.refusals.up_to = self.refusals.up_to.or(Some(self.received()));
-    }
-
-    /// Ends a refusal once all commands that it covers are answered, and starts a new epoch.
-    fn end_refusal(&mut self, step: &mut Step<'_>) {
-        let Some(mark) = self.refusals.up_to else { return };
-        if let Some(reads) = self.refusals.spared.take_if(|_| self.queue.pending().logged() == 0) {
-            self.send(*reads, step);
-        }
-        let next = if self.inbound.parser.is_in_array() {
-            self.inbound.command_start
-        } else {
-            self.inbound.consumed
-        };
-        if next >= mark && self.held.is_none() && self.queue.pending().is_empty() {
-            (self.refusals.up_to, self.refusals.hides_full_disk) = (None, false);
-            self.refusals.epoch =
-                self.refusals.epoch.wrapping_add(u32::from(!planted!("refusal-never-ends")));
-        }
     }
 
     /// Moves the replies that are next in order to the output.

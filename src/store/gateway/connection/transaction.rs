@@ -4,33 +4,28 @@
 //! may stand between them. They are answered here, and their replies are inserted when the node's
 //! reply arrives.
 //!
-//! WATCH asks the node for the versions of its keys, and EXEC sends them along. So the node does
-//! not have to know who watches which keys. No command of the connection runs between WATCH and its
-//! answer. While keys are watched, reads are linearizable even after READONLY, so that the client
-//! never reads a state older than the watched one.
-//!
 //! SELECT within MULTI applies to the commands that are queued after it. It outlasts EXEC only if the
 //! transaction runs, so later commands wait for that reply.
 //!
 //! `ONCE session seq ack EXEC` runs the transaction exactly once, however often it is sent.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use bytes::{Bytes, BytesMut};
 
+use super::assembly::Assembly;
 use super::dispatch::takes_old_form;
 use super::encoding::{Encoding, is_long};
 use super::once::leaves_open;
 use super::queue::Stamp;
 use super::{Connection, Continuation, Event, Kind, NodeRequest, Response, Step};
-use crate::codec::resp::{RequestLimits, parse_integer, reply_length, write};
+use crate::codec::resp::{RequestLimits, write};
 use crate::command::{Call, CommandError, Flag, Needs};
 use crate::gateway::acl::User;
-use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Protocol, Reply};
+use crate::gateway::reply::{self, NOT_IN_TRANSACTION, Reply};
 use crate::gateway::server::{InMulti, ServerCommand};
 use crate::gateway::table::{Row, Transactions};
 use crate::gateway::topology;
@@ -46,9 +41,6 @@ const CHECKED_BYTES: usize = 128 << 10;
 /// After this many bytes of replies to server commands, EXEC answers no more of them. A few bytes
 /// can ask for half a megabyte, and all other clients wait meanwhile.
 const MAX_SERVER_REPLIES: usize = 1 << 20;
-
-/// The most keys that a connection can watch. A step sorts them.
-const MAX_WATCHED: usize = 100_000;
 
 /// The commands since MULTI.
 #[derive(Debug, Default)]
@@ -111,51 +103,6 @@ enum Queued {
     /// A reply that is known already: mostly an error that Redis reports only when the command
     /// runs.
     Answer(Reply),
-}
-
-/// The parts of the reply to EXEC, and the protocol version for it.
-#[derive(Debug)]
-pub(crate) struct Assembly {
-    /// The number of the node's replies, and the others, each behind so many of those.
-    calls: usize,
-    parts: Vec<(usize, Reply)>,
-    protocol: Protocol,
-    is_once: bool,
-    /// The database after the transaction, if that is another one.
-    pub(super) selects: Option<Prefix>,
-    /// Whether the subscriptions of the connection were changed.
-    pub(super) subscribes: bool,
-    /// The bytes of `parts`.
-    pub(super) memory: usize,
-}
-
-/// A WATCH that waits for its versions.
-#[derive(Debug)]
-pub(crate) struct Watch {
-    pub(super) keys: Vec<Bytes>,
-    /// Its query, while that has the form for a store without tombstones.
-    old_query: Option<Call>,
-    /// The reply to that form, while the new one is tried.
-    old_reply: Option<Bytes>,
-}
-
-impl Watch {
-    /// The next query, or the versions. A node that lags forwards its reads, and may not know the level even with the
-    /// reply. So a missing key is asked for again, in the form that only a store with tombstones knows.
-    pub(super) fn next(&mut self, reply: Bytes) -> Result<Call, Bytes> {
-        let has_missing_key = reply.starts_with(b"*") && reply.windows(4).any(|it| it == b":0\r\n");
-        match self.old_query.take().filter(|_| has_missing_key) {
-            Some(query) => {
-                self.old_reply = Some(reply);
-                Ok(kv::watch(&query))
-            }
-            None => Err(self.old_reply.take().filter(|_| reply.starts_with(b"-ERR")).unwrap_or(reply)),
-        }
-    }
-
-    fn new_query(&mut self, step: &Step<'_>) -> Option<Call> {
-        self.old_query.take_if(|_| step.context.process.version.has_tombstones()).as_ref().map(kv::watch)
-    }
 }
 
 /// The numbers of a ONCE that contains EXEC.
@@ -223,60 +170,6 @@ impl Transaction {
     }
 }
 
-impl Assembly {
-    /// Builds the reply to EXEC from the node's reply.
-    pub(super) fn assemble(self, node: &Bytes) -> Reply {
-        match node.first() {
-            // A watched key has changed. In RESP2, Redis sends the null of arrays here.
-            Some(b'_') if self.protocol == Protocol::Resp2 => {
-                Reply::of(|out| out.extend_from_slice(b"*-1\r\n"))
-            }
-            Some(b'*') if !self.parts.is_empty() => self.interleave(node),
-            Some(b'-') if !self.is_once && node.starts_with(b"-OOM ") => {
-                Reply::error(&kv::discarded(kv::OOM))
-            }
-            _ => Reply::Canonical(node.clone()),
-        }
-    }
-
-    fn interleave(&self, node: &[u8]) -> Reply {
-        let head = node.iter().position(|byte| *byte == b'\n').map_or(node.len(), |at| at + 1);
-        let mut rest = node.get(head..).unwrap_or_default();
-        // A SUBSCRIBE has a confirmation for each channel, so the whole is not one value that could be converted.
-        let protocol = if self.subscribes { self.protocol } else { Protocol::Resp3 };
-        let whole = Reply::of(|out| {
-            write::array(out, self.calls + self.parts.len());
-            let mut parts = self.parts.iter().enumerate().peekable();
-            for place in 0..self.calls + self.parts.len() {
-                match parts.next_if(|(nth, (calls, _))| nth + calls == place).map(|(_, (_, reply))| reply) {
-                    Some(Reply::Encoded(bytes)) => out.extend_from_slice(bytes),
-                    Some(reply) => reply.render(protocol, out),
-                    None => {
-                        let Some((first, after)) = split_reply(rest) else {
-                            write::error(
-                                out,
-                                "ERR the transaction ran, and the reply to it has too few parts",
-                            );
-                            continue;
-                        };
-                        match protocol {
-                            Protocol::Resp3 => out.extend_from_slice(first),
-                            Protocol::Resp2 => Reply::Own(first.into()).render(protocol, out),
-                        }
-                        rest = after;
-                    }
-                }
-            }
-        });
-        if self.subscribes { Reply::Encoded(Bytes::copy_from_slice(whole.bytes())) } else { whole }
-    }
-}
-
-/// Splits off the first reply. `None` if there is none.
-pub(super) fn split_reply(replies: &[u8]) -> Option<(&[u8], &[u8])> {
-    replies.split_at_checked(reply_length(replies).ok()??)
-}
-
 impl Connection {
     pub(in crate::gateway) fn is_in_transaction(&self) -> bool {
         self.transaction.is_some()
@@ -296,10 +189,6 @@ impl Connection {
     /// Drops the queued commands. The keys stay watched.
     pub(in crate::gateway) fn discard_transaction(&mut self) {
         self.transaction = None;
-    }
-
-    pub(in crate::gateway) fn unwatch(&mut self) {
-        (self.watched, self.watched_bytes, self.watching) = (BTreeMap::new(), 0, None);
     }
 
     /// Makes EXEC fail, because the current command was refused with `error` and not queued.
@@ -341,27 +230,7 @@ impl Connection {
             .find_map(|block| self.check_rights_again(block, step))
     }
 
-    /// The request for the versions of `keys`. If that fails, a transaction that has arrived behind it must not run.
-    pub(in crate::gateway) fn watch(
-        &mut self,
-        keys: &[Bytes],
-        step: &Step<'_>,
-    ) -> Result<NodeRequest, Reply> {
-        let query = match self.watched.len() + keys.len() {
-            ..=MAX_WATCHED => (self.transactions()?.versions)(keys),
-            _ => Err(CommandError::Limit("ERR too many keys are watched: at most 100000 by one connection")),
-        };
-        let query = query.inspect_err(|_| self.begin_refusal())?;
-        let query = self.database().wrap(query, &mut BytesMut::new());
-        self.watching = Some(step.context.process.watching.clone());
-        let slot = keys.first().map_or(0, |key| crate::slot::of_key(key));
-        let keys = keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
-        let mut watch = Box::new(Watch { keys, old_query: Some(query.clone()), old_reply: None });
-        let query = watch.new_query(step).unwrap_or(query);
-        Ok(NodeRequest::of(query, slot, false).then(Continuation::Watch(watch)))
-    }
-
-    fn transactions(&self) -> Result<&'static Transactions, Reply> {
+    pub(super) fn transactions(&self) -> Result<&'static Transactions, Reply> {
         self.commands.transactions.ok_or_else(|| Reply::error("ERR this server has no transactions"))
     }
 
@@ -636,25 +505,6 @@ impl Connection {
         let owner = self.login.owner(step.context.process);
         let request = owner.sign(Request::Once { session: owner.claim(session), seq, ack, command });
         NodeRequest { slot, ..NodeRequest::new(Kind::Write, request, bytes) }
-    }
-
-    /// Stores the versions that the node has returned for WATCH.
-    pub(super) fn begin_watching(&mut self, keys: Vec<Bytes>, reply: Bytes) -> Reply {
-        if reply.first() != Some(&b'*') {
-            return Reply::Canonical(reply);
-        }
-        let versions = reply.split(|byte| *byte == b'\n').filter_map(|line| {
-            let digits = line.strip_prefix(b":")?.strip_suffix(b"\r")?;
-            parse_integer(digits).and_then(|version| u64::try_from(version).ok())
-        });
-        for (key, version) in keys.into_iter().zip(versions) {
-            // A key that is watched twice keeps its first version.
-            self.watched.entry((self.client.database, key)).or_insert_with_key(|(_, key)| {
-                self.watched_bytes += key.len() + 2 * size_of::<Bytes>();
-                version
-            });
-        }
-        Reply::ok()
     }
 }
 

@@ -12,7 +12,7 @@
 //! | library | sends | reports nobody |
 //! | --- | --- | --- |
 //! | ioredis | READONLY to each node that it takes for a replica, and READWRITE when that changes | after READONLY |
-//! | no name, such as older ioredis | READONLY, perhaps also to the master | after READONLY, at a follower |
+//! | no name, such as older ioredis | INFO and READONLY, perhaps also to the master | after both, at a follower |
 //! | valkey-glide | PING or READONLY first; its plain client sends INFO first | at a follower |
 //!
 //! The first row ignores the real roles. A former leader forwards writes, so ioredis may never learn of a transfer.
@@ -31,11 +31,13 @@ pub(in crate::gateway) struct Signs {
     is_for_replica: bool,
     /// Whether INFO came before the first PING and READONLY. `None` until one of the three has come.
     began_with_info: Option<bool>,
+    has_sent_info: bool,
 }
 
 impl Signs {
     pub(super) fn note_info(&mut self) {
         self.began_with_info.get_or_insert(true);
+        self.has_sent_info = true;
     }
 
     pub(super) fn note_ping(&mut self) {
@@ -58,7 +60,7 @@ fn counts_elsewhere(connection: &Connection, step: &Step<'_>) -> bool {
     } else if library.starts_with(b"Glide") {
         signs.began_with_info == Some(false) && !leads(step.context.node)
     } else {
-        library.is_empty() && signs.is_for_replica && !leads(step.context.node)
+        library.is_empty() && signs.has_sent_info && signs.is_for_replica && !leads(step.context.node)
     }
 }
 
