@@ -69,8 +69,11 @@ impl Lingering {
         let (ends_at, undelivered) = (now.saturating_add(time), has_replies.then_some((usize::MAX, now)));
         let mut socket = Socket { stream, silent_since: now, ends_at, undelivered };
         socket.check_delivery(now);
+        // Only the first socket sets the time, or a stream of short connections would postpone the round for ever.
+        if self.waiting.is_empty() {
+            self.next_round = now.saturating_add(ROUND);
+        }
         self.waiting.push_back(socket);
-        self.next_round = now.saturating_add(ROUND);
     }
 
     /// The sockets beyond the usual number. They count as clients, so that they cannot use up the file descriptors.
@@ -172,6 +175,15 @@ mod tests {
         }
         assert!(now > 0);
         assert_eq!(sender.join().unwrap(), "-ERR too long\r\n");
+    }
+
+    #[test]
+    fn further_sockets_do_not_postpone_a_round() {
+        let ((_one, first), (_other, second)) = (pair(), pair());
+        let mut lingering = Lingering::default();
+        lingering.add(0, first, LONG, true);
+        lingering.add(ROUND - 1, second, LONG, true);
+        assert_eq!(lingering.wake_at(), Some(ROUND));
     }
 
     #[test]

@@ -395,18 +395,20 @@ impl Clients {
     ) {
         for &key in to {
             let Some(client) = self.clients.get_mut(key) else { continue };
-            if client.connection.deliver(now, push) {
+            let was_open = client.connection.is_open();
+            let stays = client.connection.deliver(now, push);
+            if stays && client.connection.is_open() == was_open {
                 // Others are counted after their next write.
                 if !client.writable {
                     self.memory.count(&mut client.connection);
                 }
                 client.queue(key, &mut self.ready, &mut self.dirty);
-            } else {
-                self.slow_subscribers += 1;
-                self.handshakes
-                    .log(&format!("closed the connection of client {key}: it reads its messages too slowly"));
-                self.cut(now.mono, key, events);
+                continue;
             }
+            self.slow_subscribers += 1;
+            self.handshakes
+                .log(&format!("closed the connection of client {key}: it reads its messages too slowly"));
+            if stays { self.after_step(now, key, events) } else { self.cut(now.mono, key, events) }
         }
     }
 

@@ -292,7 +292,7 @@ impl Commands {
 }
 
 /// The position of a command among [`Commands::rows`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CommandId(u16);
 
 impl CommandId {

@@ -14,6 +14,7 @@ use core::mem;
 
 use super::Connection;
 use super::memory::LONG;
+use super::reservation::FirstReplies;
 use super::step::Phase;
 use crate::time::{Micros, Now};
 
@@ -60,6 +61,10 @@ pub struct ClientMemory {
     /// How many tickets were drawn, and how many reservations were granted.
     tickets: u64,
     grants: u64,
+    /// Whether the last write with a reservation has failed, as all do without a majority. The line then moves by
+    /// a few writes in each request timeout, which must not count as progress for those that wait.
+    is_failing: bool,
+    first_replies: FirstReplies,
     hard_limit: usize,
     /// When the next search for stalled connections may be made, and `owed` after the last one.
     searched: (Micros, usize),
@@ -77,6 +82,8 @@ impl ClientMemory {
             line: BTreeMap::new(),
             tickets: 0,
             grants: 0,
+            is_failing: false,
+            first_replies: FirstReplies::NONE,
             hard_limit: usize::MAX,
             searched: (0, 0),
         }
@@ -152,11 +159,15 @@ impl ClientMemory {
         let is_throttled = connection.counted.owed > 0 && self.committed >= self.room();
         connection.output_limit =
             connection.usual_output_limit().min(if is_throttled { ALLOWANCE } else { usize::MAX });
-        let Connection { reservations: Some(reservations), counted: share, queue, id, modes, .. } =
+        let Connection { reservations: Some(reservations), counted: share, queue, id, modes, client, .. } =
             connection
         else {
             return;
         };
+        if let Some((command, bytes)) = queue.forecast.first_reply.take() {
+            self.first_replies.add(command, bytes, client.last_activity);
+        }
+        self.is_failing = queue.forecast.has_failed.take().unwrap_or(self.is_failing);
         reservations.most = self.most_of_one().max(1);
         self.commit(share, queue.forecast.reserved);
         let ticket = reservations.next.as_ref().and_then(|it| it.ticket);
@@ -165,14 +176,18 @@ impl ClientMemory {
         }
         let Some(next) = &mut reservations.next else { return };
         if !next.is_granted {
+            let short = self.first_replies.inform(next).inspect(|bytes| queue.forecast.adopt(*bytes));
             let is_first = self.line.first_key_value().is_none_or(|(first, _)| Some(*first) == ticket);
-            if modes.is_exempt || (is_first && self.has_room_for(next.bytes)) {
-                (next.is_granted, next.ticket, self.grants) = (true, None, self.grants + 1);
+            let is_its_turn = is_first && self.has_room_for(next.bytes);
+            if modes.is_exempt || short.is_some() || is_its_turn {
+                (next.is_granted, next.ticket) = (true, None);
+                self.grants += u64::from(is_its_turn && !self.is_failing);
                 share.ticket.take().into_iter().for_each(|ticket| _ = self.line.remove(&ticket));
-            } else if ticket.is_none() {
-                self.tickets += 1;
-                (next.ticket, share.ticket) = (Some(self.tickets), Some(self.tickets));
-                self.line.insert(self.tickets, (*id, next.bytes));
+            } else {
+                let ticket = ticket.unwrap_or(self.tickets + 1);
+                (self.tickets, next.ticket, share.ticket) =
+                    (self.tickets.max(ticket), Some(ticket), Some(ticket));
+                self.line.insert(ticket, (*id, next.bytes));
             }
             next.follow_line(self.grants);
         }

@@ -114,6 +114,13 @@ impl Connection {
         }
     }
 
+    /// Whether the connection takes further commands. After [`deliver`](Self::deliver) has ended that, ask
+    /// [`wake_at`](Self::wake_at) again.
+    #[inline]
+    pub fn is_open(&self) -> bool {
+        self.phase == Phase::Open
+    }
+
     /// Whether the connection has only to emit `Action::Close`.
     #[inline]
     pub(super) fn is_finished(&self) -> bool {
@@ -125,6 +132,9 @@ impl Connection {
         self.phase = Phase::Closed;
         self.held = None;
         self.cancel_reservation();
+        if self.queue.has_write() {
+            self.output.mark_owed();
+        }
         self.queue = Queue::default();
         self.pipelines = Pipelines::default();
         (self.long, self.refusals.spared) = (None, None);

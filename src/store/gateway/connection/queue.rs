@@ -111,7 +111,7 @@ pub(super) struct Queue {
     first: u64,
     pending: Pending,
     /// The number behind that of the last write, or 0 if there was none.
-    writes_end: u64,
+    pub(super) writes_end: u64,
     window: Window,
     pub(super) forecast: Forecast,
     /// Pushes that wait for the end of the first reply, which is being written in pieces.
@@ -190,6 +190,12 @@ impl Queue {
         self.has_write_since(self.first)
     }
 
+    /// Whether the reply that has just left the queue was that of the last write.
+    #[inline]
+    pub(super) fn has_popped_last_write(&self) -> bool {
+        self.first == self.writes_end
+    }
+
     /// Whether the command `number` or a later one was a write.
     #[inline]
     pub(super) fn has_write_since(&self, number: u64) -> bool {
@@ -216,8 +222,9 @@ impl Queue {
         }
     }
 
-    /// Releases what is reserved for the replies to pending writes.
+    /// Releases what is reserved for the reply to a blocked command, which has found nothing to return.
     pub(super) fn release_reserved(&mut self) {
+        self.forecast.note_first(self.places.front().and_then(|place| place.stamp.command), 0);
         self.places.iter_mut().filter_map(|place| place.reserved.as_mut()).for_each(|bytes| *bytes = 0);
         self.forecast.reserved = 0;
     }
@@ -293,7 +300,7 @@ impl Queue {
         if place.may_be_long {
             self.window.answered(reply.len());
             if let Some(reserved) = place.reserved.take() {
-                self.forecast.answered(reserved, &reply);
+                self.forecast.answered(place.stamp.command, reserved, &reply);
             }
         }
         place.reply = Some(reply);

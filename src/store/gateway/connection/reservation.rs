@@ -10,10 +10,17 @@
 //!
 //! Most writes reserve nothing, and so never wait for another client: those that return no data, and all
 //! writes of a connection whose recent replies were short.
+//!
+//! A new connection has no last replies. Its prediction is what the same command has returned to other new
+//! connections ([`FirstReplies`]). Without such a reply it can only guess, and a guess delays a write for a second
+//! at most. Otherwise a pool of 500 connections would run its first scripts four at a time.
+
+use alloc::collections::BTreeMap;
 
 use super::step::Held;
 use super::{Connection, Continuation, Kind, NodeRequest, Step};
 use crate::gateway::reply::Reply;
+use crate::gateway::table::CommandId;
 use crate::kv::{self, Returns};
 use crate::replica::Request;
 use crate::time::Micros;
@@ -21,9 +28,12 @@ use crate::time::Micros;
 /// A reply that is predicted to have at most this many bytes needs no reservation.
 const SHORT: usize = 16 << 10;
 
-/// The bytes that are reserved for a connection's first reply with one element, and with many.
+/// The guesses, in bytes, for a reply with one element and for a reply with many.
 const FIRST_ELEMENT: usize = 256 << 10;
 const FIRST_MANY: usize = 4 << 20;
+
+/// The longest that a guess delays a write, and the time for which a short first reply replaces the guess.
+const GUESS_LASTS: Micros = 1_000_000;
 
 /// A write is refused if the line has not moved for this long: the clients that hold the memory are not reading.
 const STANDSTILL: Micros = 5_000_000;
@@ -35,7 +45,7 @@ const CHECK_INTERVAL: Micros = 250_000;
 /// reservation, or idle workers would use up the budget.
 const BLOCKED_AFTER: Micros = 50_000;
 
-const NO_MEMORY: &str = "TRYAGAIN there is no memory for the reply until other clients have read theirs \
+const NO_MEMORY: &str = "TRYAGAIN there is no memory for the reply until earlier ones are complete and read \
     (maxmemory-clients); nothing was done";
 
 /// What a connection knows about the replies to its writes that return data.
@@ -45,15 +55,60 @@ pub(super) struct Forecast {
     expected: Option<usize>,
     /// The bytes that are reserved for pending writes.
     pub(super) reserved: usize,
+    has_replied: bool,
+    /// News for the budget: the command and the length of the first reply, and whether the last write that had
+    /// reserved memory has failed.
+    pub(super) first_reply: Option<(CommandId, usize)>,
+    pub(super) has_failed: Option<bool>,
+}
+
+/// The length of the first reply that each command has given to recent connections, and when the last one came.
+#[derive(Debug, Clone)]
+pub(super) struct FirstReplies(BTreeMap<CommandId, (usize, Micros)>);
+
+impl FirstReplies {
+    pub(super) const NONE: Self = Self(BTreeMap::new());
+
+    pub(super) fn add(&mut self, command: CommandId, bytes: usize, now: Micros) {
+        let (known, at) = self.0.entry(command).or_default();
+        (*known, *at) = (bytes.max(*known / 2), now.max(*at));
+    }
+
+    /// Replaces the guess of a reservation. Returns the bytes if the reply is expected to be short.
+    pub(super) fn inform(&self, reservation: &mut Reservation) -> Option<usize> {
+        let &(bytes, at) = self.0.get(&reservation.first_of?)?;
+        // A queue that was empty a while ago may be full now.
+        if bytes <= SHORT && at + GUESS_LASTS < reservation.asked_at {
+            return None;
+        }
+        (reservation.bytes, reservation.is_guess) = (if bytes > SHORT { bytes } else { 0 }, false);
+        (bytes <= SHORT).then_some(bytes)
+    }
 }
 
 impl Forecast {
     /// The prediction rises at once and falls slowly, because a worker mixes pops with short acknowledgements.
-    pub(super) fn answered(&mut self, reserved: u32, reply: &Reply) {
+    pub(super) fn answered(&mut self, command: Option<CommandId>, reserved: u32, reply: &Reply) {
         self.reserved -= reserved as usize;
+        if reserved > 0 {
+            self.has_failed = Some(reply.is_error());
+        }
         if !reply.is_error() {
+            self.note_first(command, reply.len());
+            self.has_replied = true;
             self.expected = Some(reply.len().max(self.expected.map_or(0, |bytes| bytes - bytes / 4)));
         }
+    }
+
+    pub(super) fn note_first(&mut self, command: Option<CommandId>, bytes: usize) {
+        if !self.has_replied {
+            self.first_reply = command.zip(Some(bytes));
+        }
+    }
+
+    /// Adopts the prediction of other connections, so that the rest of a pipeline does not ask again.
+    pub(super) fn adopt(&mut self, bytes: usize) {
+        self.expected.get_or_insert(bytes);
     }
 
     /// Treats the connection as a new one, after a reply of unknown length.
@@ -86,6 +141,9 @@ pub(super) struct Reservations {
 #[derive(Debug)]
 pub(super) struct Reservation {
     pub(super) bytes: usize,
+    /// The command, if its connection has no prediction of its own.
+    first_of: Option<CommandId>,
+    is_guess: bool,
     pub(super) is_granted: bool,
     /// The connection's number in the line, once it stands there.
     pub(super) ticket: Option<u64>,
@@ -137,8 +195,11 @@ impl Connection {
             return Admission::Now(Some(0));
         }
         let Some(next) = &mut reservations.next else {
+            let is_guess = self.queue.forecast.expected.is_none();
             reservations.next = (self.queue.forecast.reserved < reservations.most).then_some(Reservation {
                 bytes,
+                first_of: self.current.command.filter(|_| is_guess),
+                is_guess,
                 is_granted: false,
                 ticket: None,
                 grants: 0,
@@ -153,7 +214,9 @@ impl Connection {
         if is_abandoned || (!next.is_granted && now - next.moved_at >= STANDSTILL) {
             return Admission::Refused;
         }
-        if !next.is_granted {
+        if next.is_guess && !next.is_granted && now - next.asked_at >= GUESS_LASTS {
+            next.bytes = 0;
+        } else if !next.is_granted {
             next.checked_at = now;
             return Admission::Later;
         }

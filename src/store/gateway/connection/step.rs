@@ -393,8 +393,14 @@ impl Connection {
             step.out.batch.may_be_long |= pipeline::pops(&data);
             return;
         }
+        let writes_end = self.queue.writes_end;
         let number = self.queue.wait(data.kind, self.protocol, self.current, data.bytes, data.slot);
         if !matches!(data.continuation, Continuation::Pass) {
+            // A barrier and a blocking read are ordered like writes, but change nothing.
+            let is_query = matches!(&data.continuation, Continuation::Block(it) if it.is_query());
+            if is_query || matches!(data.request, Request::Barrier) {
+                self.queue.writes_end = writes_end;
+            }
             self.is_blocked |= data.continuation.blocks();
             match &mut data.continuation {
                 Continuation::Subscribe(change) => self.begin_change(change, step),
@@ -491,7 +497,6 @@ impl Connection {
 
     /// Moves the replies that are next in order to the output.
     fn flush(&mut self, step: &mut Step<'_>) {
-        let has_write = self.queue.has_write();
         while let Some((protocol, mut stamp, mut reply)) = self.queue.pop() {
             if reply.is_error() {
                 self.keep_once_open(stamp, &mut reply);
@@ -512,9 +517,10 @@ impl Connection {
                 self.add_marked(reply, protocol, stamp, step)
             }
             self.answered = self.answered.wrapping_add(1);
-        }
-        if has_write {
-            self.output.mark_owed();
+            // Up to here the queue has shown that a reply is owed. The replies that follow may be dropped.
+            if self.queue.has_popped_last_write() {
+                self.output.mark_owed();
+            }
         }
     }
 

@@ -13,8 +13,10 @@ impl Connection {
             Phase::Closed => return None,
             _ if self.redirect_due.is_some() => return self.redirect_due,
             _ if self.long.is_some() => return self.wake_for_piece(),
-            Phase::Closing if self.is_finished() => return Some(0),
-            Phase::Closing => {}
+            // A connection that was told to close between two steps has yet to end its wait.
+            Phase::Closing if self.is_finished() || self.is_waiting() => return Some(0),
+            // No timeout applies any more. The refusal of a ONCE may still wait for the output.
+            Phase::Closing => return (self.held.is_some() && self.is_runnable()).then_some(0),
             // Input that waited for the output is parsed at once.
             Phase::Open if self.is_runnable() => return Some(0),
             Phase::Open => {}

@@ -375,8 +375,8 @@ impl Connection {
 
     /// Runs the queued server commands, and joins the others into one request.
     ///
-    /// A `refusal` goes to the session in place of that request. If an earlier attempt has run, its reply is
-    /// completed with those of the server commands as usual.
+    /// A `refusal` goes to the session in place of that request. Server commands that change something
+    /// do not run then, because the session may answer that the transaction was discarded.
     pub(super) fn run_transaction(
         &mut self,
         once: Option<OnceNumbers>,
@@ -402,6 +402,11 @@ impl Connection {
                 Queued::Server(..) if reply_bytes > MAX_SERVER_REPLIES => Reply::error(
                     "ERR the replies before this one are too long together, and the command was not done",
                 ),
+                Queued::Server(command, _)
+                    if refusal.is_some() && !matches!(command.info.name, "ping" | "echo" | "time") =>
+                {
+                    Reply::error("ERR the transaction has run before, and this command was not repeated")
+                }
                 Queued::Server(command, arguments) => {
                     let reply = self.run_in_exec(command, &arguments, step);
                     if reply.is_error() {

@@ -104,3 +104,12 @@ fn words_that_can_never_have_run_are_refused_at_once() {
         assert_eq!(h.say("PING\r\n"), "+PONG\r\n", "{input}");
     }
 }
+
+#[test]
+fn a_refused_transaction_runs_no_command_of_the_server() {
+    let mut h = raised();
+    set(&mut h, "min-replicas-to-write", "5");
+    let replies = h.say("MULTI\r\nCLIENT SETNAME ran\r\nINCR n\r\nONCE 7 1 1 EXEC\r\n");
+    assert!(last_line(&replies).starts_with("-EXECABORT"));
+    assert_eq!(h.say("CLIENT GETNAME\r\n"), "$-1\r\n");
+}

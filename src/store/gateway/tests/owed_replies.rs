@@ -202,3 +202,97 @@ fn a_pop_behind_a_long_reply_asks_for_memory_only_after_that() {
     drive(&mut memory, &mut h);
     assert!(h.store.is_empty());
 }
+
+/// Sends a command, and steps the connection until it needs the node or more memory.
+fn ask(memory: &mut ClientMemory, h: &mut Harness, text: &str) {
+    h.feed(text.as_bytes());
+    wake(memory, h);
+}
+
+fn wake(memory: &mut ClientMemory, h: &mut Harness) {
+    memory.count(&mut h.connection);
+    h.step(Event::Wake);
+    memory.count(&mut h.connection);
+}
+
+#[test]
+fn a_guess_delays_a_write_for_a_second_at_most() {
+    let (mut memory, _holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    send(&mut memory, &mut h, "LPOP nothing\r\n");
+    let began = h.now.mono;
+    while h.connection.output().is_empty() {
+        h.now.mono = h.connection.wake_at().unwrap();
+        drive(&mut memory, &mut h);
+    }
+    assert_eq!((h.text().as_str(), h.now.mono - began), ("$-1\r\n", 1_000_000));
+}
+
+#[test]
+fn new_connections_do_not_wait_while_first_replies_are_short() {
+    let mut memory = ClientMemory::new(2 * MIB);
+    let mut first = consumer(&mut memory, 1);
+    send(&mut memory, &mut first, "LPOP nothing 9\r\n");
+    let mut pool: Vec<_> = (2..12).map(|id| consumer(&mut memory, id)).collect();
+    let (soon, later) = pool.split_at_mut(5);
+    later.iter_mut().for_each(|h| h.now.mono += 2_000_000);
+    for (connections, admitted) in [(soon, 5), (later, 2)] {
+        connections.iter_mut().for_each(|h| ask(&mut memory, h, "LPOP nothing 9\r\n"));
+        assert_eq!(connections.iter().filter(|h| !h.requests.is_empty()).count(), admitted);
+    }
+}
+
+#[test]
+fn writes_that_fail_one_after_the_other_do_not_keep_the_line_waiting() {
+    let (mut memory, holders) = full_room();
+    holders.into_iter().for_each(|mut h| memory.forget(&mut h.connection));
+    let [mut failing, _pending, mut next, mut last] = [3, 4, 5, 6].map(|id| {
+        let mut h = consumer(&mut memory, id);
+        ask(&mut memory, &mut h, "GETDEL job\r\n");
+        h
+    });
+    failing.answer(Outcome::Undetermined);
+    memory.count(&mut failing.connection);
+    last.now.mono += 4_900_000;
+    last.step(Event::Wake);
+    wake(&mut memory, &mut next);
+    last.now.mono += 100_000;
+    wake(&mut memory, &mut last);
+    assert!(!next.requests.is_empty() && last.text().starts_with("-TRYAGAIN"));
+}
+
+#[test]
+fn reads_behind_the_last_write_are_not_owed() {
+    let mut h = consumer(&mut ClientMemory::new(MIB), 1);
+    h.feed(b"INCR hits\r\nGET small\r\n");
+    h.settle();
+    h.connection.written(4);
+    assert_eq!((h.connection.output(), h.connection.owes_reply()), (&b"$-1\r\n"[..], false));
+}
+
+#[test]
+fn an_evicted_client_does_not_stay_blocked() {
+    let mut h = Harness::new();
+    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
+    h.feed(b"BLPOP jobs 0\r\n");
+    assert!(!h.connection.evict());
+    assert_eq!(h.connection.wake_at(), Some(0));
+    h.step(Event::Wake);
+    assert!(!h.connection.is_waiting() && h.connection.wake_at().is_none());
+}
+
+#[test]
+fn the_refusal_of_a_long_once_follows_the_output_before_it() {
+    let (mut memory, mut options) = (ClientMemory::new(usize::MAX), Options::default());
+    let mut h = consumer(&mut memory, 1);
+    options.set("client-query-buffer-limit", "1mb").unwrap();
+    h.process.set_options(options);
+    h.process.keeps_old_data = true;
+    let once = "*6\r\n$4\r\nONCE\r\n$1\r\n7\r\n$1\r\n1\r\n$1\r\n0\r\n$3\r\nDEL\r\n$9000000\r\n";
+    send(&mut memory, &mut h, &format!("GET job\r\n{once}"));
+    assert_eq!((h.closed, h.connection.wake_at()), (false, None));
+    h.connection.take_output();
+    assert_eq!(h.connection.wake_at(), Some(0));
+    h.step(Event::Wake);
+    assert_eq!(h.requests.len(), 1, "the session is asked");
+}

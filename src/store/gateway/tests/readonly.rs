@@ -38,3 +38,13 @@ fn a_follower_that_redirects_writes_stays_a_replica() {
     h.say("READONLY\r\nSET k 1\r\n");
     assert_eq!([true, false].map(|leads| read(&mut h, leads)), ["R", "L"]);
 }
+
+#[test]
+fn readonly_outlasts_a_read_that_blocks() {
+    let mut h = Harness::new();
+    h.process.version = raft::Version::new(raft::CLUSTER_VERSION, KvStore::LEVEL);
+    h.feed(b"READONLY\r\nXREAD BLOCK 1 STREAMS s 0\r\n");
+    assert!(!h.connection.owes_reply());
+    h.answer(Outcome::Reply("*0\r\n".into()));
+    assert_eq!(read(&mut h, false), "L");
+}

@@ -107,6 +107,11 @@ impl Blocking {
         request.then(Continuation::Block(blocking))
     }
 
+    /// Whether the command only reads, as `XREAD` does.
+    pub(in crate::gateway) fn is_query(&self) -> bool {
+        matches!(self.call, Call::Read(_))
+    }
+
     /// What its reply contains, if it takes that from the store.
     pub(in crate::gateway) fn returns(&self) -> kv::Returns {
         match &self.call {
