@@ -62,6 +62,8 @@ pub struct Machine<S: StateMachine> {
     pub paused_until: Micros,
     /// No disk operation that begins ends before this time.
     pub(in crate::sim) disk_hangs_until: Micros,
+    /// When the last disk operation that has begun will end.
+    pub(in crate::sim) disk_busy_until: Micros,
     /// What waits until it goes on, in order.
     pub(super) postponed: Vec<Happening<S>>,
     /// How long everything takes on this machine, in percent of the usual time.
@@ -161,6 +163,7 @@ impl<S: StateMachine> Machine<S> {
             is_watched: true,
             paused_until: 0,
             disk_hangs_until: 0,
+            disk_busy_until: 0,
             postponed: Vec::new(),
             slowness: 100,
             crash_within: None,
@@ -228,6 +231,7 @@ impl<S: StateMachine> Machine<S> {
     /// Ends the process. The operations under way have happened in part.
     pub(super) fn crash(&mut self, crash: Crash) {
         let Some(process) = self.process.take() else { return };
+        self.disk_busy_until = 0;
         for op in [process.log.op(), process.jobs.op()].into_iter().flatten() {
             self.disk.interrupt(op, &mut self.rng);
         }

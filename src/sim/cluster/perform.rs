@@ -356,6 +356,7 @@ impl<S: StateMachine> Cluster<S> {
         let is_sync = matches!(op, Some(DiskOp::Sync { .. } | DiskOp::SyncDirectory));
         let takes = machine.disk.duration(op, &mut self.rng) * machine.slowness / 100;
         let takes = takes.max(machine.disk_hangs_until.saturating_sub(now));
+        machine.disk_busy_until = machine.disk_busy_until.max(now + takes);
         if let Some(crash) = machine.begins_op() {
             let life = machine.lives;
             let at = now + self.rng.below(takes.max(1));

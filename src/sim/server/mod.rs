@@ -283,7 +283,10 @@ impl Run {
         what: &str,
         mut attempt: impl FnMut(&mut Self) -> Checked<Option<T>>,
     ) -> Checked<T> {
-        let end = self.cluster.now() + PATIENCE;
+        // The end of a fault does not shorten a disk operation that has begun under it. A hang of half a second
+        // lasts for half a minute on a machine that is 60 times as slow, and the cluster is healthy only afterwards.
+        let disks = self.cluster.nodes().into_iter().map(|node| self.cluster.machine(node).disk_busy_until);
+        let end = disks.max().unwrap_or(0).max(self.cluster.now()) + PATIENCE;
         while self.cluster.now() < end {
             if let Some(result) = attempt(self)? {
                 return Ok(result);
@@ -291,14 +294,13 @@ impl Run {
             self.tick()?;
         }
         let mut text = format!("liveness: {what} did not succeed in {} s", PATIENCE / SECOND);
+        text += &format!("\n  members: {:?}", self.members());
         for node in self.cluster.nodes() {
-            let (status, machine) =
-                (self.cluster.replica(node).map(|it| it.status()), self.cluster.machine(node));
-            text += &format!(
-                "\n  {node:?}: {status:?}, {:?}, last line: {:?}",
-                machine.fault,
-                machine.notes.last()
-            );
+            let phase = self.cluster.status(node).map(|it| it.phase);
+            let status = self.cluster.replica(node).map(|it| it.status());
+            let machine = self.cluster.machine(node);
+            let last_lines = &machine.notes[machine.notes.len().saturating_sub(3)..];
+            text += &format!("\n  {node:?}: {phase:?}, {status:?}, {:?}, {last_lines:?}", machine.fault);
         }
         Err(self.violation(text))
     }
