@@ -286,7 +286,7 @@ impl Connection {
         for later in 1..sent.len as u64 {
             self.queue.answer(sent.first.wrapping_add(later), Reply::Encoded(Bytes::new()));
         }
-        self.queue.narrow_window();
+        self.note_reply_in_pieces();
         None
     }
 

@@ -210,7 +210,6 @@ impl Queue {
     /// Notes that replies were long although their lengths are not known.
     pub(super) fn narrow_window(&mut self) {
         self.window.size = 1;
-        self.forecast.forget();
     }
 
     /// Notes that the reply to the last request may be long, and how many bytes are reserved for it.

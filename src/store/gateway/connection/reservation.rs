@@ -35,6 +35,9 @@ const FIRST_MANY: usize = 4 << 20;
 /// The longest that a guess delays a write, and the time for which a short first reply replaces the guess.
 const GUESS_LASTS: Micros = 1_000_000;
 
+/// The time for which a long first reply replaces the guess.
+const LONG_REPLY_LASTS: Micros = 60_000_000;
+
 /// A write is refused if the line has not moved for this long: the clients that hold the memory are not reading.
 const STANDSTILL: Micros = 5_000_000;
 
@@ -56,8 +59,10 @@ pub(super) struct Forecast {
     /// The bytes that are reserved for pending writes.
     pub(super) reserved: usize,
     has_replied: bool,
+    /// Whether a reply was too long to be built at once. A missing prediction is then no mere guess.
+    was_in_pieces: bool,
     /// News for the budget: the command and the length of the first reply, and whether the last write that had
-    /// reserved memory has failed.
+    /// reserved memory was refused or has an unknown outcome.
     pub(super) first_reply: Option<(CommandId, usize)>,
     pub(super) has_failed: Option<bool>,
 }
@@ -78,7 +83,7 @@ impl FirstReplies {
     pub(super) fn inform(&self, reservation: &mut Reservation) -> Option<usize> {
         let &(bytes, at) = self.0.get(&reservation.first_of?)?;
         // A queue that was empty a while ago may be full now.
-        if bytes <= SHORT && at + GUESS_LASTS < reservation.asked_at {
+        if at + if bytes <= SHORT { GUESS_LASTS } else { LONG_REPLY_LASTS } < reservation.asked_at {
             return None;
         }
         (reservation.bytes, reservation.is_guess) = (if bytes > SHORT { bytes } else { 0 }, false);
@@ -91,7 +96,7 @@ impl Forecast {
     pub(super) fn answered(&mut self, command: Option<CommandId>, reserved: u32, reply: &Reply) {
         self.reserved -= reserved as usize;
         if reserved > 0 {
-            self.has_failed = Some(reply.is_error());
+            self.has_failed = Some(reply.is_error() && super::once::leaves_open(reply.error_text()));
         }
         if !reply.is_error() {
             self.note_first(command, reply.len());
@@ -109,11 +114,6 @@ impl Forecast {
     /// Adopts the prediction of other connections, so that the rest of a pipeline does not ask again.
     pub(super) fn adopt(&mut self, bytes: usize) {
         self.expected.get_or_insert(bytes);
-    }
-
-    /// Treats the connection as a new one, after a reply of unknown length.
-    pub(super) fn forget(&mut self) {
-        self.expected = None;
     }
 
     fn bytes_to_reserve(&self, returns: Returns) -> usize {
@@ -195,7 +195,7 @@ impl Connection {
             return Admission::Now(Some(0));
         }
         let Some(next) = &mut reservations.next else {
-            let is_guess = self.queue.forecast.expected.is_none();
+            let is_guess = self.queue.forecast.expected.is_none() && !self.queue.forecast.was_in_pieces;
             reservations.next = (self.queue.forecast.reserved < reservations.most).then_some(Reservation {
                 bytes,
                 first_of: self.current.command.filter(|_| is_guess),
@@ -224,6 +224,12 @@ impl Connection {
             reservations.releases_at = Some(now + BLOCKED_AFTER);
         }
         Admission::Now(reservations.next.take().map(|it| it.bytes.try_into().unwrap_or(u32::MAX)))
+    }
+
+    /// Notes that a reply was too long to be built at once. Its length is not known.
+    pub(in crate::gateway) fn note_reply_in_pieces(&mut self) {
+        self.queue.narrow_window();
+        (self.queue.forecast.expected, self.queue.forecast.was_in_pieces) = (None, true);
     }
 
     /// Refuses a write that got no reservation, and the rest of its pipeline.

@@ -242,23 +242,61 @@ fn new_connections_do_not_wait_while_first_replies_are_short() {
     }
 }
 
-#[test]
-fn writes_that_fail_one_after_the_other_do_not_keep_the_line_waiting() {
+/// Four pops stand in line, and the first one gets this outcome. Returns what the last one has received after 5 s.
+fn reply_to_the_last_in_line(outcome: Outcome) -> String {
     let (mut memory, holders) = full_room();
     holders.into_iter().for_each(|mut h| memory.forget(&mut h.connection));
-    let [mut failing, _pending, mut next, mut last] = [3, 4, 5, 6].map(|id| {
+    let [mut first, _pending, mut next, mut last] = [3, 4, 5, 6].map(|id| {
         let mut h = consumer(&mut memory, id);
         ask(&mut memory, &mut h, "GETDEL job\r\n");
         h
     });
-    failing.answer(Outcome::Undetermined);
-    memory.count(&mut failing.connection);
+    first.answer(outcome);
+    memory.count(&mut first.connection);
     last.now.mono += 4_900_000;
     last.step(Event::Wake);
     wake(&mut memory, &mut next);
+    memory.count(&mut last.connection);
     last.now.mono += 100_000;
     wake(&mut memory, &mut last);
-    assert!(!next.requests.is_empty() && last.text().starts_with("-TRYAGAIN"));
+    assert!(!next.requests.is_empty());
+    last.text()
+}
+
+#[test]
+fn writes_that_fail_one_after_the_other_do_not_keep_the_line_waiting() {
+    assert!(reply_to_the_last_in_line(Outcome::Undetermined).starts_with("-TRYAGAIN"));
+}
+
+#[test]
+fn a_write_that_has_run_with_an_error_moves_the_line() {
+    assert_eq!(reply_to_the_last_in_line(Outcome::Reply("-WRONGTYPE it is a list\r\n".into())), "");
+}
+
+#[test]
+fn a_long_first_reply_is_forgotten_after_a_minute() {
+    let (mut memory, _holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    h.now.mono += 61_000_000;
+    send(&mut memory, &mut h, "GETDEL nothing\r\n");
+    while h.connection.output().is_empty() {
+        h.now.mono = h.connection.wake_at().unwrap();
+        drive(&mut memory, &mut h);
+    }
+    assert_eq!(h.text(), "$-1\r\n");
+}
+
+#[test]
+fn a_connection_that_has_had_a_reply_in_pieces_waits_for_its_reservation() {
+    let (mut memory, _holders) = full_room();
+    let mut h = consumer(&mut memory, 3);
+    h.connection.note_reply_in_pieces();
+    send(&mut memory, &mut h, "LPOP nothing\r\n");
+    while h.connection.output().is_empty() {
+        h.now.mono = h.connection.wake_at().unwrap();
+        drive(&mut memory, &mut h);
+    }
+    assert!(h.text().starts_with("-TRYAGAIN"));
 }
 
 #[test]
