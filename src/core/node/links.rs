@@ -78,8 +78,9 @@ impl Incarnation {
 /// The progress of a connection's handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// This node dialled and sent its greeting.
-    Dialled { peer: NodeId, until: Micros },
+    /// This node dialled and sent its greeting. `is_disputed` if it dialled the address in the membership,
+    /// and its settings name another one.
+    Dialled { peer: NodeId, until: Micros, is_disputed: bool },
     /// The other node opened the connection and has to send its greeting.
     Incoming { until: Micros },
     /// The other node was rejected. It may still report what this node's disk has promised to
@@ -94,6 +95,8 @@ struct Peer {
     address: String,
     /// Whether the next dial uses the address in the settings, because the other one failed.
     uses_configured_address: bool,
+    /// Whether the last dial went to another address than the one in the settings.
+    is_dial_disputed: bool,
     link: Option<LinkId>,
     /// The process of the latest handshake.
     incarnation: Option<Incarnation>,
@@ -115,6 +118,7 @@ impl Peer {
         Self {
             address,
             uses_configured_address: false,
+            is_dial_disputed: false,
             link: None,
             incarnation: None,
             stamped_term: None,
@@ -183,8 +187,10 @@ impl Links {
         for (id, peer) in &mut self.peers {
             if matches!(peer.dial, Dial::At(at) if at <= now) {
                 peer.dial = Dial::InProgress;
-                let configured = self.configured.get(id).filter(|_| peer.uses_configured_address);
-                due.push((*id, configured.unwrap_or(&peer.address).clone()));
+                let configured = self.configured.get(id);
+                let address = configured.filter(|_| peer.uses_configured_address).unwrap_or(&peer.address);
+                peer.is_dial_disputed = configured.is_some_and(|it| it != address);
+                due.push((*id, address.clone()));
             }
         }
         due
@@ -198,7 +204,8 @@ impl Links {
             |stage: &&Stage| matches!(stage, Stage::Incoming { .. } | Stage::Rejected { .. });
         let stage = match dialled {
             Some(peer) if self.peers.get(&peer).is_some_and(|p| p.dial == Dial::InProgress) => {
-                Stage::Dialled { peer, until }
+                let is_disputed = self.peers.get(&peer).is_some_and(|it| it.is_dial_disputed);
+                Stage::Dialled { peer, until, is_disputed }
             }
             Some(_) => return false,
             None if self.links.values().filter(is_unidentified).count() < MAX_UNIDENTIFIED => {

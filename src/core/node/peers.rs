@@ -113,6 +113,19 @@ impl<S: StateMachine> Node<S> {
                     self.reject(link, Rejection { text, severity: Severity::Retry }, out);
                 }
             }
+            // The peer has moved, and another cluster has taken over its former address, as when two shards swap
+            // machines. Such a refusal is a failed dial, and the next dial uses the address in the settings. If that
+            // one leads to another cluster too, its refusal counts.
+            (
+                Stage::Dialled { peer, is_disputed: true, .. },
+                PeerMessage::Refuse { text, severity: Severity::Identity },
+            ) => {
+                let warning = format!(
+                    "trying the address of node {peer} in the settings, because its stored one answers: {text}"
+                );
+                self.notices.warn_once(warning, out);
+                self.close_link(link, out);
+            }
             (Stage::Dialled { peer, .. }, PeerMessage::Refuse { text, severity }) => {
                 let is_legacy = Announcement::read(frame).link_level == 0;
                 if !is_legacy {
@@ -188,8 +201,8 @@ impl<S: StateMachine> Node<S> {
             Known { own, cluster, is_joining, founders, commit, has_leader, is_authoritative, member };
         // An inbound connection can claim any identity, such as a machine of an earlier cluster at
         // these addresses. So a foreign cluster counts against this node only if this node dialled
-        // the member's known address.
-        let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { .. }));
+        // the member's known address, and the settings name no other one.
+        let has_dialled = matches!(self.links.stage(link), Some(Stage::Dialled { is_disputed: false, .. }));
         if let Some(text) = self.is_too_old(facts, &announcement) {
             return self.reject(link, Rejection { text, severity: Severity::Proof }, out);
         }

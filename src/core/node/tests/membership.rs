@@ -162,6 +162,39 @@ fn wiped_founder_that_was_replaced_while_it_was_down_joins() {
     }
 }
 
+/// Starts all nodes again, with settings that name other addresses than their logs.
+fn move_all(world: &mut World) {
+    (1..=3).for_each(|id| world.crash(id));
+    for id in 1..=3 {
+        for (founder, at) in &mut world.machine(id).config.founders {
+            at.peer = format!("new:{founder}");
+        }
+        world.start(id);
+    }
+}
+
+/// Counterexample: two groups swapped their addresses. Each node dialled those of its log first, and halted.
+#[test]
+fn another_cluster_at_the_former_addresses_halts_no_node() {
+    let mut world = World::running(3);
+    assert_eq!(world.write_through(1, b"a"), reply("1"));
+    world.foreign = (1..=3).map(|id| addresses(id).peer).collect();
+    move_all(&mut world);
+    world.run_for(10_000_000);
+    for id in 1..=3 {
+        assert_eq!(world.machines[&id].halted, None, "node {id}");
+    }
+    assert_eq!(world.write_through(1, b"b"), reply("2"));
+}
+
+#[test]
+fn another_cluster_at_the_addresses_of_the_settings_halts_a_node() {
+    let mut world = World::running(3);
+    world.foreign = (1..=3).flat_map(|id| [addresses(id).peer, format!("new:{id}")]).collect();
+    move_all(&mut world);
+    world.run_until(10_000_000, |world| world.machines[&3].halted.is_some());
+}
+
 #[test]
 fn joining_node_dials_regardless_of_its_id() {
     // Counterexample: a replacement for node 1 waited for a second, as the lower of two ids does, for members that did not

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::codec::frame::{Decoder, Frame};
-use crate::codec::peer::PeerMessage;
+use crate::codec::peer::{PeerMessage, Severity};
 use crate::node::{Action, Actions, Addresses, Config, Event, Fault, Job, LinkId, Node, Phase, RequestId};
 use crate::raft::{self, DiskId, NodeId, Role};
 use crate::replica::testing::Tape;
@@ -109,6 +109,8 @@ pub(super) struct World {
     next_link: LinkId,
     /// Pairs that cannot reach each other: dials fail, frames vanish.
     pub(super) cut: BTreeSet<(u64, u64)>,
+    /// Addresses at which a node of another cluster answers, and refuses.
+    pub(super) foreign: BTreeSet<String>,
     next_request: u64,
     /// What is sent on these connections is on its way until it is [released](Self::release).
     pub(super) held: BTreeSet<LinkId>,
@@ -141,10 +143,10 @@ impl World {
     /// Machines that are all off.
     pub(super) fn new(members: u64) -> Self {
         let machines = (1..=members).map(|id| (id, Machine::new(config(id, members)))).collect();
-        let (ends, cut) = (BTreeMap::new(), BTreeSet::new());
+        let (ends, cut, foreign) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (held, kept) = (BTreeSet::new(), Vec::new());
         let (now, next_link, next_request, rng, trace) = (1_000_000, 1, 1, None, None);
-        Self { now, machines, ends, next_link, cut, next_request, held, kept, rng, trace }
+        Self { now, machines, ends, next_link, cut, foreign, next_request, held, kept, rng, trace }
     }
 
     /// One more machine, off.
@@ -342,6 +344,14 @@ impl World {
         self.tell(from, Event::LinkOpened { link: ours, dialled: Some(peer) });
     }
 
+    fn dial_foreign(&mut self, from: u64, peer: NodeId) {
+        let link = self.next_link;
+        self.next_link += 1;
+        self.tell(from, Event::LinkOpened { link, dialled: Some(peer) });
+        let text = "it belongs to another cluster".into();
+        self.inject(from, link, &PeerMessage::Refuse { text, severity: Severity::Identity });
+    }
+
     fn send(&mut self, from: u64, link: LinkId, frame: &Frame) {
         let Some(other) = self.ends.get(&link).map(|end| end.other) else { return };
         let Some(end) = self.ends.get_mut(&other) else { return };
@@ -373,6 +383,9 @@ impl World {
                 Action::Job(job) => self.machine(id).jobs.push_back(job),
                 Action::RunTask(_) => unreachable!("no node here defers heavy work"),
                 Action::RunScript(script) => self.machine(id).scripts.push(*script),
+                Action::Dial { peer, address } if self.foreign.contains(&address) => {
+                    self.dial_foreign(id, peer)
+                }
                 Action::Dial { peer, .. } => self.dial(id, peer),
                 Action::Send { link, frame } => self.send(id, link, &frame),
                 Action::CloseLink { link } => self.close(link),
