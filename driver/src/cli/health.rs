@@ -8,9 +8,10 @@ use lexopt::{Arg, Parser};
 use quorate::client::ClerkError;
 
 use super::connect_flags::{ConnectFlags, print_help};
-use super::{Failure, printable, say};
+use super::{Failure, clusters, complain, printable, say};
 use crate::flags::{LOCAL_NODES, Usage};
 use crate::tools::blocking_client::{BlockingConnection, Client, Connector};
+use crate::tools::crawl::Crawl;
 use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
@@ -21,13 +22,17 @@ usage: quorate health [--connect HOST:PORT,…] [--timeout-ms N]
 
 Tests whether the cluster accepts writes. It commits an entry that changes nothing, and then asks
 whether maxmemory would refuse new data, for which the user needs +info. All nodes of --connect are
-asked at once, and one that succeeds is enough.
+asked at once, and one that succeeds is enough. It fails if these nodes and the members that they name
+belong to several clusters.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (2000)
 
 Exit codes: 0 writes are accepted; 2 a flag is invalid; 3 they are not, for the printed reason.
 ";
+
+/// How long a node that hangs may delay the look at all nodes. The write has succeeded by then.
+const SURVEY: Duration = Duration::from_millis(500);
 
 pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     let Some(target) = parse(parser)? else {
@@ -59,10 +64,25 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
             target.connect.join(", ")
         ))),
         None => {
+            survey(&connector, &target)?;
             say("writes are accepted");
             Ok(())
         }
     }
+}
+
+/// Looks for what one short write cannot show: a second cluster, and disks that have space only for short writes.
+fn survey(connector: &Connector, target: &ConnectFlags) -> Result<(), Failure> {
+    let crawl = Crawl::new(connector, &target.connect, SURVEY.min(target.timeout)).with_other_clusters();
+    let nodes: Vec<_> = crawl.filter_map(|it| Some((it.address, it.answer.ok()?.0))).collect();
+    if let Some(text) = clusters::describe_split(nodes.iter().map(|(address, info)| (&**address, info))) {
+        return Err(Failure::not_done(text));
+    }
+    let lines = nodes.iter().filter(|(_, info)| info.leads()).flat_map(|(_, info)| info.iter());
+    for (_, text) in lines.filter(|(name, text)| name.starts_with("warning") && text.contains(" is full")) {
+        complain(printable(&format!("warning: {text}")));
+    }
+    Ok(())
 }
 
 struct Verdict {

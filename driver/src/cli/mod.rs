@@ -6,6 +6,7 @@
 
 mod arguments;
 mod call;
+mod clusters;
 mod config;
 mod connect_flags;
 mod defaults;

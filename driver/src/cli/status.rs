@@ -1,5 +1,6 @@
 //! `quorate status`: shows the state of each node.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io;
 use std::time::{Duration, Instant};
@@ -28,7 +29,8 @@ why writes are refused and what else is wrong, with the elections and stalls of 
   --timeout-ms N    how long to wait for each node (1000)
   --json            print one JSON object per line for each node, with all details
 
-Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, or none knows a leader.
+Exit codes: 0 a leader is known; 2 a flag is invalid; 3 no node answers, none knows a leader, or the
+nodes belong to several clusters.
 ";
 
 /// The columns: their heads and the names in INFO.
@@ -84,6 +86,12 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
     for line in if options.json { json(&answers) } else { table(&answers) } {
         say(line);
     }
+    let nodes =
+        answers.iter().filter_map(|(address, answer)| Some((address.as_str(), answer.as_ref().ok()?)));
+    // All that follows speaks of one cluster, and its advice could harm either of two.
+    if let Some(text) = super::clusters::describe_split(nodes) {
+        return Err(Failure::not_done(text));
+    }
     if let Some(hint) = upgrade(&answers).filter(|_| !options.json) {
         say(hint);
     }
@@ -92,10 +100,9 @@ pub(crate) fn run(parser: Parser) -> Result<(), Failure> {
         findings(&infos).iter().for_each(|line| say(super::printable(line)));
     }
     if let Some(info) = infos.iter().find(|it| !options.json && it.text("shard_group").is_some()) {
-        say(format_args!(
-            "\nThese nodes are group {}; --group N shows another one.",
-            info.number("shard_group").unwrap_or(0)
-        ));
+        let groups: BTreeSet<_> = infos.iter().filter_map(|it| it.text("shard_group")).collect();
+        let groups = Vec::from_iter(groups).join(" and group ");
+        say(format_args!("\nThese nodes are group {groups}; --group N shows another one."));
         // The exit code is about this group.
         if let Err(failure) = super::shard::show(&options.target, &info.groups()) {
             say(failure.into_parts().1);
@@ -231,7 +238,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
 /// Asks the nodes named, and those that they name in turn.
 fn ask_all(connector: &Connector, target: &ConnectFlags) -> Vec<Answer> {
     let (mut answers, mut witness) = (Vec::<Answer>::new(), None);
-    for visit in Crawl::new(connector, &target.connect, target.timeout) {
+    for visit in Crawl::new(connector, &target.connect, target.timeout).with_other_clusters() {
         let answer = match visit.answer {
             Ok((info, connection)) => {
                 witness = witness.filter(|_| !info.leads()).or(Some((info.clone(), connection)));
@@ -273,12 +280,16 @@ fn table(answers: &[Answer]) -> Vec<String> {
     let mut rows: Vec<Vec<String>> = vec![vec!["address".into()]];
     rows[0].extend(COLUMNS.iter().map(|(head, _)| (*head).to_owned()));
     let infos = || answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
-    let leader = infos().filter(|info| info.leads()).max_by_key(|info| info.number("term"));
-    let last = leader.and_then(|info| info.number("last_index"));
+    let last = |of: &NodeInfo| {
+        let is_its = |it: &&NodeInfo| of.cluster().is_none() || it.cluster() == of.cluster();
+        let leader =
+            infos().filter(is_its).filter(|info| info.leads()).max_by_key(|info| info.number("term"));
+        leader.and_then(|info| info.number("last_index"))
+    };
     for (address, answer) in answers {
         let mut row = vec![address.clone()];
         match answer {
-            Ok(info) => row.extend(COLUMNS.iter().map(|(_, name)| cell(info, name, last))),
+            Ok(info) => row.extend(COLUMNS.iter().map(|(_, name)| cell(info, name, last(info)))),
             Err(error) => row.push(format!("unreachable: {error}")),
         }
         rows.push(row);

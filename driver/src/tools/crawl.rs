@@ -14,6 +14,8 @@ const MAX_NODES: usize = 64;
 /// How long connections that are no longer needed may go on. A node would warn of a handshake that breaks off.
 pub(crate) const GRACE: Duration = Duration::from_millis(100);
 
+const FOREIGN: &str = "a node of another cluster answers there";
+
 /// A node that has answered, or why it has not.
 #[derive(Debug)]
 pub(crate) struct Visit {
@@ -26,17 +28,31 @@ pub(crate) struct Visit {
 /// Client addresses, each with the id of its member.
 type Members = Vec<(String, Option<u64>)>;
 
+/// The id of a node's cluster, if it has one, and its own id.
+type Identity = (Option<u128>, u64);
+
+/// Two clusters use the same ids. But a node with an empty directory may be the one that a member means.
+fn is_same_cluster(one: Option<u128>, other: Option<u128>) -> bool {
+    one.zip(other).is_none_or(|(one, other)| one == other)
+}
+
 /// Yields each node as soon as it answers, and at the end the addresses that have failed. It leaves out the address
 /// of a member that has answered at another one, as behind a mapped port.
+///
+/// A node of another cluster may have taken over the address of a member, for example after `recover`. That address
+/// counts as failed, so that a search for the leader does not end in a cluster which the operator has not named.
 #[derive(Debug)]
 pub(crate) struct Crawl {
     connector: Connector,
     patience: Duration,
     /// All dialled addresses, each with the member that is said to be there.
-    dialled: BTreeMap<String, Option<u64>>,
+    dialled: BTreeMap<String, Option<Identity>>,
+    /// The addresses that the caller gave. Any cluster may answer there.
+    given: BTreeSet<String>,
+    yields_other_clusters: bool,
     pending: BTreeMap<String, Instant>,
     failed: BTreeMap<String, io::Error>,
-    answered: BTreeSet<u64>,
+    answered: BTreeSet<Identity>,
     clusters: BTreeSet<u128>,
     sender: Sender<(Visit, Members)>,
     results: Receiver<(Visit, Members)>,
@@ -50,6 +66,8 @@ impl Crawl {
             connector: connector.clone(),
             patience,
             dialled,
+            given: addresses.iter().cloned().collect(),
+            yields_other_clusters: false,
             pending,
             failed,
             answered,
@@ -61,18 +79,23 @@ impl Crawl {
         crawl
     }
 
+    /// Also yields a node of another cluster at a member's address, and follows the members that it names.
+    pub(crate) fn with_other_clusters(mut self) -> Self {
+        self.yields_other_clusters = true;
+        self
+    }
+
     /// All addresses that were given or named so far.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.dialled.keys().cloned().collect()
     }
 
-    /// Whether the answers so far came from more than one cluster. The visits may hide that, because each node id is
-    /// yielded once.
+    /// Whether the answers so far came from more than one cluster. The visits may hide that.
     pub(crate) fn met_several_clusters(&self) -> bool {
         self.clusters.len() > 1
     }
 
-    fn dial(&mut self, address: String, id: Option<u64>) {
+    fn dial(&mut self, address: String, id: Option<Identity>) {
         if self.dialled.len() == MAX_NODES
             || self.dialled.insert(address.clone(), id).is_some()
             || self.has_answered(&address)
@@ -87,7 +110,19 @@ impl Crawl {
     }
 
     fn has_answered(&self, address: &str) -> bool {
-        self.dialled[address].is_some_and(|id| self.answered.contains(&id))
+        self.dialled[address].is_some_and(|member| self.knows(member))
+    }
+
+    fn knows(&self, (cluster, id): Identity) -> bool {
+        self.answered
+            .iter()
+            .any(|&(its_cluster, its_id)| its_id == id && is_same_cluster(its_cluster, cluster))
+    }
+
+    /// Whether a node of `cluster` is left out, because `address` was named for a member of another one.
+    fn is_foreign(&self, address: &str, cluster: Option<u128>) -> bool {
+        let expected = self.dialled[address].and_then(|(cluster, _)| cluster);
+        !self.yields_other_clusters && !self.given.contains(address) && !is_same_cluster(expected, cluster)
     }
 }
 
@@ -102,11 +137,15 @@ impl Iterator for Crawl {
             let left = until.saturating_duration_since(Instant::now()) + Duration::from_millis(50);
             let Ok((visit, members)) = self.results.recv_timeout(left) else { break };
             self.pending.remove(&visit.address);
-            self.clusters.extend(visit.answer.iter().filter_map(|(info, _)| info.cluster()));
+            let cluster = visit.answer.as_ref().ok().and_then(|(info, _)| info.cluster());
+            self.clusters.extend(cluster);
             if let Err(error) = visit.answer {
                 self.failed.insert(visit.address, error);
-            } else if visit.id.is_none_or(|id| self.answered.insert(id)) {
-                members.into_iter().for_each(|(address, id)| self.dial(address, id));
+            } else if self.is_foreign(&visit.address, cluster) {
+                self.failed.insert(visit.address, io::Error::new(io::ErrorKind::InvalidData, FOREIGN));
+            } else if visit.id.is_none_or(|id| !self.knows((cluster, id))) {
+                self.answered.extend(visit.id.map(|id| (cluster, id)));
+                members.into_iter().for_each(|(address, id)| self.dial(address, id.map(|id| (cluster, id))));
                 return Some(visit);
             }
         }
@@ -119,7 +158,8 @@ impl Iterator for Crawl {
         loop {
             let (address, error) = self.failed.pop_first()?;
             if !self.has_answered(&address) {
-                return Some(Visit { id: self.dialled[&address], address, answer: Err(error) });
+                let id = self.dialled[&address].map(|(_, id)| id);
+                return Some(Visit { id, address, answer: Err(error) });
             }
         }
     }
@@ -162,6 +202,41 @@ fn members_in(lines: &str) -> Members {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A server that answers one INFO as node `id` of `cluster`. Returns its address.
+    fn node(cluster: &str, id: u64, members: &str) -> String {
+        use std::io::{Read, Write};
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let info = format!("node_id:{id}\r\ncluster_id:{cluster}\r\nmember_addresses:{members}\r\n");
+        thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            write!(socket, "${}\r\n{info}\r\n", info.len()).unwrap();
+            let _ = socket.read_to_end(&mut Vec::new());
+        });
+        address
+    }
+
+    fn crawl(addresses: &[String]) -> Crawl {
+        Crawl::new(&Connector::default(), addresses, Duration::from_secs(60))
+    }
+
+    fn clusters(crawl: Crawl) -> BTreeSet<u128> {
+        crawl.filter_map(|it| it.answer.ok()?.0.cluster()).collect()
+    }
+
+    #[test]
+    fn nodes_of_two_clusters_with_the_same_id_are_both_yielded() {
+        assert_eq!(clusters(crawl(&[node("a", 1, ""), node("b", 1, "")])), [0xa, 0xb].into());
+        assert_eq!(crawl(&[node("a", 1, ""), node("a", 1, "")]).count(), 1, "one node at two addresses");
+    }
+
+    #[test]
+    fn another_cluster_at_the_address_of_a_member_is_yielded_only_on_request() {
+        let old = || [node("a", 1, &format!("3={}", node("b", 3, "")))];
+        assert_eq!(clusters(crawl(&old())), [0xa].into());
+        assert_eq!(clusters(crawl(&old()).with_other_clusters()), [0xa, 0xb].into());
+    }
 
     #[test]
     fn a_crawl_asks_each_node_once_and_not_more_than_its_bound() {

@@ -1,0 +1,80 @@
+//! Notices that nodes which should form one cluster belong to several.
+//!
+//! `recover` and `snapshot restore` make a new cluster. If a majority of the old nodes starts again,
+//! it goes on as the old cluster, and each of the two looks healthy to itself. Only a command that asks
+//! nodes of both can tell, by their cluster ids.
+
+use std::collections::BTreeMap;
+
+use super::printable;
+use crate::tools::node_info::NodeInfo;
+
+const ADVICE: &str = "\
+If --connect mixes clusters that are meant to be separate, give the addresses of one. Otherwise each may
+have writes that the other lacks, so delete nothing. Stop the nodes of the old cluster, and keep their
+directories. 'quorate recover' or 'quorate snapshot restore' has printed the id of the new one.
+The manual has the steps under \"Old nodes return\".";
+
+/// Says which nodes are in which cluster, if there are several. Each node comes with its address.
+pub(super) fn describe_split<'a>(nodes: impl Iterator<Item = (&'a str, &'a NodeInfo)>) -> Option<String> {
+    let mut clusters = BTreeMap::<u128, Vec<_>>::new();
+    for (address, info) in nodes {
+        // A node with an empty directory has no cluster yet.
+        if let Some(cluster) = info.cluster() {
+            clusters.entry(cluster).or_default().push((address, info));
+        }
+    }
+    // Each group of a sharded cluster has an id of its own, so different groups are no split.
+    let group = |nodes: &Vec<(&str, &NodeInfo)>| nodes.iter().find_map(|(_, it)| it.number("shard_group"));
+    let groups: Vec<_> = clusters.values().map(group).collect();
+    let is_own_group = |(at, it): (usize, &Option<u64>)| it.is_some() && !groups[..at].contains(it);
+    if clusters.len() < 2 || groups.iter().enumerate().all(is_own_group) {
+        return None;
+    }
+    let count = if clusters.len() == 2 { "two".into() } else { clusters.len().to_string() };
+    let mut text = format!("these nodes belong to {count} clusters\n");
+    for (cluster, nodes) in &mut clusters {
+        nodes.sort_by_key(|(_, info)| info.number("node_id"));
+        let name = |(address, info): &(&str, &NodeInfo)| {
+            let role = if info.leads() { " (leader)" } else { "" };
+            printable(&format!("node {} at {address}{role}", info.text("node_id").unwrap_or("?")))
+        };
+        let names: Vec<_> = nodes.iter().map(name).collect();
+        text += &format!("  cluster {cluster:032x}: {}\n", names.join(", "));
+    }
+    Some(text + ADVICE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each node is its id, its cluster, and further lines of its INFO.
+    fn split(nodes: &[(u64, &str, &str)]) -> Option<String> {
+        let parse = |&(id, cluster, more): &(u64, &str, &str)| {
+            (format!("db{id}"), NodeInfo::parse(&format!("node_id:{id}\ncluster_id:{cluster}\n{more}")))
+        };
+        let nodes: Vec<_> = nodes.iter().map(parse).collect();
+        describe_split(nodes.iter().map(|(address, info)| (address.as_str(), info)))
+    }
+
+    #[test]
+    fn old_nodes_beside_a_recovered_one_are_two_clusters() {
+        let text =
+            split(&[(2, "a", ""), (1, "a", "raft_role:leader"), (3, "b", "raft_role:leader")]).unwrap();
+        let expected = format!(
+            "these nodes belong to two clusters\n  cluster {:032x}: node 1 at db1 (leader), node 2 at db2\n  \
+             cluster {:032x}: node 3 at db3 (leader)\n",
+            0xa, 0xb
+        );
+        assert!(text.starts_with(&expected), "{text}");
+    }
+
+    #[test]
+    fn an_empty_node_and_another_group_are_no_second_cluster() {
+        assert_eq!(split(&[(1, "a", ""), (2, "00", "")]), None);
+        assert_eq!(split(&[(1, "a", "shard_group:0"), (1, "b", "shard_group:1")]), None);
+        assert!(split(&[(1, "a", "shard_group:1"), (1, "b", "shard_group:1")]).is_some());
+        assert!(split(&[(1, "a", "shard_group:1"), (1, "b", "")]).is_some());
+    }
+}
