@@ -92,7 +92,7 @@ pub(super) fn check_peer(known: &Known, facts: &Facts) -> Result<(), Rejection> 
             format!(
                 "node {id} is known with disk {disk}, this directory has disk {}: its data was lost or replaced; \
                  restore its directory, or remove node {id} and add it again with its new disk: run 'quorate member \
-                 replace {id}=PEER/CLIENT', and start it again",
+                 replace {id}=PEER/CLIENT', and start it again when that command asks for it",
                 facts.disk
             ),
         );

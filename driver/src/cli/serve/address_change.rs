@@ -73,14 +73,14 @@ impl AddressChange {
             loop {
                 // A copy of a directory has new addresses too. It must change nothing, and it never hears of
                 // a leader.
-                if own
-                    .status()
-                    .wait()
-                    .is_ok_and(|facts| facts.node.raft.is_some_and(|raft| raft.leader.is_some()))
+                let node = own.status().wait().ok().map(|facts| facts.node);
+                if let Some(node) =
+                    node.filter(|it| it.raft.as_ref().is_some_and(|raft| raft.leader.is_some()))
                 {
                     let tls = tls_reloader.upgrade().and_then(|tls_reloader| tls_reloader.dialler());
                     let login = Credentials::default().connector().unwrap_or_default();
-                    match member::relocate(id, &self.here, &nodes, Connector { tls, ..login }) {
+                    match member::relocate((node.cluster, id), &self.here, &nodes, Connector { tls, ..login })
+                    {
                         Ok(()) => break,
                         Err(Failure::Failed { text, .. }) if text != last_error => {
                             stderr.warn(format_args!(

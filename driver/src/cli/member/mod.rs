@@ -1,5 +1,7 @@
 //! `quorate member`, `quorate transfer` and `quorate upgrade`: change the members, the leader and
-//! the version of a cluster.
+//! the version of a cluster. `replace` has the one subcommand that makes several changes.
+
+mod replace;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,7 +11,7 @@ use std::time::{Duration, Instant};
 use lexopt::{Arg, Parser};
 use quorate::codec::resp::Value;
 use quorate::node::Addresses;
-use quorate::raft::{NodeId, Priority};
+use quorate::raft::{CLUSTER_VERSION, NodeId, Priority};
 
 use super::connect_flags::{ConnectFlags, print_help};
 use super::{Failure, NOT_DONE, NOT_KNOWN, say};
@@ -17,7 +19,6 @@ use crate::address;
 use crate::flags::{self, LOCAL_NODES, Usage};
 use crate::tools::blocking_client::{BlockingConnection, Connector};
 use crate::tools::crawl::{Crawl, Visit};
-use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
 const MEMBER_HELP: &str = "\
@@ -37,7 +38,8 @@ then receives the log, but has no vote. 'promote' waits until it has caught up, 
 command is done when a majority has stored the change.
 
 'replace' is for a node whose directory is lost or damaged. It removes the node unless that is connected,
-waits until you have started it with an empty directory, adds it, and promotes it.
+asks you to start it with an empty directory, adds it, and promotes it. If it fails, it says which of
+these it has done, and you can repeat it.
 
 A removed node stops once it learns of its removal. One that was removed before it had received the log
 keeps waiting to be added: stop it yourself.
@@ -48,6 +50,7 @@ moves to the highest voter that has stayed healthy for a while. One with 0 leads
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (30000)
   --force           make the change although too few voters are connected, so it may never be done
+  --dry-run         only show what 'replace' would do
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done; 4 it is unknown whether it was done.
 ";
@@ -69,7 +72,7 @@ usage: quorate upgrade --yes [FLAGS]
 
 Enables the features that the builds of all nodes have in common. Run it when all nodes have the new
 build and it works well. Earlier builds then refuse the cluster and its directories, and this cannot be
-undone. 'quorate status' shows what each node supports.
+undone. 'quorate status' shows what each node supports. The command can be repeated.
 
   --yes             confirm that this cannot be undone
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
@@ -116,6 +119,9 @@ struct Options {
     target: ConnectFlags,
     connector: Connector,
     json: bool,
+    is_dry_run: bool,
+    /// The id of the cluster, if it is known. The leader of any other cluster is ignored.
+    cluster: Option<u128>,
 }
 
 impl Options {
@@ -133,11 +139,16 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
         print_help(verb.help());
         return Ok(());
     };
-    let reply = if options.command.get(1).is_some_and(|it| it == "replace") {
-        replace(&mut options)
-    } else {
-        ask_leader(&options)
-    }?;
+    if options.command.get(1).is_some_and(|it| it == "replace") {
+        return replace::run(&mut options);
+    }
+    let reply = match ask_leader(&options) {
+        Err(Failure::Failed { text, .. }) if verb == Verb::Upgrade && is_upgraded(&text) => {
+            say(format_args!("done already: {}", text.trim_end_matches("; nothing was done")));
+            return Ok(());
+        }
+        other => other?,
+    };
     match reply {
         Value::Array(members) if options.json => members.iter().for_each(|member| say(json(member))),
         Value::Bulk(state) if options.command[1] == "remove" => {
@@ -154,10 +165,17 @@ pub(crate) fn run(verb: Verb, parser: Parser) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Whether the leader's refusal of UPGRADE means that nothing is left to do. A cluster below the version of
+/// this build is not upgraded: its nodes still need the new build.
+fn is_upgraded(refusal: &str) -> bool {
+    let version = refusal.strip_prefix("the cluster is at version ").filter(|it| it.contains(" already"));
+    version.and_then(|it| it.split([' ', ',']).next()?.parse().ok()) >= Some(CLUSTER_VERSION)
+}
+
 fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
     let refused = |error: lexopt::Error| Usage::refused(verb.name(), &error);
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(30), 3_600_000);
-    let (mut force, mut yes, mut json) = (false, false, false);
+    let (mut force, mut yes, mut json, mut is_dry_run) = (false, false, false, false);
     let mut words = Vec::<String>::new();
     while let Some(argument) = parser.next().map_err(refused)? {
         match argument {
@@ -168,6 +186,7 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
             }
             Arg::Long("json") if verb == Verb::Member => json = true,
             Arg::Long("force") if verb == Verb::Member => force = true,
+            Arg::Long("dry-run") if verb == Verb::Member => is_dry_run = true,
             Arg::Long("yes") if verb == Verb::Upgrade => yes = true,
             Arg::Value(word)
                 if words.len() < 2 + usize::from(words.first().is_some_and(|it| it == "priority")) =>
@@ -183,11 +202,21 @@ fn parse(verb: Verb, mut parser: Parser) -> Result<Option<Options>, Usage> {
         ));
     }
     let mut command = command(verb, &words)?;
+    if is_dry_run && command[1] != "replace" {
+        return Err(Usage::flag("dry-run", "is only for 'member replace'; nothing was done"));
+    }
     if force {
         command.push("FORCE".into());
     }
     target.complete()?;
-    Ok(Some(Options { command, connector: target.credentials.connector()?, target, json }))
+    Ok(Some(Options {
+        command,
+        connector: target.credentials.connector()?,
+        target,
+        json,
+        is_dry_run,
+        cluster: None,
+    }))
 }
 
 /// What a node is to be told.
@@ -236,51 +265,10 @@ fn command(verb: Verb, words: &[String]) -> Result<Vec<String>, Usage> {
     }
 }
 
-/// Each step follows from what the leader says, so the command can be repeated wherever it has ended.
-fn replace(options: &mut Options) -> Result<Value, Failure> {
-    let words = options.command.clone();
-    let (id, addresses, force) = (&words[2], &words[3..5], &words[5..]);
-    let end = Instant::now() + options.target.timeout;
-    let step = |options: &mut Options, verb: &str, rest: &[String]| {
-        options.command = [&["MEMBER".into(), verb.into(), id.clone()], rest, force].concat();
-        ask_leader(options)
-    };
-    let mut is_lost = is_absent(options, id)?;
-    loop {
-        if is_lost {
-            step(options, "remove", &[])?;
-            say(format_args!("removed node {id}; waiting until it runs with an empty directory"));
-        }
-        // Members remember a directory that has applied, also if it was replaced since.
-        while applications(id, options, end).len() > 1 && Instant::now() < end {
-            thread::sleep(PAUSE);
-        }
-        step(options, "add", addresses)?;
-        is_lost = is_absent(options, id)?;
-        if !is_lost || Instant::now() > end {
-            return step(options, "promote", &[]);
-        }
-    }
-}
-
-/// Whether a member stays away from the leader for longer than a new connection takes.
-fn is_absent(options: &mut Options, id: &str) -> Result<bool, Failure> {
-    options.command = vec!["INFO".into(), "quorate".into()];
-    let end = Instant::now() + 5 * PATIENCE;
-    while Instant::now() < end {
-        let info =
-            NodeInfo::parse(&String::from_utf8_lossy(ask_leader(options)?.text().map_or(&[][..], |it| it)));
-        if !info.text("absent_members").is_some_and(|all| all.split(',').any(|it| it == id)) {
-            return Ok(false);
-        }
-        thread::sleep(PAUSE);
-    }
-    Ok(true)
-}
-
-/// Enters where node `id` is reached, if the cluster knows otherwise. `nodes` are client addresses.
+/// Enters where node `id` is reached, if the cluster knows otherwise. `nodes` are client addresses,
+/// some of which another cluster may have taken over.
 pub(super) fn relocate(
-    id: NodeId,
+    (cluster, id): (Option<u128>, NodeId),
     here: &Addresses,
     nodes: &[String],
     connector: Connector,
@@ -288,7 +276,14 @@ pub(super) fn relocate(
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
     let target = ConnectFlags::new(&nodes, Duration::from_secs(30), 0);
     let words = |words: &[&str]| words.iter().map(|&word| word.to_owned()).collect();
-    let mut options = Options { command: words(&["MEMBER", "LIST"]), target, connector, json: false };
+    let mut options = Options {
+        command: words(&["MEMBER", "LIST"]),
+        target,
+        connector,
+        json: false,
+        is_dry_run: false,
+        cluster,
+    };
     let id = id.0.to_string();
     let is_known = |member: &Value| {
         field(member, "id") == id
@@ -465,6 +460,7 @@ fn search(options: &Options, end: Instant) -> Found {
     let (mut found, mut leader) = (Found::Nobody, None);
     for Visit { address, id, answer } in options.crawl(end) {
         match answer {
+            Ok((info, _)) if options.cluster.is_some() && info.cluster() != options.cluster => {}
             Ok((info, connection)) if info.leads() => return Found::Leader(id.unwrap_or(0), connection),
             Ok((info, _)) => (found, leader) = (Found::NoLeader, info.leader().or(leader)),
             Err(error) if ServerError::within(&error).is_some_and(ServerError::is_final) => {
@@ -545,6 +541,16 @@ mod tests {
     }
 
     #[test]
+    fn an_upgrade_is_done_already_only_at_the_version_of_this_build() {
+        use quorate::raft::Version;
+        use quorate::replica::RaiseRefused;
+        let newest = |cluster, level| RaiseRefused::Newest(Version::new(cluster, level)).to_string();
+        assert!(is_upgraded(&newest(CLUSTER_VERSION, 0)) && is_upgraded(&newest(CLUSTER_VERSION, 4)));
+        assert!(!is_upgraded(&newest(CLUSTER_VERSION - 1, 4)));
+        assert!(!is_upgraded(&RaiseRefused::Absent(NodeId(2)).to_string()));
+    }
+
+    #[test]
     fn what_is_wrong_is_said() {
         for (verb, line, expected) in [
             (Verb::Member, "", "member: a subcommand is missing"),
@@ -553,6 +559,7 @@ mod tests {
             (Verb::Member, "add 4", "has no '='"),
             (Verb::Member, "priority 1 256", "a number from 0 to 255"),
             (Verb::Member, "dance", "there is no 'dance'"),
+            (Verb::Member, "remove 3 --dry-run", "only for 'member replace'"),
             (Verb::Upgrade, "", "to confirm, add --yes"),
             (Verb::Upgrade, "2 --yes", "upgrade: only flags are allowed"),
             (Verb::Transfer, "0", "'0' is not a node id"),
