@@ -15,6 +15,7 @@ mod follow;
 mod functions;
 mod groups;
 mod link;
+mod loss;
 mod pages;
 mod scan;
 mod sender;
@@ -70,7 +71,8 @@ The password may also be in QUORATE_SOURCE_PASSWORD. rediss:// takes --source-tl
   --partial                leave out what cannot come in, such as values of modules, and allow evictions
   --strings-only           take only the strings of one database, and leave out all else
   --db N                   take only this database of the dump, into database 0 (all; 0 with --strings-only)
-  --dry-run                only check the dump, and say what it contains
+  --dry-run                write nothing: check the dump, and say what it contains. For a running source or
+                           with --connect, count the cluster's keys that would be deleted or replaced
   --connect LIST           client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N           when to give up without progress (15000)
 
@@ -101,9 +103,13 @@ impl Line {
         self.arguments.flag(flag).is_some()
     }
 
+    fn names_cluster(&self) -> bool {
+        let mut flags = self.words.iter().filter_map(|it| it.to_str()?.split('=').next());
+        flags.any(|it| matches!(it, "--connect" | "--config"))
+    }
+
     fn source(&self, url: &OsStr) -> Done<Source> {
-        if let Some(flag) = ["existing", "strings-only", "db", "dry-run"].into_iter().find(|it| self.has(it))
-        {
+        if let Some(flag) = ["existing", "strings-only", "db"].into_iter().find(|it| self.has(it)) {
             return Err(Usage::flag(flag, "is for a FILE: a running source is taken as a whole").into());
         }
         Ok(Source::parse(&url.to_string_lossy(), &self.arguments, self.target.timeout)?)
@@ -177,10 +183,23 @@ pub(super) fn run(parser: Parser) -> Done {
     if link.is_sharded() && sizes(&mut masters)?.len() > 1 {
         return Err(Usage(groups::ONE_DATABASE.into()).into());
     }
+    let mark = source.mark(if line.has("follow") { UNFINISHED } else { REPEATABLE }, &mut masters)?;
+    if line.has("dry-run") {
+        loss::show_for_source(&mut masters, &mut link)?;
+        let needs = mark
+            .foreign_data(&mut link)?
+            .map(|data| format!(". It has {data}, so the import needs --overwrite"));
+        say(format_args!("nothing was written to the cluster{}", needs.unwrap_or_default()));
+        return Ok(());
+    }
     if !line.has("overwrite") {
-        source
-            .mark(if line.has("follow") { UNFINISHED } else { REPEATABLE }, &mut masters)?
-            .claim(&mut link)?;
+        mark.claim(&mut link)?;
+    }
+    let keys = loss::Keys::of(&mut link)?;
+    if keys.total() > 0 {
+        let which =
+            if line.has("follow") { "all, and copies the source's" } else { "those that the source lacks" };
+        say(format_args!("the cluster has {keys}: the import deletes {which}"));
     }
     link.links[0].compare_modes(Some(masters.iter().any(Master::is_in_cluster)))?;
     let sender = line.sender(&mut link, Some(UNFINISHED))?;
@@ -217,7 +236,11 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
     };
     let done = copy();
     bar.finish_and_clear();
-    sender.end(done)?;
+    sender.end(done).map_err(|failure| {
+        let ((code, text), deleted, sent) = (failure.into_parts(), tally.deleted, sender.sent);
+        let text = format!("{text}; up to {deleted} keys were deleted, and at least {sent} were written");
+        Failure::Failed { code, text }
+    })?;
     let scan::Tally { equal, deleted, torn } = tally;
     if torn > 0 {
         say(format_args!("left out: {torn} keys that were replaced while they were read"));
@@ -259,6 +282,17 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
             "{} keys can come in, which count {bound}{} bytes for maxmemory",
             census.keys, census.bytes
         ));
+        // A dump can be checked without a cluster, so a cluster that does not answer is no failure.
+        if existing == Existing::Replace && line.names_cluster() {
+            match Groups::new(&line.target).and_then(|mut it| loss::replaced_by(&mut dump, &census, &mut it))
+            {
+                Ok(keys) => say(format_args!("the import would replace {keys} of the cluster")),
+                Err(failure) => complain(format_args!(
+                    "warning: it is unknown which keys the import would replace: {}",
+                    failure.into_parts().1
+                )),
+            }
+        }
         return Ok(());
     }
 
@@ -281,6 +315,12 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
         link.links[0].compare_modes(it.or(census.has_other_databases.then_some(false)))
     })?;
     let was_empty = link.databases().is_ok_and(|all| all.values().all(|keys| *keys == 0));
+    if !was_empty && existing == Existing::Replace {
+        let keys = loss::Keys::of(&mut link)?;
+        if keys.total() > 0 {
+            complain(format_args!("the cluster has {keys}: the import replaces those that the dump has too"));
+        }
+    }
     let (mut sender, mut done, bar) = (line.sender(&mut link, None)?, Ok(()), bar(census.keys, "keys"));
     sender.existing = existing;
     let read = dump.each(&mut |entry| {

@@ -1,5 +1,6 @@
 //! `quorate import redis://…`: makes the cluster equal to a source that allows only ordinary reads.
 
+use bytes::Bytes;
 use quorate::codec::resp::Value;
 
 use super::census::can_exist;
@@ -24,25 +25,29 @@ pub(super) fn delete_surplus(
     sender: &mut Sender<'_>,
     tally: &mut Tally,
 ) -> Done {
-    let databases = masters.iter_mut().map(Server::databases).collect::<Done<Vec<_>>>()?;
     for db in 0..DATABASES {
         let mut scan = Scan::of(db);
-        while let Some(all) = scan.next(sender.cluster())? {
-            for (master, databases) in masters.iter_mut().zip(&databases) {
-                let keys: Vec<_> = all.iter().filter(|key| master.owns(key)).cloned().collect();
-                let types = if databases.contains_key(&db) {
-                    pages::types(master, db, &keys)?
-                } else {
-                    vec![None; keys.len()]
-                };
-                for (key, _) in keys.iter().zip(types).filter(|(_, kind)| kind.is_none()) {
-                    sender.delete(db, key)?;
-                    tally.deleted += 1;
-                }
+        while let Some(keys) = scan.next(sender.cluster())? {
+            for key in lacking(masters, db, &keys)? {
+                sender.delete(db, &key)?;
+                tally.deleted += 1;
             }
         }
     }
     sender.flush()
+}
+
+/// The keys among `all` that their masters lack.
+pub(super) fn lacking(masters: &mut [impl Server], db: u64, all: &[Bytes]) -> Done<Vec<Bytes>> {
+    let mut lacking = Vec::new();
+    for master in masters {
+        let keys: Vec<_> = all.iter().filter(|key| master.owns(key)).cloned().collect();
+        // A server may refuse to select a database that it does not list.
+        let is_listed = db == 0 || (!keys.is_empty() && master.databases()?.contains_key(&db));
+        let types = if is_listed { pages::types(master, db, &keys)? } else { vec![None; keys.len()] };
+        lacking.extend(keys.into_iter().zip(types).filter(|(_, kind)| kind.is_none()).map(|(key, _)| key));
+    }
+    Ok(lacking)
 }
 
 /// Writes the keys of a master that the cluster lacks, or has otherwise. `advance` gets the numbers of keys.

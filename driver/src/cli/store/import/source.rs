@@ -28,8 +28,8 @@ pub(super) const CONNECT: Duration = Duration::from_secs(5);
 const ANSWER: Duration = Duration::from_secs(60);
 const SLOTS: usize = 16_384;
 
-pub(super) const RESTARTED: &str =
-    "the source has restarted, and may have less than the cluster; to copy it anyway, repeat the import";
+pub(super) const RESTARTED: &str = "the source has restarted, and may have less than the cluster; \
+    repeat the import with --dry-run to count what a new copy would delete";
 pub(super) const MOVING: &str = "slots of the source move or have no master; repeat the command when its resharding or failover has ended";
 
 pub(super) struct Source {
@@ -147,13 +147,13 @@ impl Source {
     }
 
     pub(super) fn mark(&self, name: &'static str, masters: &mut [Master<'_>]) -> Done<Mark> {
-        let mut sources = vec![self.address.clone()];
+        let mut all = Vec::new();
         for master in masters {
             let info = info_of(&master.ask(0, &[b"INFO", b"replication"])?);
             let ids = ["master_replid", "master_replid2"].into_iter().filter_map(|it| info.text(it));
-            sources.extend(ids.filter(|id| id.contains(|digit| digit != '0')).map(Into::into));
+            all.push(ids.filter(|id| id.contains(|digit| digit != '0')).map(Into::into).collect());
         }
-        Ok(Mark { name, sources })
+        Ok(Mark { name, address: self.address.clone(), ids: all })
     }
 }
 
