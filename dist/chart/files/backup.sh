@@ -30,5 +30,8 @@ echo "saved $new"
 stamp='^[0-9]{8}T[0-9]{6}Z/'
 oldest=$(rclone --quiet lsf --recursive --max-depth 2 "$to" | grep -E "${stamp}complete$" | sort | tail -n "$keep" | sed -n 1p)
 for old in $(rclone --quiet lsf --dirs-only "$to" | grep -E "$stamp$"); do
-  if [[ $old < ${oldest%complete} ]]; then rclone --quiet purge "$to/$old"; fi
+  if [[ $old < ${oldest%complete} ]]; then
+    rclone --quiet purge "$to/$old"
+    echo "removed $to/$old, which is older than the last $keep backups" >&2
+  fi
 done

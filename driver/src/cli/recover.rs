@@ -1,6 +1,7 @@
 //! `quorate recover`: creates a new cluster of one node from one disk, after the majority was lost
 //! for ever. It can also stop at an earlier moment, and make a backup in place of a cluster.
 
+use std::any::Any;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal, Write};
@@ -9,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use lexopt::{Arg, Parser};
 use quorate::gateway::Service;
+use quorate::kv::KvStore;
 use quorate::node::Addresses;
 use quorate::raft::{Configuration, NodeId, SnapshotPoint};
 use quorate::replica::{StateMachine, View};
@@ -103,7 +105,24 @@ pub(crate) fn run<S: Service>(parser: Parser) -> Result<(), Failure> {
         into.display()
     ));
     say(next_steps(source.identity.node, into, &addresses, &source.configuration));
+    repair_step(source.replay.state(), &addresses).into_iter().for_each(say);
     Ok(())
+}
+
+/// The number of the group that this state belongs to, if its cluster is sharded.
+pub(super) fn group_of(state: &dyn Any) -> Option<u64> {
+    let table = state.downcast_ref::<KvStore>()?.shard_table()?;
+    (!table.is_removed).then_some(table.own.into())
+}
+
+/// The last of the next steps, for a group of a sharded cluster.
+pub(super) fn repair_step(state: &dyn Any, at: &Addresses) -> Option<String> {
+    let (group, new) = (group_of(state)?, quoted(&printable(&at.client)));
+    Some(format!(
+        "\nthis is group {group} of a sharded cluster, and it refuses all keys until it is repaired. Stop the old \
+         nodes\nof this group for good. Then name the new address of each restored group, and connect to a group \
+         that was\nnot restored, if there is one:\n  quorate shard repair {new} --connect ADDRESS-OF-ANOTHER-GROUP"
+    ))
 }
 
 /// The state to go on with, and a report of it.
@@ -293,7 +312,11 @@ fn summary<S: StateMachine>(source: &SourceDisk<S>, old: &Path) -> String {
     }
     let log = last.index.saturating_sub(source.snapshot.map_or(0, |last| last.index));
     line("log", &format_args!("{log} entries"));
-    if state.size().keys > 0 {
+    if let Some(group) = group_of(state) {
+        line("group", &group);
+    }
+    // Other services may not count keys.
+    if state.size().keys > 0 || (state as &dyn Any).is::<KvStore>() {
         line("keys", &state.size().keys);
     }
     line("sessions", &source.replay.sessions());

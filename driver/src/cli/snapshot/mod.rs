@@ -13,7 +13,7 @@ use lexopt::Parser;
 use quorate::gateway::{Access, Service};
 use quorate::node::Addresses;
 use quorate::raft::NodeId;
-use quorate::replica::{Restored, StateMachine, Summary};
+use quorate::replica::{Replay, Restored, StateMachine, Summary};
 use quorate::storage::BackupMeta;
 
 pub(super) use output::Output;
@@ -31,23 +31,24 @@ use crate::tools::recovery::{Destination, Founder};
 const HELP: &str = "\
 usage: quorate snapshot save FILE [--connect LIST] [--timeout-ms N] [--stale]
        quorate snapshot save --all DIR [--connect LIST] [--timeout-ms N] [--stale]
-       quorate snapshot status FILE [--json]
-       quorate snapshot restore FILE --into DIR --id N --peer HOST:PORT --client HOST:PORT
+       quorate snapshot status FILE… [--json]
+       quorate snapshot restore FILE --into DIR --id N --peer HOST:PORT --client HOST:PORT [--dry-run]
 
 'save' reads a backup from a follower while the cluster serves. It contains every write that was
 acknowledged before the command began, and gets its name only after it was verified. 'status' verifies
-one and says what it contains. 'restore' makes the first node of a new cluster from it, and prints how
+each and says what it contains. 'restore' makes the first node of a new cluster from it, and prints how
 to add the others. FILE may be - for standard output or input.
 
   --connect LIST      client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N      when to give up without progress (15000)
   --stale             take what a node has, even without a majority; the last writes may be missing
   --all               save each group of a sharded cluster as DIR/group-N.backup, or none
-  --json              print one JSON object
+  --json              print one JSON object for each file
   --into DIR          data directory of the new node: a new or empty one, such as a volume
   --id N              its id
   --peer HOST:PORT    its address for other nodes
   --client HOST:PORT  its address for clients
+  --dry-run           only check the file and the directory, and show what 'restore' would make
   --yes               accepted as by 'recover'; nothing is asked, because nothing is overwritten
 
 Exit codes: 0 done; 2 a flag, a file or a directory cannot be used, also a damaged file; 3 not done:
@@ -71,7 +72,8 @@ pub(super) fn run<S: Service>(mut parser: Parser, inspect: Inspect) -> Result<()
         Some("status") => Arguments::parse("snapshot status", parser, &["json"], None)?
             .map(|arguments| status(&arguments, inspect)),
         Some("restore") => {
-            Arguments::parse("snapshot restore", parser, &["into=", "id=", "peer=", "client=", "yes"], None)?
+            let flags = ["into=", "id=", "peer=", "client=", "yes", "dry-run"];
+            Arguments::parse("snapshot restore", parser, &flags, None)?
                 .map(|arguments| restore::<S::Machine>(&arguments))
         }
         Some("--help" | "-h") => None,
@@ -149,10 +151,24 @@ fn save_all(
 }
 
 fn status(arguments: &Arguments, inspect: Inspect) -> Result<(), Failure> {
-    let [file] = arguments.exactly(["FILE"])?;
-    let contents = with_file(file, inspect)?;
-    say(if arguments.flag("json").is_some() { contents.json() } else { contents.table() });
-    Ok(())
+    let is_json = arguments.flag("json").is_some();
+    if arguments.operands.len() < 2 {
+        let [file] = arguments.exactly(["FILE"])?;
+        let contents = with_file(file, inspect)?;
+        say(if is_json { contents.json() } else { contents.table() });
+        return Ok(());
+    }
+    // A damaged file must not hide the good ones behind it.
+    let mut errors = Vec::new();
+    for file in &arguments.operands {
+        let name = file.to_string_lossy();
+        match with_file(file, inspect) {
+            Ok(it) if is_json => say(format_args!("{{\"file\":{},{}", quoted(&name), &it.json()[1..])),
+            Ok(it) => say(format_args!("{name}\n{}", it.table())),
+            Err(Usage(text)) => errors.push(text),
+        }
+    }
+    if errors.is_empty() { Ok(()) } else { Err(Usage(errors.join("; ")).into()) }
 }
 
 fn restore<S: StateMachine>(arguments: &Arguments) -> Result<(), Failure> {
@@ -166,14 +182,23 @@ fn restore<S: StateMachine>(arguments: &Arguments) -> Result<(), Failure> {
     let destination =
         Destination::choose(into.as_ref(), file.as_ref()).map_err(|error| recover::failure("into", error))?;
     let (contents, restored) = with_file(file, load::<S>)?;
-    let founder = Founder { node, term: contents.meta.point.last.term, replay: &restored.into() };
-    let cluster = founder.found(&destination, &addresses).map_err(|error| recover::failure("into", error))?;
+    let replay = Replay::from(restored);
+    let whose = recover::group_of(replay.state()).map_or(String::new(), |group| format!(" of group {group}"));
     say(format_args!(
-        "{}\n\ndone: cluster {cluster:032x} of node {node}, in {}\n",
+        "{}\n\nThe new cluster gets this state{whose}, and no write after {}. Nothing is overwritten.\n",
         contents.table(),
-        into.display()
+        timestamp(contents.summary.unix_ms)
     ));
+    if arguments.flag("dry-run").is_some() {
+        say("nothing was created");
+        return Ok(());
+    }
+    let founder = Founder { node, term: contents.meta.point.last.term, replay: &replay };
+    let cluster = founder.found(&destination, &addresses).map_err(|error| recover::failure("into", error))?;
+    say(format_args!("done: cluster {cluster:032x} of node {node}, in {}\n", into.display()));
+    say("stop all nodes of the old cluster, and never start them with their old directories\n");
     say(named(&recover::next_steps(node, Path::new(&into), &addresses, &contents.meta.point.configuration)));
+    recover::repair_step(replay.state(), &addresses).into_iter().for_each(say);
     Ok(())
 }
 

@@ -11,6 +11,9 @@ use crate::cli::nodes::{Nodes, accepted};
 use crate::event_loop::backups::PIECE;
 use crate::tools::blocking_client::BlockingConnection;
 
+const NO_LEADER: &str = "no leader is known, and nothing was saved. Without a majority, --stale saves what a \
+    node has; the last writes may be missing";
+
 /// Asks followers first, because a backup costs its node some speed. Returns the address that served it.
 pub(super) fn save(
     nodes: &Nodes,
@@ -18,8 +21,9 @@ pub(super) fn save(
     inspect: Inspect,
     output: &mut Output,
 ) -> Result<(String, Contents), Failure> {
-    let mut furthest = 0;
-    nodes.until_done(false, |address, _| {
+    let (mut furthest, mut is_leaderless) = (0, false);
+    let saved = nodes.until_done(false, |address, info| {
+        is_leaderless = info.map_or(is_leaderless, |it| it.leader().is_none());
         let mut connection = nodes.connect(address)?;
         let open: &[&str] = if is_stale { &["SNAPSHOT", "OPEN", "STALE"] } else { &["SNAPSHOT", "OPEN"] };
         let opened = connection.ask(open, nodes.until())?;
@@ -66,6 +70,12 @@ pub(super) fn save(
                 Ok(Err(Failure::not_done(format!("{address}: {error}; the output is incomplete"))))
             }
         }
+    });
+    saved.map_err(|failure| match failure {
+        Failure::Failed { code, text } if is_leaderless && !is_stale && furthest == 0 => {
+            Failure::Failed { code, text: format!("{text}; {NO_LEADER}") }
+        }
+        other => other,
     })
 }
 
