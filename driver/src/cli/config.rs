@@ -1,14 +1,16 @@
 //! `quorate config`: shows and sets the cluster's limit of memory.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lexopt::Parser;
 use quorate::codec::resp::Value;
 
 use super::arguments::Arguments;
 use super::connect_flags::{ConnectFlags, print_help};
-use super::{Failure, call, say};
+use super::{Failure, call, complain, named, say};
 use crate::flags::{LOCAL_NODES, Usage};
+use crate::tools::crawl::Crawl;
+use crate::tools::node_info::NodeInfo;
 
 const HELP: &str = "\
 usage: quorate config [maxmemory=SIZE] [maxmemory-policy=POLICY] [FLAGS]
@@ -16,12 +18,16 @@ usage: quorate config [maxmemory=SIZE] [maxmemory-policy=POLICY] [FLAGS]
 Sets the limit of the data on all nodes, and prints it. It can be repeated. Each node needs memory for
 up to 2.5 times SIZE, and 352 MiB more. Write a SIZE such as 4gb; 0 removes the limit. POLICY is one
 of Redis, such as noeviction or allkeys-lru. In a sharded cluster, each group gets this limit.
+The command warns if a node has too little memory for SIZE, or if the data is above it.
 
   --connect LIST    client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
   --timeout-ms N    when to give up (10000)
 
 Exit codes: 0 done; 2 a flag is invalid; 3 not done, or not known to be done.
 ";
+
+/// How long a node has to say how much memory it has.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) fn run(parser: Parser) -> Result<(), Failure> {
     let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(10), 600_000);
@@ -58,6 +64,71 @@ fn configure(target: &ConnectFlags, set: &[&str]) -> Result<(), Failure> {
         let texts: Vec<_> =
             values.iter().filter_map(Value::text).map(|text| String::from_utf8_lossy(text)).collect();
         texts.chunks(2).for_each(|pair| say(pair.join("=")));
+        if let [_, maxmemory, _, policy] = &texts[..]
+            && let Ok(maxmemory) = maxmemory.parse()
+            && set.len() > 2
+        {
+            let warnings = warnings(maxmemory, policy, &memories(target)?);
+            warnings.iter().for_each(|text| complain(named(&format!("warning: {text}"))));
+        }
     }
     Ok(())
+}
+
+/// The memory of a node, in bytes.
+struct Memory {
+    node: u64,
+    data: u64,
+    /// The lower of its machine's memory and its own limit, if either is known.
+    available: Option<u64>,
+}
+
+/// Leaves out the nodes that do not answer.
+fn memories(target: &ConnectFlags) -> Result<Vec<Memory>, Failure> {
+    let crawl = Crawl::new(&target.credentials.connector()?, &target.connect, PATIENCE);
+    let memories = crawl.filter_map(|visit| {
+        let (info, mut connection) = visit.answer.ok()?;
+        let reply = connection.ask(&["INFO", "memory"], Instant::now() + PATIENCE).ok()?;
+        let memory = NodeInfo::parse(&String::from_utf8_lossy(reply.text()?));
+        let limits = ["total_system_memory", "memory_limit"].into_iter().filter_map(|it| memory.number(it));
+        let available = limits.filter(|bytes| *bytes > 0).min();
+        Some(Memory { node: visit.id?, data: info.number("data_bytes")?, available })
+    });
+    Ok(memories.collect())
+}
+
+/// The harm that a limit does which is in force already.
+fn warnings(maxmemory: u64, policy: &str, nodes: &[Memory]) -> Vec<String> {
+    let mut allowance = quorate::budget::Allowance::default();
+    allowance.maxmemory = maxmemory;
+    let mut warnings = Vec::new();
+    let smallest = nodes.iter().filter_map(|it| Some((it.available?, it.node))).min();
+    if let Some((available, node)) =
+        smallest.filter(|(bytes, _)| maxmemory > 0 && allowance.needed() > *bytes)
+    {
+        warnings.push(format!(
+            "this maxmemory needs up to {} MiB on each node, and node {node} has {} MiB: it may run out of \
+             memory before the data reaches the limit. Lower maxmemory, or add memory",
+            allowance.needed() >> 20,
+            available >> 20
+        ));
+    }
+    if let Some(data) = nodes.iter().map(|it| it.data).max().filter(|data| (1..*data).contains(&maxmemory)) {
+        let effect =
+            if policy == "noeviction" { "writes that add data are refused" } else { "keys are evicted" };
+        warnings.push(format!(
+            "the data has {data} bytes, which is above maxmemory, so {effect}. Raise it to stop that"
+        ));
+    }
+    warnings
+}
+
+#[test]
+fn a_limit_above_a_nodes_memory_or_below_the_data_gets_a_warning() {
+    let nodes =
+        [(1, 64), (2, 24)].map(|(node, gib)| Memory { node, data: 5 << 20, available: Some(gib << 30) });
+    let said = |maxmemory| warnings(maxmemory, "noeviction", &nodes).concat();
+    assert!(said(100 << 30).contains("node 2 has 24576 MiB"));
+    assert!(said(1 << 20).contains("writes that add data are refused"));
+    assert_eq!([said(0), said(4 << 30)], ["", ""]);
 }

@@ -12,7 +12,7 @@ mod log_disk;
 pub mod log_lane;
 mod page_cache;
 mod space;
-mod sync_times;
+pub(crate) mod sync_times;
 #[cfg(test)]
 mod tests;
 

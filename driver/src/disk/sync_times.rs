@@ -15,7 +15,7 @@ const QUICK: u64 = 2_000;
 const ASSUMED: u64 = 4 * QUICK;
 
 /// A write of the log that takes longer has stalled.
-const STALLED: Duration = Duration::from_secs(5);
+pub(crate) const STALLED: Duration = Duration::from_secs(5);
 
 /// The number and duration of log syncs. No value ever decreases.
 #[derive(Debug)]

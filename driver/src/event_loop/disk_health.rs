@@ -1,4 +1,9 @@
 //! Notices a disk that has failed, hangs, is slow or is full.
+//!
+//! A sync that spans a pause of the process, as by `kill -STOP`, seems to take as long as the pause. The disk is
+//! not blamed for that time.
+
+use std::time::Duration;
 
 use quorate::node::{Event, Fault, Garbage, Job};
 use quorate::replica::StateMachine;
@@ -6,10 +11,39 @@ use quorate::storage::DiskError;
 use quorate::time::Micros;
 
 use super::EventLoop;
+use crate::disk::sync_times::STALLED;
 use crate::timed::Timed;
 
 /// A longer sync of the log is logged as a warning, because it delays elections and clients. Microseconds.
 const SLOW_SYNC: Micros = 200_000;
+
+/// The time of a finished sync is read within this time, by the next check or the next report.
+const READ_WITHIN: Micros = 2_000_000;
+
+/// When the process has last continued after a pause.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Resumption(Option<Micros>);
+
+impl Resumption {
+    /// Whether a sync that took `time`, and is read `now`, may have spanned the pause.
+    pub(super) fn explains(self, now: Micros, time: Micros) -> bool {
+        self.0.is_some_and(|at| now.saturating_sub(at) < READ_WITHIN.saturating_add(time))
+    }
+
+    /// The part of a wait up to `now` that lies after the pause.
+    pub(super) fn limit(self, now: Micros, wait: Duration) -> Duration {
+        self.0.map_or(wait, |at| wait.min(Duration::from_micros(now.saturating_sub(at))))
+    }
+}
+
+impl<S: StateMachine> EventLoop<Timed<S>> {
+    pub(super) fn resumption(&mut self) -> Resumption {
+        if self.signal.take_resumption() {
+            self.pulse.resumption = Resumption(Some(self.now.mono));
+        }
+        self.pulse.resumption
+    }
+}
 
 impl<S> EventLoop<Timed<S>>
 where
@@ -24,14 +58,16 @@ where
             self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
         }
         self.check_disk_space();
+        let (now, resumption) = (self.now.mono, self.resumption());
         let stalled = self.log.times().stalled().filter(|_| !self.seen.full_log);
+        let stalled = stalled.map(|time| resumption.limit(now, time)).filter(|time| *time >= STALLED);
         if let Some(time) = stalled.filter(|_| !self.seen.stalled_log) {
             self.stderr
                 .warn(format_args!("the disk hangs: a write of the log has waited for {} s", time.as_secs()));
         }
         self.seen.stalled_log = stalled.is_some();
         let longest = self.log.times().take_recent_max_us();
-        if longest >= SLOW_SYNC {
+        if longest >= SLOW_SYNC && !resumption.explains(now, longest) {
             self.stderr.warn(format_args!("the disk is slow: a sync of the log took {} ms", longest / 1000));
         }
     }
@@ -44,4 +80,13 @@ where
             self.events.push(Event::DiskRoom(!is_full));
         }
     }
+}
+
+#[test]
+fn the_disk_is_blamed_only_for_the_time_after_a_pause() {
+    let (pause, wait) = (Resumption(Some(10_000_000)), Duration::from_secs(9));
+    assert!(pause.explains(10_030_000, 5_225_000));
+    assert!(!pause.explains(20_000_000, 5_225_000) && !Resumption(None).explains(0, 5_225_000));
+    assert_eq!(pause.limit(11_000_000, wait), Duration::from_secs(1));
+    assert_eq!(pause.limit(30_000_000, wait), wait);
 }

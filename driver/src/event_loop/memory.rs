@@ -88,6 +88,13 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
                     "memory: maxmemory needs {needed} MiB, and clients may hold {clients} MiB more"
                 ));
             }
+            let machine = self.process.system_memory >> 20;
+            if it.maxmemory > 0 && (1..needed).contains(&machine) {
+                self.stderr.warn(format_args!(
+                    "this node may need {needed} MiB and its machine has {machine}, so it may be killed: lower \
+                     maxmemory, or add memory"
+                ));
+            }
             return;
         };
         let [limit, most, request] = [limit, fitting, it.request() as u64].map(|bytes| bytes >> 20);

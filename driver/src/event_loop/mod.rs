@@ -450,6 +450,7 @@ where
 
     /// Tells the slow log what has kept the state machine busy in the last step.
     fn note_slow(&mut self) {
+        self.process.slow_log.note_leader_work(self.node.leader_work());
         let slow = self.node.replica().map(|replica| replica.state().take_slow());
         for command in slow.unwrap_or_default() {
             self.process.slow_log.note_work(self.clock.mono(), command);

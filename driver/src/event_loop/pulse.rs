@@ -13,6 +13,7 @@ use quorate::replica::StateMachine;
 use quorate::time::Micros;
 
 use super::EventLoop;
+use super::disk_health::Resumption;
 use crate::disk::history::Retention;
 use crate::os::clock::micros;
 use crate::timed::Timed;
@@ -34,6 +35,7 @@ pub(super) struct Pulse {
     sync: Option<(Micros, Micros)>,
     refusal: Option<&'static str>,
     was_disk_full: bool,
+    pub(super) resumption: Resumption,
     lacked_memory: bool,
     /// Flushes up to this index were logged, or were in the log at the start.
     flushed: Option<LogIndex>,
@@ -66,6 +68,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[cold]
     pub(super) fn take_pulse(&mut self) {
         self.pulse.lacked_memory = self.lacks_memory();
+        let resumption = self.resumption();
         let (now, pulse, syncs) = (self.now.mono, &mut self.pulse, self.log.times());
         self.measured = None;
         super::count(now, &mut self.process, &mut self.measured, &self.clients, syncs);
@@ -78,6 +81,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
         let cpu_us = growth(&mut old.cpu_us, self.process.cpu_user_us + self.process.cpu_system_us);
         pulse.sync = sync_us
             .checked_div(synced)
+            .filter(|_| !resumption.explains(now, 0))
             .map(|it| (it, now))
             .or(pulse.sync)
             .filter(|(_, at)| now - at < SYNC_AGE);
@@ -87,7 +91,8 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             concat!(env!("CARGO_PKG_VERSION"), "+", env!("QUORATE_COMMIT")).trim_end_matches('+').into();
         own.requests = all.saturating_mul(PERIOD) / (now - mem::replace(&mut pulse.at, now));
         (own.latency_us, own.cpu_us) = (waited.checked_div(prompt).unwrap_or(0), cpu_us);
-        own.sync_us = pulse.sync.map_or(0, |(it, _)| it).max(syncs.pending().map_or(0, micros));
+        let pending = syncs.pending().map_or(0, |time| micros(resumption.limit(now, time)));
+        own.sync_us = pulse.sync.map_or(0, |(it, _)| it).max(pending);
         (own.memory_bytes, own.free_disk_bytes) = (self.process.memory, self.history.free_bytes());
         own.master_names = self.process.asked_master_names();
         own.second_port =
@@ -108,7 +113,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     }
 
     fn log_disk_space(&mut self) {
-        let is_full = self.seen.full_log || self.process.disk_full;
+        let is_full = self.seen.full_log || self.process.disk_full || self.node.lacks_segment();
         match (mem::replace(&mut self.pulse.was_disk_full, is_full), is_full) {
             (false, true) => self.stderr.warn("the disk is full: free some space"),
             (true, false) => self.stderr.note("the disk has free space again"),

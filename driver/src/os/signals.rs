@@ -1,15 +1,15 @@
 //! Requests to stop: SIGTERM, SIGINT, or the end of standard input for a node that must end with
-//! its parent. Requests to reload: SIGHUP.
+//! its parent. Requests to reload: SIGHUP. The end of a pause: SIGCONT.
 
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream as StdUnixStream;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use mio::net::UnixStream;
 use mio::{Interest, Registry, Token};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGCONT, SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::low_level::pipe;
 
@@ -30,6 +30,7 @@ pub(crate) fn on_hangup(mut reload: impl FnMut() + Send + 'static) -> io::Result
 pub struct StopSignal {
     reader: UnixStream,
     writer: StdUnixStream,
+    was_resumed: Arc<AtomicBool>,
 }
 
 /// Requests a stop.
@@ -51,7 +52,7 @@ impl StopSignal {
         let (reader, writer) = StdUnixStream::pair()?;
         reader.set_nonblocking(true)?;
         writer.set_nonblocking(true)?;
-        Ok(Self { reader: UnixStream::from_std(reader), writer })
+        Ok(Self { reader: UnixStream::from_std(reader), writer, was_resumed: Arc::default() })
     }
 
     pub(crate) fn stopper(&self) -> io::Result<Stopper> {
@@ -65,7 +66,13 @@ impl StopSignal {
         pipe::register(SIGTERM, signal.writer.try_clone()?)?;
         pipe::register(SIGINT, signal.writer.try_clone()?)?;
         flag::register(SIGHUP, Arc::new(AtomicBool::new(false)))?;
+        flag::register(SIGCONT, Arc::clone(&signal.was_resumed))?;
         Ok(signal)
+    }
+
+    /// Whether the process was stopped and has continued since the last call.
+    pub(crate) fn take_resumption(&self) -> bool {
+        self.was_resumed.swap(false, Ordering::Relaxed)
     }
 
     /// Treats the end of standard input as a request to stop, too.

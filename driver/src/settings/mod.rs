@@ -71,6 +71,8 @@ pub struct Settings {
     /// shrinks with a small `memory_limit`.
     pub maxmemory_clients: u64,
     pub(crate) is_maxmemory_clients_set: bool,
+    /// The file of `--config`.
+    pub(crate) file: Option<PathBuf>,
     /// The bytes that the process may use, or 0 for any number. `None` for the limit of its cgroup.
     pub memory_limit: Option<u64>,
     /// Certificates, and who needs one.
@@ -145,6 +147,7 @@ impl Default for Settings {
             max_clients: 10_000,
             maxmemory_clients: quorate::budget::CLIENTS as u64,
             is_maxmemory_clients_set: false,
+            file: None,
             memory_limit: None,
             tls: TlsSettings::default(),
             aclfile: None,
@@ -241,7 +244,8 @@ impl Settings {
     /// All values, for CONFIG GET.
     pub(crate) fn shown(&self) -> Vec<(&'static str, String)> {
         let value = |row: &'static Row| Some((row.name, row.show?(self).plain()));
-        ROWS.iter().filter_map(value).collect()
+        let file = self.file.as_ref().map(|path| ("config", path.display().to_string()));
+        ROWS.iter().filter_map(value).chain(file).collect()
     }
 
     /// These settings after CONFIG SET. An error has the name of a setting, and what is wrong.

@@ -37,6 +37,7 @@ impl Sources {
         if let Some(path) = self.config.clone().or_else(|| env::var_os(FILE)).filter(|path| !path.is_empty())
         {
             take(&mut chosen, of_file(Path::new(&path))?)?;
+            chosen.settings.file = Some(path.into());
         }
         take(&mut chosen, of_environment(|name| env::var_os(name)))?;
         take(&mut chosen, self.given.clone())?;

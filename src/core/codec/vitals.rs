@@ -39,6 +39,9 @@ pub struct Vitals {
     pub free_disk_bytes: u64,
     /// Whether its log has no space.
     pub is_disk_full: bool,
+    /// Whether its disk has no space for the log's next segment. Writes succeed while they fit into the present ones.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub lacks_segment: bool,
     /// Whether its process is at its limit of memory.
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     pub lacks_memory: bool,

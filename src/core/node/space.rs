@@ -144,6 +144,12 @@ impl<S: StateMachine> Node<S> {
         self.space.is_full || self.is_starved()
     }
 
+    /// Whether the last attempt to create a segment found the disk full. Writes may still fit into the log.
+    #[doc(hidden)]
+    pub fn lacks_segment(&self) -> bool {
+        self.member.as_ref().is_some_and(|it| it.log.is_starved())
+    }
+
     /// The driver reports that the disk is full, or has space again.
     #[cold]
     pub(super) fn disk_room(&mut self, has_room: bool) {

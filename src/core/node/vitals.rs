@@ -52,6 +52,8 @@ pub(super) struct Watch {
     committed: LogIndex,
     /// The longest stall since then.
     pub(super) stall: Micros,
+    /// The sum of the times for which leaders have reported long commands.
+    pub(super) leader_work: Micros,
     /// The last term that began with a transfer.
     pub(super) handed_over_in: Term,
     last_leader: Option<(NodeId, Term)>,
@@ -81,6 +83,7 @@ impl<S: StateMachine> Node<S> {
         (own.term, own.leader, own.last, own.applied) =
             (raft.term, raft.leader, raft.last.index, raft.applied);
         (own.version, own.is_disk_full) = (self.version().cluster, self.looks_full());
+        own.lacks_segment = self.lacks_segment();
         own.busy_with = self.replica().and_then(Replica::busy_with).map(|(name, since)| {
             let name =
                 name.map_or("a command".into(), |it| it[..it.len().min(64)].escape_ascii().to_string());

@@ -55,10 +55,28 @@ impl Health {
         };
         let full: Vec<_> = health.heard.iter().copied().filter(is_full).collect();
         health.warnings.extend(full.iter().map(|id| format!("the disk of node {id} is full")));
+        health.warn_of_space(node.id, process, &full);
         health.warn_of_delays(process);
         health.warnings.extend(process.shards.iter().flat_map(|it| it.warnings()));
         health.refusal = health.find_refusal(node, process, &full);
         health
+    }
+
+    /// Warns of disks and memory that do not refuse every write yet. The disks of `full` do.
+    fn warn_of_space(&mut self, own: NodeId, process: &Process, full: &[NodeId]) {
+        let lacks_segment = |id: &&NodeId| process.reports.vitals.get(id).is_some_and(|it| it.lacks_segment);
+        for id in self.heard.iter().filter(lacks_segment).filter(|id| !full.contains(id)) {
+            self.warnings.push(format!(
+                "the disk of node {id} is full: its log cannot grow, and takes only writes that fit into its last files"
+            ));
+        }
+        let (needed, machine) = (process.allowance.needed() >> 20, process.system_memory >> 20);
+        if process.allowance.maxmemory > 0 && (1..needed).contains(&machine) {
+            self.warnings.push(format!(
+                "maxmemory needs up to {needed} MiB, and the machine of node {own} has {machine}: lower it, or \
+                 add memory"
+            ));
+        }
     }
 
     fn warn_of_delays(&mut self, process: &Process) {

@@ -27,6 +27,14 @@ impl<S: StateMachine> Node<S> {
     pub(in crate::node) fn leader_paused(&mut self, peer: NodeId, time: Micros) {
         if let Some(member) = self.member.as_mut().filter(|_| self.leader == Some(peer)) {
             member.replica.note_pause(time.min(self.config.request_timeout));
+            self.watch.leader_work = self.watch.leader_work.saturating_add(time);
         }
+    }
+
+    /// For how long this node's leaders have been busy with long commands, by their reports. It only grows.
+    #[doc(hidden)]
+    #[inline]
+    pub fn leader_work(&self) -> Micros {
+        self.watch.leader_work
     }
 }

@@ -87,6 +87,26 @@ fn leadership_does_not_wander_when_all_disks_are_full() {
     assert_eq!(write_16_kib(&mut world, leader), Outcome::Refused(Refused::DiskFull));
 }
 
+/// Counterexample: a second after each refused long write, the disk was reported to have space again.
+#[test]
+fn a_disk_without_space_for_a_segment_is_reported_while_short_writes_fit() {
+    let mut world = World::running(1);
+    let is_reported = |world: &mut World| {
+        world.run_for(3_000_000);
+        world.tell(1, Event::Vitals(Box::default()));
+        world.run_for(1_000);
+        world.node(1).reports().vitals[&NodeId(1)].lacks_segment
+    };
+    world.machine(1).disk.full = true;
+    while !world.node(1).lacks_segment() {
+        write_16_kib(&mut world, 1);
+    }
+    assert!(is_reported(&mut world));
+    assert!(matches!(world.write_through(1, b"short"), Outcome::Reply(_)) && !world.node(1).looks_full());
+    world.machine(1).disk.full = false;
+    assert!(!is_reported(&mut world));
+}
+
 /// A log that is filled faster than its next segment is made is no full disk: clients wait as for any slow disk.
 #[test]
 fn writes_wait_for_the_next_segment_and_not_for_ever() {

@@ -48,6 +48,10 @@ impl SlowCommand {
     }
 }
 
+fn is_script(name: &[u8]) -> bool {
+    ["EVAL", "EVALSHA", "FCALL"].iter().any(|it| name.eq_ignore_ascii_case(it.as_bytes()))
+}
+
 /// Shortens a command, and marks what was left out as Redis does.
 fn cut(words: &[Bytes]) -> Vec<Vec<u8>> {
     let kept = if words.len() > MAX_WORDS { MAX_WORDS - 1 } else { words.len() };
@@ -87,6 +91,8 @@ pub struct SlowLog {
     last: Cell<(Micros, Micros)>,
     /// The last commands that have kept the state machine busy, each with its end.
     work: VecDeque<(Micros, SlowCommand)>,
+    /// See [`note_leader_work`](Self::note_leader_work).
+    pub(super) leader_work: Micros,
     /// By [`Cause`].
     pub(in crate::gateway) histories: RefCell<[History; 4]>,
 }
@@ -119,6 +125,13 @@ impl SlowLog {
         self.work.push_front((now, command));
     }
 
+    /// Notes for how long, in sum, other nodes have run long commands as this node's leader.
+    #[doc(hidden)]
+    #[inline]
+    pub fn note_leader_work(&mut self, total: Micros) {
+        self.leader_work = total;
+    }
+
     pub(in crate::gateway) fn takes_all(&self) -> bool {
         self.threshold == Some(0)
     }
@@ -149,6 +162,12 @@ impl SlowLog {
         match meanwhile.map(|(_, it)| it.words == cut(words)).max() {
             Some(true) => Cause::Command,
             Some(false) => Cause::Queue,
+            // Only the leader runs a script that may write, so this node has not measured it. The leader does not
+            // say which script it runs: one that has waited behind another is taken for the long one.
+            None if start.was_leader_busy(end, waited) => match words.first() {
+                Some(name) if is_script(name) => Cause::Command,
+                _ => Cause::Queue,
+            },
             None => start.blame(end, may_write, waited),
         }
     }
@@ -204,6 +223,19 @@ mod tests {
         let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
         let (Call::Write(packed) | Call::Read(packed)) = kv::parse(&words).expect("a command");
         packed
+    }
+
+    #[test]
+    fn a_long_script_at_the_leader_is_not_blamed_on_the_peers() {
+        let cause = |name: &'static str, leader_work| {
+            let mut process = super::super::Process::default();
+            let start = Clocks::of(0, &process);
+            process.slow_log.note_leader_work(leader_work);
+            process.slow_log.cause(&[name.into()], true, 400_000, [start, Clocks::of(400_000, &process)])
+        };
+        assert_eq!(cause("EVAL", 360_000), Cause::Command);
+        assert_eq!(cause("SET", 360_000), Cause::Queue);
+        assert_eq!(cause("EVAL", 30_000), Cause::Peers);
     }
 
     #[test]

@@ -28,11 +28,24 @@ pub(in crate::gateway) struct Clocks {
     busy: Micros,
     syncing: Micros,
     syncs: u64,
+    leader_work: Micros,
 }
 
 impl Clocks {
     pub(crate) fn of(at: Micros, process: &Process) -> Self {
-        Self { at, busy: process.busy_us, syncing: process.log_sync_us, syncs: process.log_syncs }
+        let leader_work = process.slow_log.leader_work;
+        Self {
+            at,
+            busy: process.busy_us,
+            syncing: process.log_sync_us,
+            syncs: process.log_syncs,
+            leader_work,
+        }
+    }
+
+    /// Whether another node, as the leader, ran long commands for most of a wait from these clocks to `end`.
+    pub(super) fn was_leader_busy(self, end: Self, waited: Micros) -> bool {
+        end.leader_work.saturating_sub(self.leader_work) > waited / 2
     }
 
     /// The cause for a request that lasted from these clocks to `end`, unless that is its own work.
@@ -78,8 +91,8 @@ mod tests {
     #[test]
     fn a_wait_is_blamed_on_what_took_most_of_it() {
         let blame = |at, busy, syncing, syncs, may_write| {
-            let start = Clocks { at: 0, busy: 0, syncing: 0, syncs: 0 };
-            start.blame(Clocks { at, busy, syncing, syncs }, may_write, 260)
+            let start = Clocks { at: 0, busy: 0, syncing: 0, syncs: 0, leader_work: 0 };
+            start.blame(Clocks { at, busy, syncing, syncs, ..start }, may_write, 260)
         };
         assert_eq!(blame(260, 5, 255, 2, true), Cause::Disk);
         assert_eq!(blame(260, 5, 255, 200, true), Cause::Peers, "many quick syncs");

@@ -23,8 +23,7 @@ pub(super) const CONFIG: ServerCommand = container("config", Group::Server, "2.0
     describe("config|get", -3, ADMIN, "parameter...", "Return the settings that match these patterns.")
         .runs(get).routine().redacted_by(redact_get),
     describe("config|resetstat", 2, ADMIN, "", "Reset statistics reported by the INFO command.").runs(resetstat),
-    describe("config|rewrite", 2, ADMIN, "", "Refused: edit the file, and send SIGHUP.")
-        .runs(|_, _, _| Err(Reply::error("ERR The server is running without a config file"))),
+    describe("config|rewrite", 2, ADMIN, "", "Refused: edit the file, and send SIGHUP.").runs(rewrite),
     describe("config|set", -4, ADMIN, "(parameter value)...", "Change settings of this node, or of the cluster.")
         .runs(set).redacted_by(redact_set),
     command::help("config|help").runs(help),
@@ -71,6 +70,16 @@ fn get(connection: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) ->
     answer(Reply::of(|out| {
         write::map(out, table.len());
         fields(out, table.iter().map(|(name, value)| (*name, value.as_str())));
+    }))
+}
+
+/// The driver lists the setting `config` if the node has a file. Without one, the error is that of Redis.
+fn rewrite(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    Err(Reply::error(match find(&step.context.process.settings, b"config") {
+        Some(_) => {
+            "ERR this server never writes its config file; nothing was done. Edit the file, and send SIGHUP"
+        }
+        None => "ERR The server is running without a config file",
     }))
 }
 
