@@ -140,6 +140,11 @@ pub(super) const ALL: &[Bug] = &[
     bug("slots-move-during-a-repair", Kv, "a move ends between the two halves of a repair", "shards"),
     bug("overtaken-repair-takes-effect", Kv, "the table of an earlier repair replaces a later one", "shards"),
     bug("repair-ignores-epochs", Kv, "a restored group gets back the slots that it has given away", "shards"),
+    bug("repair-looks-only-at-the-backup", Kv, "a repair misses the groups that were added after a backup", "shards"),
+    bug("repair-joins-two-histories", Kv, "a copy that was repaired alone takes the slots of healthy groups", "shards"),
+    bug("repair-deletes-what-it-takes", Kv, "a group removes the keys that a repair has given to others", "shards"),
+    bug("refusing-group-counts-as-lost", Kv, "a group that answers with an error is given up", "shards"),
+    bug("repair-asks-for-no-consent", Kv, "a repair gives up groups that its operator has not named", "shards"),
 ];
 
 /// Guards of the traps of `docs/internals/raft.md` whose own tests fail without them. The simulator is not asked to find these: most of them

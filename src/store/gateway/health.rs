@@ -58,6 +58,7 @@ impl Health {
         health.warn_of_space(node.id, process, &full);
         health.warn_of_delays(process);
         health.warnings.extend(process.shards.iter().flat_map(|it| it.warnings()));
+        health.warnings.extend(process.stranger_warning());
         health.refusal = health.find_refusal(node, process, &full);
         health
     }

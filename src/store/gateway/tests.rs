@@ -18,6 +18,7 @@ mod owed_replies;
 mod pieces;
 mod pipelines;
 mod readonly;
+mod shards;
 mod subscribers;
 mod table;
 mod transactions;

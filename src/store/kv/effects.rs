@@ -162,6 +162,10 @@ pub(crate) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
+    /// The error for a key or a shard channel of another group.
+    pub(crate) const NOT_LOCAL: &'static str =
+        "ERR Script attempted to access a non local key in a cluster node";
+
     pub(crate) fn new(store: &'a mut KvStore, at: Context, effects: &'a mut Effects) -> Self {
         Self { size: store.bytes(), longest_reply: usize::MAX, store, at, had_room: None, effects }
     }
@@ -173,6 +177,11 @@ impl<'a> Draft<'a> {
     /// See [`KvStore::serves`].
     pub(crate) fn serves(&self, packed: &[u8], out: &mut Vec<u8>) -> bool {
         self.store.serves(packed, out)
+    }
+
+    /// Whether the subscribers of a shard channel are in this group.
+    pub(crate) fn has_channel(&self, channel: &[u8]) -> bool {
+        self.store.sharding.as_ref().is_none_or(|it| it.holds(channel))
     }
 
     /// Refuses replies that would take too long for a step.
@@ -198,9 +207,10 @@ impl<'a> Draft<'a> {
         let (Call::Write(packed) | Call::Read(packed)) = &call;
         let start = out.len();
         if !self.serves(packed, out) {
-            let foreign =
-                CommandError::Limit("ERR Script attempted to access a non local key in a cluster node");
-            return out[start..].starts_with(b"-ERR").then_some(()).ok_or(foreign);
+            return out[start..]
+                .starts_with(b"-ERR")
+                .then_some(())
+                .ok_or(CommandError::Limit(Self::NOT_LOCAL));
         }
         let done = match call {
             Call::Write(command) => {

@@ -27,3 +27,7 @@ pub(crate) const SHARDS: u64 = 2;
 
 /// In a transaction or a script, XREADGROUP and XAUTOCLAIM fail for a limit instead of leaving entries out.
 pub(crate) const WHOLE_DELIVERIES: u64 = 3;
+
+/// A repair keeps the keys that it takes from a group, all groups know of each plan, a move brings the scripts
+/// along, and a cache with a `volatile-` policy takes slots when it is full.
+pub(crate) const SAFE_REPAIRS: u64 = 3;

@@ -46,7 +46,8 @@ impl StateMachine for KvStore {
 
     /// Level 1 has all commands that release 0.1.4 lacks. It is frozen with cluster version 6. At level 2 a
     /// transaction that meets a limit does nothing, limits are settings, and WATCH notices a key that came and went.
-    /// At level 3 XREADGROUP and XAUTOCLAIM leave no entry out in a transaction or a script.
+    /// At level 3 XREADGROUP and XAUTOCLAIM leave no entry out in a transaction or a script, and a repair of shards
+    /// keeps the keys that it takes from a group.
     ///
     /// Below an operation's level, the store answers its opcode as a build without it does. So all builds
     /// agree on any bytes in the log, and none has to halt at a client's malformed command.

@@ -202,6 +202,9 @@ impl<'a> Calls<'a> {
             [_, channel, _] if channel.len() > MAX_NAME => {
                 self.fail(&CommandError::Limit(messages::NAME_TOO_LONG), out)?
             }
+            [_, channel, _] if info.name == "spublish" && !self.draft.has_channel(channel) => {
+                self.fail(&CommandError::Limit(Draft::NOT_LOCAL), out)?
+            }
             _ => _ = messages::publish(words, self.audience, self.draft.effects, out),
         }
         Ok(())

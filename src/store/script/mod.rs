@@ -311,12 +311,13 @@ impl<I: Interpreter> Runner<KvStore> for Engine<I> {
                     }
                 },
             };
+            let cure = match limit {
+                Some(Draft::NOT_LOCAL) => "pass its keys and shard channels in KEYS, with one hash tag",
+                _ => "divide its work",
+            };
             self.effects.clear();
             out.truncate(start);
-            write::error(
-                out,
-                &alloc::format!("ERR the script {what}, and nothing of it was done: divide its work"),
-            );
+            write::error(out, &alloc::format!("ERR the script {what}, and nothing of it was done: {cure}"));
         }
         Ran {
             effects: self.effects.finish(&out[start..]),

@@ -275,3 +275,15 @@ fn a_consumer_in_a_script_gets_all_entries_or_the_script_is_aborted() {
         assert_eq!(run(store, script(0, "XLEN s")), if delivered == 0 { ":20|" } else { ":0|" });
     }
 }
+
+#[test]
+fn a_script_cannot_reach_a_key_or_a_shard_channel_of_another_group() {
+    let store = &mut KvStore::newest(1);
+    let (Call::Write(setup) | Call::Read(setup)) = crate::shard::tests::table(2).setup(0).call();
+    store.apply(Context::at(1, 0), &setup, &mut Vec::new());
+    assert_eq!(run(store, script(0, "SPUBLISH b 1")), ":0|");
+    for foreign in ["SPUBLISH a 1", "SET a 1"] {
+        let reply = run(store, script(0, foreign));
+        assert!(reply.contains("non local key") && reply.ends_with("with one hash tag|"), "{reply}");
+    }
+}

@@ -10,14 +10,30 @@
 //! There is no controller. A group's own log says which slots it holds, and only the holder gives a slot away.
 //! What it knows of other groups is a hint: a wrong one costs a redirect, and never a write.
 //! `kv/shard/` has the store's part.
+//!
+//! | files | job |
+//! | --- | --- |
+//! | `slots`, `table`, `order`, `news` | the table, its changes, and their form in the log |
+//! | `courier`, `letter`, `callers` | what groups tell each other, and what a node notes of that |
+//! | `moves`, `mover`, `balance`, `room` | moves of slots, and plans for them |
+//! | `survey` | adds and removes groups |
+//! | `search`, `selection`, `repair`, `refusal` | the three steps of a repair after a disaster, and its advice |
+//! | `kept` | keys that a repair has taken away from a group |
 
 mod balance;
+mod callers;
 mod courier;
+mod kept;
 mod letter;
 mod mover;
 mod moves;
 pub(crate) mod news;
 mod order;
+mod refusal;
+mod repair;
+mod room;
+mod search;
+mod selection;
 mod slots;
 mod survey;
 mod table;
@@ -27,6 +43,7 @@ pub(crate) mod tests;
 use bytes::Bytes;
 
 pub use self::balance::Sizes;
+pub use self::callers::{Caller, Callers};
 pub use self::courier::Courier;
 pub use self::letter::Letter;
 pub use self::mover::{Errand, Mover};
@@ -34,7 +51,11 @@ pub(crate) use self::moves::Cursor;
 pub use self::moves::{Move, Moves, Plan};
 pub(crate) use self::order::Change;
 pub use self::order::Order;
-pub(crate) use self::slots::{Claim, slot_at};
+pub use self::refusal::{Advice, Refusal};
+pub use self::repair::{Consent, Repair};
+pub use self::room::Room;
+pub use self::search::{Findings, Leads, Question, Search, Sighting};
+pub(crate) use self::slots::{Claim, contains, slot_at};
 pub use self::slots::{Epoch, Slots};
 pub use self::survey::Survey;
 pub use self::table::{Group, GroupId, MAX_GROUPS, Member, Table};

@@ -4,19 +4,21 @@
 //! which no client can change. So one that was deposed does no harm.
 
 use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::letter::{Failures, Letter};
+use super::letter::{Failures, Letter, Stopwatch};
 use super::moves::Cursor;
-use super::news::{self, Kind, Offer, Piece};
+use super::news::{self, Kind, Offer, Piece, Scripts, Text};
 use super::order::Change;
 use super::slots::slot_at;
-use super::{GroupId, Move, Order, Slots, Table};
+use super::{Epoch, GroupId, Move, Order, Slots, Table};
 use crate::codec::resp::Value;
 use crate::command::Call;
-use crate::kv::{KvStore, Parcel};
+use crate::kv::{KvStore, Parcel, Sha, level};
+use crate::replica::{Replica, StateMachine};
 use crate::time::Micros;
 
 /// An order that the table does not show is repeated after this time.
@@ -24,6 +26,16 @@ const REPEAT: Micros = 250_000;
 
 /// The longest rest between two moves.
 const LONGEST_REST: Micros = 1_000_000;
+
+/// The pause between two tries once failures last.
+const LONG_PAUSE: Micros = 1_000_000;
+
+/// After a gap of this length between two steps, the store's time may be that old. A read then advances it, and the
+/// mover waits for `CLOCK_READ`.
+const STANDSTILL: Micros = 2_000_000;
+const CLOCK_READ: Micros = 100_000;
+
+const UNREADABLE: &str = "it cannot read the keys that it gets";
 
 /// What a [`Mover`] asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +57,8 @@ enum Stage {
         bytes: u64,
     },
     Offering(Slots, GroupId),
+    /// The target has accepted the slots, and gets the scripts first. With the last one that was looked at.
+    Sharing(Slots, GroupId, Option<Sha>),
     Releasing(Slots, GroupId),
     Sending(Box<Sending>),
     Delivered(Move),
@@ -63,7 +77,13 @@ struct Sending {
 #[derive(Debug)]
 pub struct Mover {
     piece_bytes: usize,
+    most_slots: u16,
     stage: Stage,
+    /// The era of the table when the stage was reached.
+    era: Epoch,
+    /// The scripts that each target has received, and those in the letter that is under way.
+    shared: BTreeMap<GroupId, BTreeSet<Sha>>,
+    sharing: Vec<Sha>,
     /// The table with which nothing was left to do.
     settled: Option<Arc<Table>>,
     last_order: Option<(Order, Micros)>,
@@ -71,6 +91,10 @@ pub struct Mover {
     paused_until: Micros,
     wake_at: Option<Micros>,
     failures: Failures,
+    /// The times that the target has asked for the present keys again, after it had received all of them.
+    restarts: Failures,
+    stopwatch: Stopwatch,
+    stepped_at: Option<Micros>,
     /// Whether a read has to advance the time of the store, by which lifetimes travel.
     lacks_time: bool,
     /// When the present move began.
@@ -80,7 +104,7 @@ pub struct Mover {
 
 impl Default for Mover {
     fn default() -> Self {
-        Self::new(256 << 10)
+        Self::new(256 << 10).with_most_slots(512)
     }
 }
 
@@ -90,7 +114,14 @@ impl Mover {
         let (stage, settled, last_order, wake_at, failures, began) = Default::default();
         Self {
             piece_bytes,
+            most_slots: u16::MAX,
             stage,
+            era: 0,
+            shared: BTreeMap::new(),
+            sharing: Vec::new(),
+            restarts: Failures::default(),
+            stopwatch: Stopwatch::default(),
+            stepped_at: None,
             settled,
             last_order,
             awaits_answer: false,
@@ -103,6 +134,21 @@ impl Mover {
         }
     }
 
+    /// Limits the slots of one move, which pause together, to `count` and at least 1. The default mover takes 512,
+    /// so a target that fails within a move stops at most 3 % of all slots.
+    #[must_use]
+    pub fn with_most_slots(self, count: u16) -> Self {
+        Self { most_slots: count.max(1), ..self }
+    }
+
+    /// Whether a leader may [step](Self::step) its mover: it has applied an entry of its own term.
+    ///
+    /// Until then the store has the time from before the election. After an outage of 20 s, keys that left with
+    /// that time would live 20 s too long.
+    pub fn may_run<S: StateMachine>(replica: &Replica<S>) -> bool {
+        replica.applied().term == replica.status().term
+    }
+
     /// When it needs a step, if nothing else happens.
     pub fn wake_at(&self) -> Option<Micros> {
         self.wake_at
@@ -110,11 +156,15 @@ impl Mover {
 
     /// Why the target has taken nothing for seconds.
     pub fn stall(&self) -> Option<&str> {
-        self.failures.lasting.as_deref()
+        self.failures.lasting.as_deref().or(self.restarts.lasting.as_deref())
     }
 
     /// Call it whenever the store has changed, after each answer, and at [`wake_at`](Self::wake_at).
     pub fn step(&mut self, now: Micros, store: &KvStore) -> Option<Errand> {
+        let has_stood_still = self.stepped_at.replace(now).is_some_and(|last| now >= last + STANDSTILL);
+        if has_stood_still && store.shard_table().is_some_and(|it| it.moves.outgoing.is_some()) {
+            (self.paused_until, self.lacks_time) = (self.paused_until.max(now + CLOCK_READ), true);
+        }
         self.wake_at = Some(self.paused_until).filter(|until| now < *until);
         if core::mem::take(&mut self.lacks_time) {
             return Some(Errand::Call(Kind::Table.call(&[], false)));
@@ -124,6 +174,10 @@ impl Mover {
             .filter(|it| !self.settled.as_ref().is_some_and(|old| Arc::ptr_eq(old, it)))?;
         if self.awaits_answer || self.wake_at.is_some() || table.is_frozen() {
             return None;
+        }
+        if core::mem::replace(&mut self.era, table.era) != table.era {
+            // The target may be another cluster after a repair, or keep keys of the slots that it has accepted.
+            (self.stage, self.shared, self.restarts) = Default::default();
         }
         self.sent_bytes = self.sent_bytes.max(table.moves.sent_bytes);
         if let Some(outgoing) = table.moves.outgoing {
@@ -136,7 +190,8 @@ impl Mover {
         if let Some(began) = self.began.take() {
             // Clients of other slots wait too, behind a paused reply on their connection.
             (self.paused_until, self.stage) = (now + (now - began).min(LONGEST_REST), Stage::Idle);
-            (self.wake_at, self.failures) = (Some(self.paused_until), Failures::default());
+            self.wake_at = Some(self.paused_until);
+            (self.failures, self.restarts) = Default::default();
             return None;
         }
         let Some(&head) = table.moves.plan.first() else {
@@ -144,8 +199,15 @@ impl Mover {
                 (Some(table.clone()), Stage::Idle, Failures::default());
             return None;
         };
+        let is_head = |slots: Slots, to| (slots.0, to) == (head.0.0, head.1) && slots.1 <= head.0.1;
         match self.stage {
-            Stage::Releasing(slots, to) if (slots.0, to) == (head.0.0, head.1) && slots.1 <= head.0.1 => {
+            Stage::Sharing(slots, to, after) if is_head(slots, to) => {
+                self.share_scripts(now, store, table, to, after).or_else(|| {
+                    self.stage = Stage::Releasing(slots, to);
+                    self.order(now, table.order(Change::Release(slots, to)))
+                })
+            }
+            Stage::Releasing(slots, to) if is_head(slots, to) => {
                 self.order(now, table.order(Change::Release(slots, to)))
             }
             Stage::Measuring { head: known, place, bytes } if known == head => {
@@ -162,10 +224,45 @@ impl Mover {
         errand
     }
 
-    fn post(&mut self, table: &Table, to: GroupId, kind: Kind, body: Vec<u8>) -> Option<Errand> {
+    fn post(&mut self, now: Micros, table: &Table, to: GroupId, kind: Kind, body: Vec<u8>) -> Option<Errand> {
         let address = self.failures.address_in(table.groups.get(&to)?);
         self.awaits_answer = true;
-        Some(Errand::Letter(Letter { to, address, kind, body, writes: true }))
+        Some(Errand::Letter(Letter {
+            to,
+            address,
+            kind,
+            body,
+            writes: true,
+            timeout: self.stopwatch.start(now),
+        }))
+    }
+
+    /// Sends the next scripts that the target has not received, so that `EVALSHA` works there. `None` at the end.
+    ///
+    /// Each move passes over the scripts once, in the order of their hashes. Clients that make up ever new scripts
+    /// therefore cannot hold a move up.
+    fn share_scripts(
+        &mut self,
+        now: Micros,
+        store: &KvStore,
+        table: &Table,
+        to: GroupId,
+        after: Option<Sha>,
+    ) -> Option<Errand> {
+        let (shared, mut texts, mut bytes) = (self.shared.entry(to).or_default(), Vec::new(), 0);
+        shared.retain(|sha| store.sources.get(sha).is_some());
+        self.sharing.clear();
+        let scripts = store.sources.scripts().filter(|_| store.level() >= level::SAFE_REPAIRS);
+        for (sha, shelf, text) in scripts.filter(|(sha, ..)| Some(**sha) > after && !shared.contains(*sha)) {
+            self.sharing.push(*sha);
+            texts.push(Text(shelf as u8, text.to_vec()));
+            bytes += text.len();
+            if bytes >= self.piece_bytes {
+                break;
+            }
+        }
+        let scripts = Some(Scripts { to: table.address_of(to), texts }).filter(|it| !it.texts.is_empty())?;
+        self.post(now, table, to, Kind::Scripts, news::encode(&scripts))
     }
 
     /// Chooses the slots of the next move, a page of keys in each step, and offers them.
@@ -178,6 +275,7 @@ impl Mover {
         (place, mut bytes): (u64, u64),
     ) -> Option<Errand> {
         let ((mut slots, to), most) = (head, self.piece_bytes as u64);
+        slots.1 = slots.1.min(slots.0.saturating_add(self.most_slots - 1));
         // Only the first slot with keys takes several pages.
         slots.1 = if bytes > 0 { slot_at(place) } else { slots.1 };
         let (sizes, mut next) = store.sizes(place..=*slots.places().end(), most);
@@ -201,8 +299,10 @@ impl Mover {
             bytes,
             level: store.level(),
             digests: table.groups[&table.own].digests,
+            details: (store.level() >= level::SAFE_REPAIRS)
+                .then(|| (slots, [store.size().keys, store.size().mortal])),
         };
-        self.post(table, to, Kind::Offer, news::encode(&offer))
+        self.post(now, table, to, Kind::Offer, news::encode(&offer))
     }
 
     fn send(&mut self, now: Micros, store: &KvStore, table: &Table, of: Move) -> Option<Errand> {
@@ -230,7 +330,7 @@ impl Mover {
         };
         let body = [&news::encode(&piece)[..], bytes].concat();
         self.stage = Stage::Sending(sending);
-        self.post(table, of.to, Kind::Piece, body)
+        self.post(now, table, of.to, Kind::Piece, body)
     }
 
     fn pack(&self, store: &KvStore, of: Move, place: u64) -> Box<Sending> {
@@ -243,15 +343,23 @@ impl Mover {
     /// Takes the reply to its letter, or the text of the failure.
     pub fn answered(&mut self, now: Micros, answer: Result<Value, String>) {
         self.awaits_answer = false;
+        self.stopwatch.stop(now, answer.is_ok());
         let receipt = answer
             .and_then(|it| it.text().and_then(|it| news::decode(it)).ok_or(super::letter::UNLIKE.into()));
         let receipt: Option<Cursor> = match receipt {
             Ok(receipt) => receipt,
-            Err(why) => return (self.paused_until, self.lacks_time) = (self.failures.add(now, &why), true),
+            Err(why) => {
+                return (self.paused_until, self.lacks_time) =
+                    (self.failures.add(now, &why, LONG_PAUSE), true);
+            }
         };
         self.failures.end();
         match &mut self.stage {
-            Stage::Offering(slots, to) => self.stage = Stage::Releasing(*slots, *to),
+            Stage::Offering(slots, to) => self.stage = Stage::Sharing(*slots, *to, None),
+            Stage::Sharing(_, to, after) => {
+                *after = self.sharing.last().copied();
+                self.shared.entry(*to).or_default().extend(self.sharing.drain(..));
+            }
             Stage::Sending(it) => {
                 self.sent_bytes = self.sent_bytes.saturating_add(it.pieces[0].len() as u64);
                 let next = Cursor { pieces: it.cursor.pieces + 1, ..it.cursor };
@@ -260,7 +368,15 @@ impl Mover {
                     Some(cursor) if cursor == next => {
                         (it.cursor, it.pieces[0]) = (next, core::mem::take(&mut it.pieces[1]))
                     }
-                    Some(cursor) => it.cursor = Cursor::at(cursor.place),
+                    Some(cursor) => {
+                        if cursor.place != it.cursor.place {
+                            self.restarts.end();
+                        } else if it.pieces[1].is_empty() {
+                            // Once, that is the work of a deposed leader. If it repeats, the operator must see it.
+                            self.paused_until = self.restarts.add(now, UNREADABLE, LONG_PAUSE);
+                        }
+                        it.cursor = Cursor::at(cursor.place);
+                    }
                 }
             }
             Stage::Idle | Stage::Measuring { .. } | Stage::Releasing(..) | Stage::Delivered(_) => {}

@@ -82,6 +82,16 @@ impl Moves {
     pub fn are_open(&self) -> bool {
         self.remaining().next().is_some() || !self.incoming.is_empty()
     }
+
+    /// Whether the target has taken nothing for seconds.
+    pub fn is_stalled(&self) -> bool {
+        self.stall.is_some()
+    }
+
+    /// Whether there is a plan, but its target has refused it for seconds. All keys are where the table says then.
+    pub fn only_wait(&self) -> bool {
+        !self.plan.is_empty() && self.stall.is_some() && self.outgoing.is_none() && self.incoming.is_empty()
+    }
 }
 
 impl Table {
@@ -135,17 +145,19 @@ impl Table {
         }
     }
 
-    /// The slots of which the group should have no keys.
+    /// The slots of which the group should have no keys: all but its own, the arriving and the kept ones.
     pub(crate) fn foreign(&self) -> Vec<Slots> {
-        let mut kept = self.claims.clone();
+        let mut claims = self.claims.clone();
         for (it, _) in self.moves.incoming.values() {
-            kept.learn(it.slots, Claim(self.own, it.epoch));
+            claims.learn(it.slots, Claim(self.own, it.epoch));
         }
         if let Some(it) = self.moves.outgoing.filter(|_| planted!("leaving-keys-are-swept")) {
-            kept.learn(it.slots, Claim(it.to, it.epoch));
+            claims.learn(it.slots, Claim(it.to, it.epoch));
         }
-        let others = kept.within(Slots::ALL).filter(|(_, it)| it.0 != self.own);
-        super::slots::joined(others.map(|(slots, _)| (slots, ()))).into_iter().map(|it| it.0).collect()
+        let others =
+            claims.within(Slots::ALL).filter(|(_, it)| it.0 != self.own).map(|(slots, _)| (slots, ()));
+        let others: Vec<_> = super::slots::joined(others).into_iter().map(|it| it.0).collect();
+        super::slots::without(&others, &self.kept)
     }
 
     /// Why slots do not move on, with the cure.
@@ -158,11 +170,11 @@ impl Table {
         let (why, (slots, to)) = self.moves.stall.as_ref().zip(self.moves.remaining().next())?;
         Some(match self.moves.outgoing {
             Some(_) => alloc::format!(
-                "slots {slots} are not served, because their move to group {to} is stuck: {why}. Mend that group, or \
-                 if it is lost for good, run 'quorate shard repair --accept-loss'"
+                "slots {slots} are not served, because their move to group {to} is stuck: {why}. Fix that group. \
+                 Only if it is lost for good, see what 'quorate shard repair --accept-loss={to} --dry-run' would do"
             ),
             None => alloc::format!(
-                "slots {slots} wait to move to group {to}: {why}. Mend that, or run 'quorate shard move --cancel'"
+                "slots {slots} wait to move to group {to}: {why}. Fix that, or run 'quorate shard move --cancel'"
             ),
         })
     }

@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     Keys,
     /// A query for the bytes of slots, from a place on.
     Sizes,
+    /// [`Scripts`], from level 3 of the store on.
+    Scripts,
 }
 
 impl Kind {
@@ -49,6 +51,7 @@ impl Kind {
                 Self::Table,
                 Self::Keys,
                 Self::Sizes,
+                Self::Scripts,
             ]
             .get(usize::from(*kind))?,
             body,
@@ -72,7 +75,20 @@ pub(crate) struct Offer {
     /// The source's level of the store, and the digests of its row.
     pub(crate) level: u64,
     pub(crate) digests: [u64; 3],
+    /// From level 3 on: the slots, and how many keys the source has in all and with an expiry time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) details: Option<(Slots, [u64; 2])>,
 }
+
+/// Texts of scripts for the target of a move, each with the number of its shelf.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Scripts {
+    pub(crate) to: Address,
+    pub(crate) texts: Vec<Text>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Text(pub(crate) u8, #[serde(with = "serde_bytes")] pub(crate) Vec<u8>);
 
 /// A part of a parcel of keys.
 #[derive(Serialize, Deserialize)]
@@ -104,6 +120,20 @@ pub(crate) struct News {
     pub(crate) slots: Vec<(Slots, Epoch)>,
     pub(crate) row: Group,
     pub(crate) messages: Vec<Relayed>,
+    /// For [`Sender`].
+    #[serde(skip_deserializing)]
+    pub(crate) keys: Option<u64>,
+}
+
+/// What a node notes of [`News`] before the store sees them. Only the node reads the number of keys, so that field
+/// is no part of the format of the log.
+#[derive(Deserialize)]
+pub(crate) struct Sender {
+    pub(crate) from: GroupId,
+    pub(crate) to: Address,
+    pub(crate) row: Group,
+    #[serde(default)]
+    pub(crate) keys: Option<u64>,
 }
 
 /// The entry that has published a message, and its number within that.

@@ -34,12 +34,20 @@ pub(crate) enum Change {
     Handover(Move),
     /// Removes some keys of other groups, the first of which was at this place. With the bytes sent so far.
     Sweep(u64, u64),
+    /// Lets sweeps remove the keys that the last repairs have taken away. From level 3 of the store on.
+    DropKept,
 }
 
 impl Order {
     /// The group that it is for.
     pub fn to(&self) -> GroupId {
         self.0.group
+    }
+
+    /// The same order for a group whose table still has another id.
+    pub(super) fn for_table(mut self, id: u128) -> Self {
+        self.0.id = id;
+        self
     }
 
     /// The argument of `SHARD ORDER`.
@@ -60,7 +68,8 @@ impl Table {
 
     /// The order that makes this the table of a group.
     pub fn setup(&self, own: GroupId) -> Order {
-        let table = Self { own, moves: Moves::default(), unreached: Default::default(), ..self.clone() };
+        let (moves, unreached, kept): (Moves, _, _) = Default::default();
+        let table = Self { own, moves, unreached, kept, ..self.clone() };
         Order(self.address_of(own), Change::Setup(table.into()))
     }
 
@@ -88,6 +97,7 @@ impl Table {
             }
             Change::Handover(_) => {}
             Change::Sweep(_, sent) => self.moves.sent_bytes = self.moves.sent_bytes.max(sent),
+            Change::DropKept => self.kept.clear(),
         }
         Ok(())
     }
@@ -133,6 +143,9 @@ impl Table {
     fn forget(&mut self, id: GroupId) -> Result<(), &'static str> {
         if self.groups.contains_key(&id) && (self.retiring != Some(id) || self.relies_on(id)) {
             return Err("ERR the group still has slots: repeat the command");
+        }
+        if id == self.own && !self.kept.is_empty() {
+            return Err("ERR the group keeps keys from a repair: see 'quorate shard drop'");
         }
         if id == self.own {
             self.is_removed = true;

@@ -1,5 +1,6 @@
 //! Which group holds each slot, and since which epoch.
 
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::RangeInclusive;
@@ -64,6 +65,43 @@ pub(super) fn joined<T: PartialEq>(all: impl Iterator<Item = (Slots, T)>) -> Vec
         }
     }
     runs
+}
+
+/// The slots that pass a test, as ranges in ascending order.
+pub(super) fn ranges_where(test: impl Fn(u16) -> bool) -> Vec<Slots> {
+    let each = Slots::ALL.iter().filter(|slot| test(*slot)).map(|slot| (Slots(slot, slot), ()));
+    joined(each).into_iter().map(|it| it.0).collect()
+}
+
+/// Whether a slot lies in one of these ranges, which are in ascending order.
+pub(crate) fn contains(ranges: &[Slots], slot: u16) -> bool {
+    ranges.get(ranges.partition_point(|it| it.1 < slot)).is_some_and(|it| it.0 <= slot)
+}
+
+/// The slots of `ranges` that are not in `excluded`. Both are in ascending order.
+pub(super) fn without(ranges: &[Slots], excluded: &[Slots]) -> Vec<Slots> {
+    let mut left = Vec::new();
+    for &Slots(mut first, last) in ranges {
+        let from = excluded.partition_point(|it| it.1 < first);
+        for gap in excluded[from..].iter().take_while(|it| it.0 <= last) {
+            if first < gap.0 {
+                left.push(Slots(first, gap.0 - 1));
+            }
+            first = gap.1 + 1;
+        }
+        left.extend(Some(Slots(first, last)).filter(|it| it.is_valid()));
+    }
+    left
+}
+
+/// Ranges for a message, such as `0-99 200-299`. A long list is shortened.
+pub(super) fn listed(ranges: &[Slots]) -> String {
+    const MOST: usize = 8;
+    let shown: Vec<_> = ranges.iter().take(MOST).map(Slots::to_string).collect();
+    match ranges.len().saturating_sub(MOST) {
+        0 => shown.join(" "),
+        more => alloc::format!("{} and {more} more ranges", shown.join(" ")),
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

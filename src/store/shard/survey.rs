@@ -69,8 +69,8 @@ impl Survey {
     fn check_presence(&self, excused: &BTreeSet<GroupId>) -> Result<&Table, String> {
         match self.missing().difference(excused).next() {
             Some(id) => Err(format!(
-                "group {id} is not at its addresses: start it, or repeat its 'quorate shard add'. Name a restored copy \
-                 to 'quorate shard repair', or give it up by 'quorate shard repair --accept-loss'"
+                "group {id} is not at its addresses: start it, or repeat its 'quorate shard add'. If its data is lost, \
+                 'quorate shard repair --dry-run' shows what can be done"
             )),
             None => self.tables().next().ok_or_else(|| "no group answers".into()),
         }
@@ -91,6 +91,11 @@ impl Survey {
         let next = self.check()?.next;
         if id >= next {
             return Err(format!("there has never been a group {id}; see 'quorate shard status'"));
+        }
+        if let Some(warning) = self.tables().find(|it| it.own == id).and_then(Table::kept_warning) {
+            return Err(format!(
+                "{warning}. They would be lost with the group, so rescue or drop them first"
+            ));
         }
         let knowing = self.tables().filter(|it| it.groups.contains_key(&id));
         if knowing.clone().any(|it| it.retiring != Some(id)) {
@@ -115,15 +120,39 @@ impl Survey {
 
     /// The slots that no group holds by its own word. It is exact only after a freeze.
     pub fn orphans(&self) -> Vec<Slots> {
-        let each = Slots::ALL.iter().zip(self.holders()).filter(|(_, holder)| holder.is_none());
-        super::slots::joined(each.map(|(it, _)| (Slots(it, it), ()))).into_iter().map(|it| it.0).collect()
+        let holders = self.holders();
+        super::slots::ranges_where(|slot| holders[usize::from(slot)].is_none())
+    }
+
+    /// The claims that a group makes for itself. If a repair has been killed after its first orders, a group that
+    /// it has not reached also claims what that repair has given it.
+    fn claims_of<'a>(&'a self, table: &'a Table) -> impl Iterator<Item = (Slots, Epoch)> {
+        let cluster = self.found[&table.own].cluster;
+        let repaired = self.tables().filter(move |it| {
+            table.era < it.era
+                && it.era <= table.promised
+                && it.groups.get(&table.own).is_some_and(|row| row.cluster == cluster)
+        });
+        let given = repaired.max_by_key(|it| it.era).into_iter().flat_map(|it| {
+            let own = it.claims.within(Slots::ALL).filter(|(_, claim)| *claim == Claim(table.own, it.era));
+            own.map(|(slots, claim)| (slots, claim.1))
+        });
+        table.held().chain(given)
+    }
+
+    /// The holder of each slot after a repair. [Orphans](Self::orphans) are shared among all groups.
+    pub(super) fn assignment(&self) -> Vec<GroupId> {
+        let (holders, ids): (_, Vec<_>) = (self.holders(), self.tables().map(|it| it.own).collect());
+        let share = holders.iter().filter(|it| it.is_none()).count().div_ceil(ids.len().max(1));
+        let mut heirs = ids.iter().flat_map(|id| core::iter::repeat_n(*id, share));
+        holders.iter().filter_map(|it| it.map(|it| it.0).or_else(|| heirs.next())).collect()
     }
 
     /// For each slot, the newest claim that a group makes for itself. The source of an open move has all its keys.
-    fn holders(&self) -> Vec<Option<Claim>> {
+    pub(super) fn holders(&self) -> Vec<Option<Claim>> {
         let mut all = vec![None::<Claim>; Slots::ALL.iter().len()];
-        for (table, (slots, epoch)) in self.tables().flat_map(|table| table.held().map(move |it| (table, it)))
-        {
+        let claims = self.tables().flat_map(|table| self.claims_of(table).map(move |it| (table, it)));
+        for (table, (slots, epoch)) in claims {
             for known in &mut all[slots.0.into()..=slots.1.into()] {
                 if known.is_none_or(|it| it.1 < epoch || planted!("repair-ignores-epochs")) {
                     *known = Some(Claim(table.own, epoch));
@@ -135,6 +164,8 @@ impl Survey {
 
     /// The second half, from tables that were read after the freeze. The groups in `lost` may be missing, and are
     /// forgotten. [Orphans](Self::orphans) are shared among all groups.
+    ///
+    /// This trusts the caller's choice of tables. A [`Search`](super::Search) makes that choice safely.
     pub fn repair(&self, era: Epoch, lost: &BTreeSet<GroupId>) -> Result<Vec<Order>, String> {
         let mut new = self.check_presence(lost)?.clone();
         if self.tables().any(|it| it.promised != era || !it.is_frozen()) {
@@ -152,11 +183,8 @@ impl Survey {
                 row.generation = era;
             }
         }
-        let (holders, ids): (_, Vec<_>) = (self.holders(), new.groups.keys().copied().collect());
-        let share = holders.iter().filter(|it| it.is_none()).count().div_ceil(ids.len());
-        let mut heirs = ids.iter().flat_map(|id| core::iter::repeat_n(*id, share));
-        let holders = holders.iter().filter_map(|it| it.map(|it| it.0).or_else(|| heirs.next()));
-        new.claims = Claims((0..).zip(holders.map(|it| Claim(it, era))).collect());
+        let ids: Vec<_> = new.groups.keys().copied().collect();
+        new.claims = Claims((0..).zip(self.assignment().into_iter().map(|it| Claim(it, era))).collect());
         new.claims.0.dedup_by_key(|it| it.1);
         (new.era, new.retiring) = (era, None);
         new.next = self.tables.values().map(|it| it.next).max().unwrap_or(new.next);

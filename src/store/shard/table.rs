@@ -54,6 +54,9 @@ pub struct Table {
     pub groups: BTreeMap<GroupId, Group>,
     /// The groups that its leader cannot reach, each with the last error.
     pub unreached: BTreeMap<GroupId, String>,
+    /// See [`kept`](Self::kept). Always empty below level 3 of the store, so older builds can read the table.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept: Vec<Slots>,
 }
 
 /// What a group has said of itself.
@@ -74,6 +77,9 @@ pub struct Group {
     pub members: BTreeMap<NodeId, Member>,
     /// Of its users, its functions and its settings.
     pub(crate) digests: [u64; 3],
+    /// Whether the group has slots that are planned to leave. Always `false` below level 3 of the store.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub(crate) has_plan: bool,
 }
 
 /// A node of a group.
@@ -91,7 +97,7 @@ impl Group {
     pub fn new(cluster: u128, leader: NodeId, addresses: impl IntoIterator<Item = (NodeId, String)>) -> Self {
         let members =
             addresses.into_iter().map(|(id, address)| (id, Member { address, is_up: true })).collect();
-        Self { cluster, generation: 0, index: 0, leader, term: 0, members, digests: [0; 3] }
+        Self { cluster, generation: 0, index: 0, leader, term: 0, members, digests: [0; 3], has_plan: false }
     }
 
     /// The row of the group that `node` leads.
@@ -119,7 +125,7 @@ impl Group {
         (self.generation, self.index)
     }
 
-    fn is_valid(&self) -> bool {
+    pub(super) fn is_valid(&self) -> bool {
         self.members.len() <= MAX_MEMBERS
             && self.members.contains_key(&self.leader)
             && self.addresses().all(|it| it.len() <= MAX_TEXT && !it.contains(is_separator))
@@ -150,6 +156,7 @@ impl Table {
             is_removed: false,
             groups,
             unreached: BTreeMap::new(),
+            kept: Vec::new(),
         }
     }
 
@@ -170,6 +177,8 @@ impl Table {
             && self.groups.len() <= MAX_GROUPS
             && self.groups.iter().all(|(id, it)| *id < self.next && it.is_valid())
             && super::moves::is_ordered(plan)
+            && self.kept.iter().all(|it| it.is_valid())
+            && self.kept.is_sorted_by(|one, next| one.1 < next.0)
             && incoming.values().map(|it| &it.0).chain(outgoing).all(|it| it.slots.is_valid())
             && self
                 .unreached
@@ -222,9 +231,26 @@ impl Table {
         format!("MOVED {slot} {host}:{port}")
     }
 
+    /// The epoch that the last repair has given to all slots, or 0 before the first one. Groups with the same era
+    /// have seen the same repairs.
+    pub fn era(&self) -> Epoch {
+        self.era
+    }
+
     /// Whether a repair has begun, and has not ended.
     pub fn is_frozen(&self) -> bool {
         self.promised > self.era
+    }
+
+    /// Whether this cluster is no group any more: it was removed, given up, or replaced by a restored copy.
+    pub fn has_left(&self) -> bool {
+        self.is_removed || self.is_of(0)
+    }
+
+    /// Whether slots move, or are planned to, in any group that this one can reach.
+    pub fn knows_of_moves(&self) -> bool {
+        self.moves.are_open()
+            || self.groups.iter().any(|(id, it)| it.has_plan && !self.unreached.contains_key(id))
     }
 
     /// Whether a group was removed, or given up.
@@ -269,6 +295,7 @@ impl Table {
         let mut all: Vec<_> =
             self.unreached.iter().map(|(id, why)| format!("group {id} cannot be reached: {why}")).collect();
         all.extend(self.stuck());
+        all.extend(self.kept_warning());
         all.extend(
             self.retiring
                 .map(|id| format!("group {id} is being removed: 'quorate shard remove {id}' ends that")),
@@ -277,11 +304,10 @@ impl Table {
         let Some((first, model)) = reported.next() else { return all };
         for (id, row) in reported {
             let kinds = ["users", "functions", "settings"].iter().zip(row.digests.iter().zip(model.digests));
-            all.extend(
-                kinds
-                    .filter(|(_, (own, other))| *own != other)
-                    .map(|(kind, _)| format!("group {id} has other {kind} than group {first}")),
-            );
+            all.extend(kinds.filter(|(_, (own, other))| *own != other).map(|(kind, _)| {
+                let cure = if *kind == "settings" { "quorate config" } else { "quorate shard sync" };
+                format!("group {id} has other {kind} than group {first}: see '{cure}'")
+            }));
         }
         all
     }

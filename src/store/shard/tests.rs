@@ -1,6 +1,7 @@
 //! Groups without consensus: each is one store with its courier and its mover.
 
 mod moves;
+mod repairs;
 
 use bytes::BytesMut;
 
@@ -32,6 +33,7 @@ struct Site {
     row: Group,
     entries: u64,
     is_down: bool,
+    callers: Callers,
 }
 
 impl Site {
@@ -83,6 +85,7 @@ fn site(group: usize) -> Site {
         row: row(group, 1),
         entries: 0,
         is_down: false,
+        callers: Callers::default(),
     }
 }
 
@@ -138,6 +141,12 @@ impl World {
 
     fn carry(&mut self, letter: &Letter) -> Result<Value, String> {
         let to = &mut self.sites[usize::from(letter.to)];
+        if to.row.addresses().all(|it| it != letter.address) {
+            return Err("nobody is there".into());
+        }
+        if letter.kind == news::Kind::Learn && !to.is_down {
+            to.callers.note(self.now, &letter.body);
+        }
         let reply = (!to.is_down && !self.rng.chance(self.loss, 100)).then(|| to.reply(letter.call()));
         match Value::parse(&reply.filter(|_| !self.rng.chance(self.loss, 100)).ok_or("lost")?).unwrap() {
             Value::Error(text) => Err(String::from_utf8_lossy(&text).into()),
@@ -212,6 +221,34 @@ fn a_group_that_was_replaced_gives_up_its_slots() {
     (world.sites[1].store, world.sites[1].row.cluster) = (original, 2);
     world.run_for(1_000_000);
     assert!(!world.sites[1].table().is_of(2) && world.sites[0].table().groups[&1].cluster == 99);
+}
+
+#[test]
+fn two_groups_that_get_new_addresses_together_find_each_other_through_a_third() {
+    let mut world = World::new(3);
+    world.run_for(2 * STEP);
+    for site in &mut world.sites[1..] {
+        site.row.members.values_mut().for_each(|it| it.address.insert_str(0, "new-"));
+        site.courier = Courier::default();
+    }
+    world.run_for(8_000_000);
+    assert!(world.agrees() && world.sites[1].table().warnings().is_empty());
+    assert_eq!(world.sites[1].table().redirect(16_000).unwrap(), "MOVED 16000 new-g2:1");
+}
+
+#[test]
+fn messages_that_are_published_faster_than_they_are_sent_are_reported() {
+    let mut world = World::new(2);
+    let mut publish = |count: usize| {
+        for _ in 0..count {
+            let mut effects = Effects::default();
+            effects.publish(Scope::Channel, b"news", &[0; 1 << 20]);
+            world.sites[0].run(Call::Write(effects.finish(b":0\r\n")));
+        }
+        world.run_for(20 * STEP);
+        world.sites[0].courier.take_overrun().len()
+    };
+    assert_eq!([10, 10, 20, 1].map(&mut publish), [0, 0, 1, 0]);
 }
 
 #[test]

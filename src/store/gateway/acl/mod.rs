@@ -43,6 +43,8 @@ pub struct Access {
     /// The users of the catalog that were needed since it changed.
     parsed: RefCell<Users>,
     generation: Cell<u64>,
+    /// The last result of [`digest`](Self::digest), with its generation.
+    digest: Cell<Option<(u64, u64)>>,
     /// How often the node has caught up with changes that it had missed.
     pub(super) catch_ups: Cell<u64>,
     pub(super) refusals: RefCell<Refusals>,
@@ -122,6 +124,23 @@ impl Access {
         let user = Arc::new(user);
         parsed.insert(name.into(), Arc::clone(&user));
         Some(user)
+    }
+
+    /// A checksum of all users in force. It is the same for two nodes with the same `ACL LIST`.
+    pub(super) fn digest(&self) -> u64 {
+        if let Some((_, digest)) = self.digest.get().filter(|it| it.0 == self.generation()) {
+            return digest;
+        }
+        // Without the built-in default user, this is the checksum of the log's records that older versions report.
+        let built_in = User::stored(DEFAULT, &[]).map(|user| user.rules());
+        let users = self
+            .all()
+            .into_iter()
+            .filter(|(name, rules)| name != DEFAULT || Some(rules) != built_in.as_ref());
+        let parts = users.flat_map(|(name, rules)| [record_of(&name), rules]);
+        let digest = parts.fold(0, |sum, bytes| crate::checksum::wide(&bytes, sum) as u64);
+        self.digest.set(Some((self.generation(), digest)));
+        digest
     }
 
     /// The names of all users, with their rules.

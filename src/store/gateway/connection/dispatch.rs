@@ -218,12 +218,16 @@ impl Connection {
         {
             return Err("ERR This instance has cluster support disabled".into());
         }
+        if let ("shard|learn", Some(news)) = (row.name, arguments.get(2)) {
+            step.context.process.note_caller(step.now.mono, news);
+        }
         if let Some(table) = &step.context.process.shards {
             self.check_slots(table, row, arguments, step)?;
         }
         if !step.context.process.is_watched(step.now.mono) {
             return Ok(());
         }
+        self.check_missing_table(row, arguments, step)?;
         self.check_guards(self.commands.carried(row, arguments).map_or(row, |(inner, _)| inner), step)
     }
 

@@ -34,7 +34,10 @@ impl Connection {
         let carried = self.commands.carried(row, arguments);
         let (row, arguments) = carried.unwrap_or((row, arguments));
         let uses_data = row.server().is_none()
-            || matches!(row.name, "exec" | "watch" | "shard|learn" | "shard|offer" | "shard|piece");
+            || matches!(
+                row.name,
+                "exec" | "watch" | "shard|learn" | "shard|offer" | "shard|piece" | "shard|scripts"
+            );
         let process = step.context.process;
         if let Some(why) = process.shard_refusal().filter(|_| uses_data) {
             return Err(format!("CLUSTERDOWN {why}"));
@@ -72,8 +75,27 @@ impl Connection {
         redirect.map_or(Ok(()), Err)
     }
 
+    /// Refuses keys and messages at a cluster that should be a group, but has no table. Commands without keys pass,
+    /// so that an operator can look at the cluster, save it, empty it and add it.
+    pub(super) fn check_missing_table(
+        &self,
+        row: Row,
+        arguments: &[Bytes],
+        step: &Step<'_>,
+    ) -> Result<(), String> {
+        let process = step.context.process;
+        let Some(why) = process.shard_refusal().filter(|_| process.awaits_table()) else { return Ok(()) };
+        let (row, arguments) = self.commands.carried(row, arguments).unwrap_or((row, arguments));
+        match row.name == "exec" || row.keys_in(arguments).next().is_some() || uses_messages(row, arguments) {
+            true if process.loading => Err(crate::gateway::reply::LOADING.into()),
+            true => Err(format!("CLUSTERDOWN {why}")),
+            false => Ok(()),
+        }
+    }
+
     /// Turns the store's refusal into a redirect. Returns `false` while the slot is still on its way: libraries fail
-    /// on TRYAGAIN, and the target would send them back.
+    /// on TRYAGAIN, and the target would send them back. A move that is stuck gets TRYAGAIN at once, because the
+    /// replies for healthy slots wait behind this one.
     #[cold]
     pub(super) fn settle_redirect(
         &mut self,
@@ -88,7 +110,11 @@ impl Connection {
         self.redirect_due = None;
         let moved = match awaited_move(error) {
             Some((slot, epoch)) if table.claims.of(slot).1 >= epoch => table.moved(slot, table.holder(slot)),
-            Some(_) if waited < LONGEST_WAIT && !planted!("redirect-does-not-wait") => {
+            Some(_)
+                if waited < LONGEST_WAIT
+                    && !table.moves.is_stalled()
+                    && !planted!("redirect-does-not-wait") =>
+            {
                 // Few connections wait, so this costs less than waking all after each move.
                 self.redirect_due = Some(now + (waited / 16).clamp(1_000, 50_000));
                 return false;

@@ -4,6 +4,7 @@ mod command_stats;
 mod masters;
 mod options;
 mod scripts;
+mod shards;
 mod slow_log;
 mod stop;
 mod waits;
@@ -24,7 +25,7 @@ use crate::kv::Ceilings;
 use crate::node::Node;
 use crate::raft::Version;
 use crate::replica::{StateMachine, Usage};
-use crate::shard::{GroupId, Table};
+use crate::shard::{Callers, Table};
 use crate::time::Micros;
 
 /// Facts about the process for INFO, CONFIG GET and CLIENT. The driver keeps them up to date.
@@ -110,12 +111,16 @@ pub struct Process {
     pub(super) options: Options,
     pub(super) scripts: scripts::Scripts,
     /// Whether an option may refuse any command.
-    pub(super) is_guarded: bool,
+    pub(super) is_guarded: core::cell::Cell<bool>,
     /// The table of a sharded cluster, and whether this is a restored or a replaced copy of its group.
     pub(super) shards: Option<alloc::sync::Arc<Table>>,
     pub(super) is_stray: bool,
     /// Whether the group is such a copy, or was removed. Other groups exchange no messages with it.
     pub(super) is_retired: bool,
+    /// The groups that have called this node.
+    pub(super) callers: core::cell::RefCell<Callers>,
+    /// Whether the store has had a key since the start, while it had no table.
+    pub(super) has_had_keys: bool,
     /// The commit index with which the node started.
     pub(super) replay_end: Option<crate::raft::LogIndex>,
     /// Whether the table is from before that index. It may then name groups that are long gone.
@@ -233,55 +238,12 @@ impl Process {
         self.update_guard();
     }
 
-    /// Takes over the table of shards. Call it with [`follow_store`](Self::follow_store). Returns whether
-    /// all connections need [`Event::Wake`](super::Event::Wake), because the loading may have ended, shard
-    /// channels may have left, or the group may have been removed.
-    #[inline]
-    pub fn follow_shards<S: StateMachine>(&mut self, node: &Node<S>, store: &crate::kv::KvStore) -> bool {
-        let Some(replica) = node.replica() else { return false };
-        let replay_end = *self.replay_end.get_or_insert_with(|| replica.raft().status().commit);
-        let Some(table) = store.shard_table() else { return false };
-        let is_old = replica.applied().index < replay_end;
-        let mut wakes = core::mem::replace(&mut self.has_old_table, is_old) && !is_old;
-        self.follow_loading(node);
-        if self.shards.as_ref().is_none_or(|known| !alloc::sync::Arc::ptr_eq(known, table)) {
-            let has_other_slots = self.shards.as_ref().is_none_or(|known| known.held().ne(table.held()));
-            (self.shards, self.is_stray) =
-                (Some(table.clone()), node.status().cluster.is_none_or(|id| !table.is_of(id)));
-            self.update_guard();
-            let is_retired =
-                (self.is_stray || table.is_removed) && !planted!("removed-group-keeps-its-subscribers");
-            wakes |= !core::mem::replace(&mut self.is_retired, is_retired) && is_retired;
-            wakes |= has_other_slots && self.topics[crate::pubsub::Scope::Shard as usize] > 0;
-        }
-        wakes
-    }
-
-    /// The table, if the node belongs to a group of a sharded cluster.
-    pub fn shard_table(&self) -> Option<&Table> {
-        self.shards.as_deref()
-    }
-
-    pub(super) fn group(&self) -> GroupId {
-        self.shards.as_ref().map_or(0, |it| it.own)
-    }
-
-    /// Why this node of a sharded cluster serves no data, with the cure.
-    pub fn shard_refusal(&self) -> Option<&'static str> {
-        if self.is_stray {
-            return Some(
-                "this group was restored or replaced, and another copy may hold its slots: run 'quorate shard repair'",
-            );
-        }
-        (self.shards.is_some() && self.options.is_standalone)
-            .then_some("this node belongs to a sharded cluster: start it with --redis-mode cluster")
-    }
-
-    fn update_guard(&mut self) {
-        self.is_guarded = self.options.busy_after > 0
+    fn update_guard(&self) {
+        let is_guarded = self.options.busy_after > 0
             || self.options.min_replicas > 0
             || self.lacks_memory.is_some()
             || self.shard_refusal().is_some();
+        self.is_guarded.set(is_guarded);
     }
 
     /// Whether `min-replicas-to-write` refuses writes. Nodes report once a second.
@@ -299,7 +261,7 @@ impl Process {
     /// Whether anybody wants to see or to hold each command.
     #[inline]
     pub(super) fn is_watched(&self, now: Micros) -> bool {
-        self.watchers.are_active(now) || self.slow_log.takes_all() || self.loading | self.is_guarded
+        self.watchers.are_active(now) || self.slow_log.takes_all() || self.loading | self.is_guarded.get()
     }
 
     /// Whether the cluster may have users or passwords that are not in force on this node.

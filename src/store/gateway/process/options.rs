@@ -17,6 +17,7 @@ use crate::time::{Micros, Millis};
 #[derive(Debug, Clone, PartialEq)]
 pub struct Options {
     pub(in crate::gateway) is_standalone: bool,
+    pub(in crate::gateway) sharded: Sharded,
     pub(in crate::gateway) opens_channels: bool,
     pub(in crate::gateway) acllog_max_len: usize,
     pub(in crate::gateway) busy_after: Millis,
@@ -28,6 +29,22 @@ pub struct Options {
     /// In the order of [`CLASSES`].
     pub(in crate::gateway) output_limits: [OutputLimit; 3],
 }
+
+/// When a cluster without a slot table refuses keys, because it is meant to be a group of a sharded cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::gateway) enum Sharded {
+    /// Once another group has called the node.
+    Auto,
+    /// Always.
+    Yes,
+    /// As `Auto`, and also if it has no keys. A cluster with data goes on serving until it becomes the first group.
+    First,
+    /// Never.
+    No,
+}
+
+const SHARDED: [(&str, Sharded); 4] =
+    [("auto", Sharded::Auto), ("yes", Sharded::Yes), ("first", Sharded::First), ("no", Sharded::No)];
 
 const CLASSES: [&str; 3] = ["normal", "slave", "pubsub"];
 
@@ -69,6 +86,7 @@ impl Default for Options {
         let limit = |hard: usize| OutputLimit { hard, soft: hard / 4, seconds: 60 };
         Self {
             is_standalone: false,
+            sharded: Sharded::Auto,
             opens_channels: false,
             acllog_max_len: 128,
             busy_after: 0,
@@ -112,6 +130,7 @@ impl Options {
             |(class, it): (&str, OutputLimit)| format!("{class} {} {} {}", it.hard, it.soft, it.seconds);
         Some(match name {
             "redis-mode" => self.mode().into(),
+            "sharded" => SHARDED[self.sharded as usize].0.into(),
             "acl-pubsub-default" => CHANNELS[usize::from(self.opens_channels)].into(),
             "acllog-max-len" => self.acllog_max_len.to_string(),
             "busy-reply-threshold" => self.busy_after.to_string(),
@@ -150,6 +169,10 @@ impl Options {
         };
         match name {
             "redis-mode" => self.is_standalone = choice(MODES)?,
+            "sharded" => {
+                let known = SHARDED.into_iter().find(|(word, _)| *word == value);
+                self.sharded = known.ok_or("argument must be auto, yes, first or no")?.1;
+            }
             "acl-pubsub-default" => self.opens_channels = choice(CHANNELS)?,
             "acllog-max-len" => self.acllog_max_len = number(100_000)? as usize,
             "busy-reply-threshold" => self.busy_after = number(i64::MAX as u64)?,

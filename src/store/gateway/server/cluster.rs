@@ -192,8 +192,8 @@ fn replicas(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Ans
 /// The state is that of this group: another one that is down takes only its own slots with it.
 fn cluster_info(step: &Step<'_>) -> String {
     let (node, [nodes, masters, down]): (&Status, _) = (step.context.node, Map::of(step.context).counts());
-    let ok = node.phase == Phase::Running && leader(node).is_some();
-    let formed = node.raft.is_some();
+    let formed = node.raft.is_some() && !step.context.process.awaits_table();
+    let ok = formed && node.phase == Phase::Running && leader(node).is_some();
     let (state, assigned) = (if ok { "ok" } else { "fail" }, if formed { slot::SLOTS } else { 0 });
     let slots_ok = if ok { slot::SLOTS - down as u16 } else { 0 };
     let slots_fail = assigned - slots_ok;

@@ -357,10 +357,18 @@ fn quorate(to: &mut String, _: Now, context: &Context<'_>) -> core::fmt::Result 
         let planned: usize = table.moves.remaining().map(|it| it.0.iter().len()).sum();
         write!(to, "shard_moving:{}\r\nshard_slots_planned:{planned}\r\n", u8::from(table.moves.are_open()))?;
         write!(to, "shard_stuck:{}\r\n", u8::from(table.stuck().is_some()))?;
+        write!(to, "shard_waiting:{}\r\nshard_id:{:032x}\r\n", u8::from(table.moves.only_wait()), table.id)?;
+        write!(to, "shard_level:{}\r\n", process.version.machine)?;
+        write!(to, "shard_retired:{}\r\n", u8::from(process.is_retired))?;
+        let is_split = process.stranger_warning().is_some();
+        write!(to, "shard_unreached:{}\r\nshard_split:{}\r\n", table.unreached.len(), u8::from(is_split))?;
         for (id, row) in &table.groups {
             let nodes: Vec<_> = row.addresses().collect();
             write!(to, "group{id}:slots={},nodes={}\r\n", table.slots_of(*id), nodes.join(" "))?;
         }
+    }
+    if process.awaits_table() {
+        to.write_str("shard_table_missing:1\r\n")?;
     }
     write!(to, "connected_members:{}\r\n", node.connected.len())?;
     let absent: Vec<_> =

@@ -119,9 +119,10 @@ impl<'a> Map<'a> {
             .flat_map(|it| it.groups.keys().map(|id| (*id, Shard::other(it, *id, changes))))
             .collect();
         all.insert(group, Shard::own(context.node, group, changes));
-        for (range, holder) in table.map_or(vec![([0, SLOTS - 1], 0)], |it| {
-            it.ranges().map(|(it, holder)| ([it.0, it.1], holder)).collect()
-        }) {
+        let without_table = if context.process.awaits_table() { vec![] } else { vec![([0, SLOTS - 1], 0)] };
+        for (range, holder) in
+            table.map_or(without_table, |it| it.ranges().map(|(it, holder)| ([it.0, it.1], holder)).collect())
+        {
             all.get_mut(&holder)
                 .filter(|it| it.master.is_some())
                 .into_iter()

@@ -7,23 +7,27 @@ use bytes::Bytes;
 use super::{Answer, Handler, Requires, ServerCommand, argument, container, help, ok, rest};
 use crate::command::{self, Categories, CommandError, CommandInfo, Group, describe};
 use crate::gateway::connection::{Connection, NodeRequest, Response, Step};
+use crate::gateway::reply::Reply;
 use crate::kv::level;
-use crate::shard::news::{self, Kind};
+use crate::shard::news::{self, Kind, Offer};
 
 const ADMIN: &[&str] = &["admin", "noscript"];
 
 #[rustfmt::skip]
 pub(super) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.6", "The groups of a sharded cluster.", &[
+    row(describe("shard|callers", 2, ADMIN, "", "Return the groups that have called this node."), callers).routine(),
     row(describe("shard|learn", -3, ADMIN, "news [CHECK]", "Take the row and the messages of another group."),
         |_, arguments, _| change(Kind::Learn, arguments)).routine(),
     describe("shard|local", 2, &["noscript", "fast"], "", "Let commands of this connection span the slots of this group.")
         .also_in(Categories::CONNECTION).runs(|connection, _, _| { connection.modes.crosses_slots = true; ok() }),
     row(describe("shard|offer", 3, &["admin", "denyoom", "noscript"], "offer", "Say whether slots may move here."),
-        |_, arguments, _| change(Kind::Offer, arguments)).routine(),
+        offer).routine(),
     row(describe("shard|order", -3, ADMIN, "order [CHECK]", "Become a group, plan moves, or change the list of groups."),
         |_, arguments, _| change(Kind::Order, arguments)),
     row(describe("shard|piece", 3, ADMIN, "piece", "Take keys of slots that move here."),
         |_, arguments, _| change(Kind::Piece, arguments)).routine(),
+    row(describe("shard|scripts", 3, ADMIN, "scripts", "Take the scripts of a group whose slots move here."),
+        |_, arguments, _| change(Kind::Scripts, arguments)).routine(),
     row(describe("shard|sizes", 3, ADMIN, "cursor:int", "Return the next cursor, and slots with bytes of their keys."),
         sizes).routine(),
     row(describe("shard|table", 2, ADMIN, "", "Return the table of this group."),
@@ -42,6 +46,27 @@ fn change(kind: Kind, arguments: &[Bytes]) -> Answer {
         [word] if word.eq_ignore_ascii_case(b"check") => request(kind, argument(arguments, 2), false),
         _ => Err(CommandError::Syntax.into()),
     }
+}
+
+fn callers(_: &mut Connection, _: &[Bytes], step: &mut Step<'_>) -> Answer {
+    super::answer(Reply::bulk(&news::encode(&step.context.process.callers.borrow().list(step.now.mono))))
+}
+
+/// The store checks `maxmemory`, which all nodes share. Only the process knows its own limit, and it needs a large
+/// key twice for a moment, when the slots cannot go back any more.
+fn offer(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer {
+    let bytes = news::decode::<Offer>(argument(arguments, 2)).map_or(0, |it| it.bytes);
+    let process = step.context.process;
+    if process
+        .allowance
+        .limit
+        .is_some_and(|limit| process.memory.saturating_add(bytes.saturating_mul(2)) > limit)
+    {
+        return Err(Reply::error(
+            "ERR it needs memory for the slots twice: raise its memory-limit, or add a group",
+        ));
+    }
+    change(Kind::Offer, arguments)
 }
 
 fn sizes(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {

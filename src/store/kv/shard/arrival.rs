@@ -1,32 +1,55 @@
-//! The target's part of a move: OFFER and PIECE. Both answer with the cursor, or with none once the slots have arrived.
+//! The target's part of a move: OFFER, SCRIPTS and PIECE. They answer with the cursor, or with none if nothing is missing.
 
-use crate::kv::KvStore;
 use crate::kv::store::Assembled;
+use crate::kv::{KvStore, level};
 use crate::raft::LogIndex;
-use crate::shard::news::{Offer, Piece};
-use crate::shard::{Claim, Cursor, MALFORMED, Table};
+use crate::replica::{StateMachine, StateSize};
+use crate::shard::news::{Offer, Piece, Scripts};
+use crate::shard::{Claim, Cursor, MALFORMED, Room, Table};
 
 pub(super) type Receipt = Result<Option<Cursor>, &'static str>;
 
 const NOT_SWEPT: &str = "ERR it has yet to remove its old keys of these slots";
 
+const KEPT: &str = "ERR it keeps older keys of these slots from a repair: see 'quorate shard drop'";
+
 /// Says whether a move may begin. Afterwards no limit refuses a piece.
 pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
     table.check_era(&offer.to)?;
-    let ([users, functions, _], limit) = (table.groups[&table.own].digests, store.limit);
-    let evicts_any = limit.choice.is_some_and(|it| !it.is_volatile);
-    let lacks_room =
-        limit.bytes > 0 && !evicts_any && store.bytes().saturating_add(offer.bytes) > limit.bytes / 10 * 9;
+    let [users, functions, _] = table.groups[&table.own].digests;
+    let details = offer.details.filter(|_| store.has(level::SAFE_REPAIRS));
+    // Without the details, no key counts as one that a `volatile-` policy can evict.
+    let [own, offered] =
+        details.map_or(Default::default(), |(_, [keys, mortal])| [store.size(), StateSize { keys, mortal }]);
+    let room = Room::new(store.limit, store.bytes(), own);
+    let [other_users, other_functions] = match details {
+        Some(_) => [
+            "ERR it has other users: see 'quorate shard sync'",
+            "ERR it has other functions: see 'quorate shard sync'",
+        ],
+        None => [
+            "ERR it has other users: send the same ACL SETUSER to both groups",
+            "ERR it has other functions: send the same FUNCTION LOAD to both groups",
+        ],
+    };
     let refusals = [
         (offer.level != store.level, "ERR it has another version: upgrade both groups"),
-        (offer.digests[0] != users, "ERR it has other users: send the same ACL SETUSER to both groups"),
+        (offer.digests[0] != users, other_users),
+        (offer.digests[1] != functions, other_functions),
+        (details.is_some_and(|(slots, _)| table.keeps_any_of(slots)), KEPT),
         (
-            offer.digests[1] != functions,
-            "ERR it has other functions: send the same FUNCTION LOAD to both groups",
+            !room.takes(0, room.lasting(offer.bytes, offered)),
+            "ERR it would exceed 90 % of its maxmemory: raise that, or add a group",
         ),
-        (lacks_room, "ERR it would exceed 90 % of its maxmemory: raise that, or add a group"),
     ];
     refusals.into_iter().find(|it| it.0).map_or(Ok(None), |it| Err(it.1))
+}
+
+/// Adds the source's scripts to those of this group.
+pub(super) fn take_scripts(store: &mut KvStore, scripts: &Scripts) -> Receipt {
+    store.shard_table().ok_or(super::commands::NO_GROUP)?.check_era(&scripts.to)?;
+    scripts.texts.iter().for_each(|it| store.sources.adopt(&it.1, it.0));
+    Ok(None)
 }
 
 pub(super) fn take(
@@ -49,7 +72,7 @@ pub(super) fn take(
     let mut cursor = match table.moves.incoming.get(&from) {
         Some(&(known, cursor)) if known == of => cursor,
         _ if store.first_key_in(of.slots).is_some() && !planted!("slots-return-to-old-keys") => {
-            return Err(NOT_SWEPT);
+            return Err(if table.keeps_any_of(of.slots) { KEPT } else { NOT_SWEPT });
         }
         None if table.groups.contains_key(&from) => Cursor::at(*of.slots.places().start()),
         _ => return Err("ERR it does not expect this move: run 'quorate shard repair'"),

@@ -8,14 +8,14 @@ use alloc::vec::Vec;
 use super::{Sharding, arrival};
 use crate::kv::encoding::meter::{FIND, NEXT, STORE};
 use crate::kv::store::{DbIndex, KeyHasher};
-use crate::kv::{KvStore, reply};
+use crate::kv::{KvStore, level, reply};
 use crate::pubsub::{MAX_NAME, Scope};
 use crate::raft::LogIndex;
 use crate::shard::news::{self, Kind, News, Piece, REPLACED, Report};
 use crate::shard::{Change, Claim, MALFORMED, Order, Slots, Table};
 use crate::time::Millis;
 
-const NO_GROUP: &str =
+pub(super) const NO_GROUP: &str =
     "ERR this cluster is no group of a sharded cluster: run 'quorate shard create' or 'add'";
 
 /// One entry removes at most so many keys of other groups.
@@ -34,7 +34,7 @@ enum Effect {
 #[cold]
 pub(in crate::kv) fn write(store: &mut KvStore, index: LogIndex, packed: &[u8], out: &mut Vec<u8>) {
     let done = match Kind::split(packed) {
-        Some((kind @ (Kind::Offer | Kind::Piece), body)) => receive(store, index, kind, body)
+        Some((kind @ (Kind::Offer | Kind::Piece | Kind::Scripts), body)) => receive(store, index, kind, body)
             .map(|it| reply::bulk(out, &news::encode(&it)))
             .map_err(Into::into),
         _ => judge(store, index, packed).map(|(table, effect)| {
@@ -53,12 +53,41 @@ pub(in crate::kv) fn write(store: &mut KvStore, index: LogIndex, packed: &[u8], 
 }
 
 fn receive(store: &mut KvStore, index: LogIndex, kind: Kind, mut body: &[u8]) -> arrival::Receipt {
+    if kind == Kind::Scripts {
+        let scripts = news::decode(body).filter(|_| store.has(level::SAFE_REPAIRS)).ok_or(MALFORMED)?;
+        return arrival::take_scripts(store, &scripts);
+    }
     let old = store.shard_table().ok_or(NO_GROUP)?;
     if kind == Kind::Offer {
         return arrival::judge(store, old, &news::decode(body).ok_or(MALFORMED)?);
     }
     let (mut table, piece) = (Table::clone(old), ciborium::from_reader(&mut body).or(Err(MALFORMED))?);
-    arrival::take(store, &mut table, index, &piece, body).inspect(|_| install(store, index, table))
+    arrival::take(store, &mut table, index, &piece, body).inspect(|_| {
+        derive(store, index, &mut table);
+        install(store, index, table);
+    })
+}
+
+/// Sets the parts of the next table that follow from the rest of it, whatever an order or another group has said.
+fn derive(store: &KvStore, index: LogIndex, new: &mut Table) {
+    let Some(old) = store.shard_table().filter(|_| store.has(level::SAFE_REPAIRS)) else {
+        // Older builds skip these fields, and all nodes must have the same table.
+        new.kept.clear();
+        return new.groups.values_mut().for_each(|row| row.has_plan &= store.has(level::SAFE_REPAIRS));
+    };
+    if old.era != new.era && !planted!("repair-deletes-what-it-takes") {
+        new.kept = old.slots_to_keep(new);
+        new.kept.retain(|slots| store.first_key_in(*slots).is_some());
+    }
+    new.trim_kept();
+    if new.moves.outgoing.is_some() && old.moves.outgoing.is_none() {
+        // The target has accepted the slots, and their clients should wait for them.
+        new.moves.stall = None;
+    }
+    let has_plan = new.moves.remaining().next().is_some();
+    if let Some(row) = new.groups.get_mut(&new.own).filter(|row| row.has_plan != has_plan) {
+        (row.has_plan, row.index) = (has_plan, index);
+    }
 }
 
 fn install(store: &mut KvStore, index: LogIndex, new: Table) {
@@ -157,7 +186,8 @@ fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<(Option<Tabl
     let (old, now) = (store.shard_table().map(Arc::as_ref), store.time.log_ms);
     let (new, effect) = match Kind::split(packed).ok_or(MALFORMED)? {
         (Kind::Order, body) => {
-            let order: Order = news::decode(body).ok_or(MALFORMED)?;
+            let is_known = |it: &Order| it.1 != Change::DropKept || store.has(level::SAFE_REPAIRS);
+            let order = news::decode(body).filter(is_known).ok_or(MALFORMED)?;
             let new = match (old.cloned(), &order.1) {
                 (_, Change::Setup(it)) if it.moves.are_open() => return Err(MALFORMED.into()),
                 (Some(mut table), _) => table.obey(&order, now).map(|()| table)?,
@@ -173,12 +203,16 @@ fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<(Option<Tabl
             let news = news::decode(body).ok_or(MALFORMED)?;
             (learn(old.ok_or(NO_GROUP)?, &news, now)?, Effect::Publish(news))
         }
-        (Kind::Offer | Kind::Piece | Kind::Table | Kind::Keys | Kind::Sizes, _) => {
+        (Kind::Offer | Kind::Piece | Kind::Scripts | Kind::Table | Kind::Keys | Kind::Sizes, _) => {
             return Err(MALFORMED.into());
         }
     };
-    let new = new.filter(|it| Some(it) != old);
-    if new.as_ref().is_none_or(Table::is_valid) { Ok((new, effect)) } else { Err(MALFORMED.into()) }
+    let Some(mut new) = new.filter(|it| Some(it) != old) else { return Ok((None, effect)) };
+    if !new.is_valid() {
+        return Err(MALFORMED.into());
+    }
+    derive(store, index, &mut new);
+    Ok((Some(new).filter(|it| Some(it) != old), effect))
 }
 
 fn set_up(store: &KvStore, mut table: Table) -> Result<Table, &'static str> {
@@ -209,7 +243,7 @@ fn report(
 ) -> Option<Table> {
     let mut table = old.is_of(row.cluster).then(|| old.clone())?;
     let known = table.groups.get_mut(&old.own).filter(|it| it.term <= row.term)?;
-    (row.generation, row.index) = known.version();
+    ((row.generation, row.index), row.has_plan) = (known.version(), known.has_plan);
     row.cluster = if is_replaced { 0 } else { row.cluster };
     if row != *known || row.index == 0 {
         row.index = index;

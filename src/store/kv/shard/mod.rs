@@ -37,6 +37,11 @@ impl Sharding {
         self.table.holder(crate::slot::of_key(key)) == self.table.own
     }
 
+    /// Whether a key is among those that a repair has taken away from this group.
+    pub(super) fn keeps(&self, key: &[u8]) -> bool {
+        crate::shard::contains(self.table.kept(), crate::slot::of_key(key))
+    }
+
     pub(super) fn digest(&self) -> u128 {
         self.heard.iter().fold(self.digest_of_table, |sum, (&group, &(generation, (index, number)))| {
             sum ^ checksum::wide(
@@ -61,6 +66,8 @@ impl Sharding {
 pub(super) struct Outbox {
     messages: VecDeque<(Millis, Relayed)>,
     bytes: usize,
+    /// The last message that had to make room for later ones.
+    displaced: Position,
 }
 
 impl KvStore {
@@ -73,14 +80,14 @@ impl KvStore {
         self.level
     }
 
-    /// The place of the first key that a move or a repair has left behind.
+    /// The place of the first key that a move has left behind, or that an operator has dropped.
     pub(crate) fn first_foreign_key(&self) -> Option<u64> {
         self.shard_table()?.foreign().into_iter().find_map(|it| self.first_key_in(it))
     }
 
     /// Keeps a message for the other groups.
     pub(super) fn relay(&mut self, at: Context, channel: &[u8], payload: &[u8]) {
-        let Outbox { messages, bytes } = &mut self.outbox;
+        let Outbox { messages, bytes, displaced } = &mut self.outbox;
         let number = messages
             .back()
             .map(|(_, it)| it.0)
@@ -89,12 +96,19 @@ impl KvStore {
         while let Some((time, first)) = messages.front()
             && (*bytes > OUTBOX.0 + first.size() || time + OUTBOX.1 < at.unix_ms)
         {
+            if time + OUTBOX.1 >= at.unix_ms {
+                *displaced = first.0;
+            }
             *bytes -= first.size();
             messages.pop_front();
         }
         let message = Relayed((at.index, number), channel.into(), payload.into());
         *bytes += message.size();
         messages.push_back((at.unix_ms, message));
+    }
+
+    pub(crate) fn last_displaced_message(&self) -> Position {
+        self.outbox.displaced
     }
 
     pub(crate) fn relayed_after(&self, last: Position) -> impl DoubleEndedIterator<Item = &Relayed> {

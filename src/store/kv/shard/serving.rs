@@ -36,7 +36,7 @@ impl KvStore {
     #[inline(never)]
     pub(in crate::kv) fn refusal(&self, packed: &[u8]) -> Option<String> {
         let table = self.shard_table()?;
-        let (mut redirect, may_flush) = (None, !table.moves.are_open());
+        let mut redirect = None;
         let visit = &mut |key: &[u8]| {
             let slot = slot::of_key(key);
             if redirect.is_none() && !table.serves(slot) {
@@ -47,22 +47,26 @@ impl KvStore {
             }
         };
         let checked = match packed.split_first()? {
-            (&transaction::WATCH, query) => keys(query, may_flush, visit),
+            (&transaction::WATCH, query) => keys(query, table, visit),
             (opcode, all) if matches!(opcode & !READ_BIT, transaction::WRITES | scripted::TRANSACTION) => {
                 let (watched, mut commands) = transaction::parts(all)?;
                 watched.for_each(&mut *visit);
-                commands.try_for_each(|it| keys(it, may_flush, visit))
+                commands.try_for_each(|it| keys(it, table, visit))
             }
-            _ => keys(packed, may_flush, visit),
+            _ => keys(packed, table, visit),
         };
         redirect.or(checked.err().map(Into::into))
     }
 }
 
 /// Visits the keys of one command, or those that a script declares. Fails if no group can run it.
-fn keys(packed: &[u8], may_flush: bool, visit: &mut dyn FnMut(&[u8])) -> Result<(), &'static str> {
+fn keys(
+    packed: &[u8],
+    shards: &crate::shard::Table,
+    visit: &mut dyn FnMut(&[u8]),
+) -> Result<(), &'static str> {
     if let Some((_, operation, arguments)) = table::find(packed) {
-        if !may_flush && operation.name.starts_with("FLUSH") {
+        if operation.name.starts_with("FLUSH") && shards.knows_of_moves() {
             return Err(
                 "ERR slots are moving, so a flush would miss keys: wait, or run 'quorate shard move --cancel'",
             );

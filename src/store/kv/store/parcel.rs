@@ -50,7 +50,7 @@ impl KvStore {
         (self.time.log_ms, self.time.offset)
     }
 
-    fn records(&self, places: RangeInclusive<u64>) -> impl Iterator<Item = (u64, &Record)> {
+    pub(super) fn records(&self, places: RangeInclusive<u64>) -> impl Iterator<Item = (u64, &Record)> {
         self.databases[0].tree.range(*places.start()).take_while(move |(place, _)| places.contains(place))
     }
 
@@ -86,7 +86,16 @@ impl KvStore {
     }
 
     /// The first keys of these places, with about `enough` bytes. It shares their memory.
-    pub(crate) fn pack(&self, places: RangeInclusive<u64>, enough: u64) -> Parcel {
+    pub(crate) fn pack(&self, mut places: RangeInclusive<u64>, enough: u64) -> Parcel {
+        // A large key travels alone. If a full cache evicts one of its pieces, no other key goes with it.
+        let (mut first, mut large) = (None, None);
+        self.visit_page(places.clone(), enough, |place, record| {
+            let is_later = *first.get_or_insert(place) < place;
+            large = large.or((is_later && self.counted(record) > enough / 2).then_some(place));
+        });
+        if let Some(large) = large {
+            places = *places.start()..=large - 1;
+        }
         let (mut keys, mut builder, end) = (Self::new(0), Builder::new(), *places.end());
         (keys.hasher, keys.has_scripts, keys.level) =
             (self.hasher.clone(), true, crate::kv::level::DATABASES);

@@ -130,6 +130,26 @@ impl Sources {
         }
     }
 
+    /// All scripts with their shelves, in the order of their hashes.
+    pub(crate) fn scripts(&self) -> impl Iterator<Item = (&Sha, Shelf, &Bytes)> {
+        self.texts.iter().map(|(sha, (turn, text))| (sha, Shelf::of(*turn), text))
+    }
+
+    /// Takes a text from the shelf with this number of another group, unless that would evict a text of this one.
+    pub(crate) fn adopt(&mut self, text: &[u8], shelf: u8) {
+        let has_room = |shelf: &Shelf| {
+            self.bytes[*shelf as usize] + text.len() + PER_TEXT <= MAX_BYTES
+                && (*shelf != Shelf::Sent || self.turns[Shelf::Sent as usize].len() < MAX_SENT)
+        };
+        let known = self.place(&sha_of(text)).map(|(shelf, _)| shelf);
+        let shelf =
+            [Shelf::Sent, Shelf::Pinned, Shelf::Used].get(usize::from(shelf)).copied().filter(has_room);
+        if let Some(shelf) = shelf.filter(|it| known.is_none_or(|known| known == Shelf::Sent && *it != known))
+        {
+            self.remember(text, shelf);
+        }
+    }
+
     fn insert(&mut self, turn: u64, text: &[u8]) {
         let (sha, shelf) = (sha_of(text), Shelf::of(turn));
         self.remove(&sha);

@@ -91,6 +91,148 @@ fn a_repair_serves_the_slots_whose_target_is_lost() {
     assert_eq!([world.sites[0].say("llen {b}l"), world.sites[0].table().slots_of(0)], [":100", "0-16383"]);
 }
 
+/// The first letter with keys that the mover of the first group sends.
+fn first_piece(world: &mut World) -> Letter {
+    while world.sites[0].table().moves.outgoing.is_none() {
+        world.run_for(STEP);
+    }
+    let source = &mut world.sites[0];
+    let Some(Errand::Letter(letter)) = source.mover.step(world.now, &source.store) else {
+        panic!("no piece")
+    };
+    letter
+}
+
+/// Lets the first group's mover send letters until all slots have left. `deliver` returns the answer to each, and
+/// how long that took. Returns whether the plan has ended within a minute.
+fn move_through(
+    world: &mut World,
+    deliver: impl Fn(&mut World, &Letter) -> (Result<Value, String>, Micros),
+) -> bool {
+    let mut letter = Some(first_piece(world));
+    while world.now < 60_000_000 && world.sites[0].table().moves.are_open() {
+        if let Some(letter) = letter.take() {
+            let (answer, took) = deliver(world, &letter);
+            world.now += took;
+            world.sites[0].mover.answered(world.now, answer);
+        }
+        let source = &mut world.sites[0];
+        match source.mover.step(world.now, &source.store) {
+            Some(Errand::Call(call)) => drop(source.run(call)),
+            Some(Errand::Letter(next)) => letter = Some(next),
+            None => world.now += STEP,
+        }
+    }
+    !world.sites[0].table().moves.are_open()
+}
+
+#[test]
+fn a_move_ends_at_a_target_that_takes_seconds_for_each_answer() {
+    let slowly = |world: &mut World, letter: &Letter| match (world.carry(letter), letter.timeout()) {
+        (_, timeout @ ..1_500_000) => (Err("timed out".into()), timeout),
+        (answer, _) => (answer, 1_500_000),
+    };
+    assert!(move_through(&mut planned(20), slowly));
+}
+
+#[test]
+fn keys_that_the_target_cannot_read_show_as_a_stuck_move() {
+    let mut world = planned(1);
+    let damaged = |world: &mut World, letter: &Letter| {
+        let body = letter.body[..letter.body.len() - 1].to_vec();
+        (world.carry(&Letter { body, ..letter.clone() }), 10 * STEP)
+    };
+    assert!(!move_through(&mut world, damaged));
+    assert_eq!(world.sites[0].mover.stall(), Some("it cannot read the keys that it gets"));
+}
+
+#[test]
+fn a_mover_that_has_stood_still_reads_the_time_before_it_sends_lifetimes() {
+    let mut world = planned(20);
+    let letter = first_piece(&mut world);
+    let answer = world.carry(&letter);
+    let source = &mut world.sites[0];
+    source.mover.answered(world.now, answer);
+    assert!(matches!(
+        source.mover.step(world.now + 20_000_000, &source.store),
+        Some(Errand::Call(Call::Read(_)))
+    ));
+}
+
+#[test]
+fn one_move_pauses_few_slots() {
+    let mut world = planned(1);
+    world.sites[0].mover = Mover::default();
+    first_piece(&mut world);
+    assert_eq!(world.sites[0].table().moves.outgoing.unwrap().slots, Slots(0, 511));
+}
+
+#[test]
+fn all_groups_refuse_a_flush_during_a_plan_unless_its_source_is_down() {
+    let mut world = planned(1);
+    limit(&mut world.sites[1], 1, "noeviction");
+    world.run_for(4_000_000);
+    assert!(world.sites[1].say("flushall").contains("slots are moving"));
+    assert!(world.sites[0].table().moves.only_wait(), "a backup may be saved");
+    world.sites[0].is_down = true;
+    world.run_for(5_000_000);
+    assert_eq!(world.sites[1].say("flushall"), "+OK");
+    world.sites[0].is_down = false;
+    world.send(vec![world.sites[0].table().replan(Plan::new())]);
+    world.run_for(2_000_000);
+    assert_eq!(world.sites[1].say("flushall"), "+OK");
+}
+
+#[test]
+fn a_full_cache_of_keys_with_expiry_times_takes_slots() {
+    for (expiry, takes_them) in [(" px 90000", true), ("", false)] {
+        let mut world = World::new(2);
+        for (site, tag) in world.sites.iter_mut().zip(["b", "a"]) {
+            (0..200).for_each(|n| _ = site.say(&format!("set {{{tag}}}{n} 1{expiry}")));
+            limit(site, site.store.usage().bytes.unwrap(), "volatile-lru");
+        }
+        let room = |it: &Site| {
+            let bytes = it.store.usage().bytes.unwrap();
+            Room::new(MemoryLimit::named(bytes, b"volatile-lru"), bytes, it.store.size())
+        };
+        let (rooms, plan) = ((0..).zip(world.sites.iter().map(room)).collect(), vec![(Slots(3300, 3300), 1)]);
+        let checked =
+            world.survey().check_plans(&[(0, plan.clone())].into(), &[(3300, 9_000)].into(), &rooms);
+        world.send(vec![world.sites[0].table().replan(plan)]);
+        world.run_for(1_000_000);
+        assert_eq!((checked.is_ok(), world.sites[1].table().serves(3300)), (takes_them, takes_them));
+    }
+}
+
+#[test]
+fn a_large_key_travels_without_its_neighbours() {
+    let mut source = World::new(2).sites.remove(0);
+    (0..20).for_each(|n| _ = source.say(&format!("set {{b}}{n} 1")));
+    source.say("setrange {b}large 50000 x");
+    let (mut place, mut lengths) = (Some(0), Vec::new());
+    while let Some(first) = place {
+        let parcel = source.store.pack(first..=u64::MAX, 4096);
+        lengths.push(source.store.sizes(first..=parcel.last, u64::MAX).0.values().sum::<u64>());
+        place = parcel.last.checked_add(1);
+    }
+    assert!(lengths.len() == 3 && lengths[1] > 50_000 && lengths[0].max(lengths[2]) < 4096, "{lengths:?}");
+}
+
+#[test]
+fn scripts_arrive_before_the_slots_and_evict_none_of_the_target() {
+    use crate::kv::{Shelf, sha_of};
+    let mut world = planned(1);
+    let text = |n: usize| format!("return {n} --{}", " ".repeat(100)).into_bytes();
+    (0..100).for_each(|n| world.sites[0].store.sources.adopt(&text(n), Shelf::Pinned as u8));
+    (100..110).for_each(|n| world.sites[0].store.sources.adopt(&text(n), Shelf::Sent as u8));
+    (1000..1495).for_each(|n| world.sites[1].store.sources.adopt(&text(n), Shelf::Sent as u8));
+    first_piece(&mut world);
+    let known = |numbers: core::ops::Range<usize>| {
+        numbers.filter(|n| world.sites[1].store.sources.get(&sha_of(&text(*n))).is_some()).count()
+    };
+    assert_eq!([known(0..100), known(100..110), known(1000..1495)], [100, 5, 495]);
+}
+
 #[test]
 fn plans_go_by_bytes_and_leave_large_slots() {
     let survey = World::new(3).survey();

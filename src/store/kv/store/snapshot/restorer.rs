@@ -66,6 +66,8 @@ pub struct KvRestorer {
     large: Option<(Record, Assembly)>,
     /// Where records go instead, if no store is built.
     passed: Option<Vec<(DbIndex, Record)>>,
+    /// Whether those are the keys that a group keeps from a repair, instead of its own.
+    pub(super) passes_kept: bool,
 }
 
 /// The next part of a snapshot.
@@ -92,6 +94,7 @@ impl KvRestorer {
             version: PLAIN,
             level: 0,
             sharding: None,
+            passes_kept: false,
             has_long_elements: false,
             eviction: Eviction::default(),
             tombstones: Tombstones::default(),
@@ -247,7 +250,12 @@ impl KvRestorer {
         database.digest = database.digest.wrapping_add(digest);
         *records_left -= 1;
         if let Some(passed) = &mut self.passed {
-            if self.sharding.as_ref().is_none_or(|it| self.current == 0 && it.holds(record.key())) {
+            let is_wanted = match &self.sharding {
+                Some(it) if self.passes_kept => self.current == 0 && it.keeps(record.key()),
+                Some(it) => self.current == 0 && it.holds(record.key()),
+                None => !self.passes_kept,
+            };
+            if is_wanted {
                 passed.push((DbIndex::new(self.current).unwrap_or_default(), record));
             }
             return Ok(self.next_record());

@@ -202,6 +202,14 @@ impl KvStore {
         DbIndex::all().flat_map(|index| self.keys_of(index))
     }
 
+    /// The keys that a group of a sharded cluster [keeps](crate::shard::Table::kept) from a repair, and that have
+    /// not expired. [`stored_keys`](Self::stored_keys) leaves them out.
+    pub fn kept_keys(&self) -> impl Iterator<Item = StoredKey<'_>> {
+        let ranges = self.shard_table().into_iter().flat_map(|table| table.kept());
+        let records = ranges.flat_map(|slots| self.records(slots.places()));
+        records.filter_map(|(_, record)| StoredKey::of(DbIndex::DEFAULT, record, self.time))
+    }
+
     fn keys_of(&self, index: DbIndex) -> impl Iterator<Item = StoredKey<'_>> {
         let records = self.databases.get(index.get()).into_iter().flat_map(|it| it.tree.range(0));
         let is_held =
@@ -224,6 +232,14 @@ impl<F: FnMut(StoredKey<'_>)> KeyScanner<F> {
     /// `visit` sees keys before the digest of all is verified.
     pub fn new(visit: F) -> Self {
         Self { pass: Pass::new(), visit }
+    }
+
+    /// Shows only the keys that a group of a sharded cluster [keeps](crate::shard::Table::kept) from a repair,
+    /// instead of those that it serves. Call it before the first bytes.
+    #[must_use]
+    pub fn of_kept_keys(mut self) -> Self {
+        self.pass.restorer.state_mut().passes_kept = true;
+        self
     }
 
     /// Adds the next bytes, as [`Restorer::push`] does.
