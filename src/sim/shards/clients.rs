@@ -132,8 +132,12 @@ impl Client {
 
     async fn run(&mut self, line: &str) -> Result<Value, Failure> {
         for _ in 0..4 {
-            let reply = self.world.connect(self.at).say(line).await;
+            let (sent_at, reply) = (self.world.now(), self.world.connect(self.at).say(line).await);
+            // A move that is stuck lets nobody wait. A follower learns a little later that it goes on.
+            let was_stuck =
+                self.world.get().sites[self.at.0].stuck_at.is_some_and(|at| at + SECOND >= sent_at);
             if matches!(&reply, Some(Value::Error(it)) if it.starts_with(b"TRYAGAIN slot"))
+                && !was_stuck
                 && self.world.get().has_true_clocks
             {
                 self.fail(format!("redirects: {line} has not waited for its slot"));

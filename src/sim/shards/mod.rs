@@ -10,8 +10,10 @@
 //! | `post` | the couriers and the movers of all leaders |
 //! | `operators` | what `quorate shard` does, and the disasters |
 //! | `clients` | registers, jobs, lifetimes and watches, each with its judge |
+//! | `disasters` | a second, faster run for each seed: many disasters, and an operator who makes mistakes |
 
 mod clients;
+mod disasters;
 mod operators;
 mod post;
 mod site;
@@ -37,6 +39,9 @@ const STORM: Micros = 25 * SECOND;
 /// A promise was broken.
 pub fn run(seed: u64) -> Checked<Tally> {
     let world = World::new(seed)?;
+    let disasters =
+        disasters::run(seed).map_err(|what| super::Violation { seed, ..world.get().violation(what) })?;
+    world.get().tally.merge(&disasters);
     let ended = play(&world);
     let mut world = world.end();
     match ended {
@@ -136,6 +141,32 @@ mod tests {
         let mut tally = super::Tally::default();
         (0..2).for_each(|seed| tally.merge(&super::run(seed).unwrap()));
         assert!(tally.of("moves") > 10 && tally.of("jobs: judged") > 50, "{tally:?}");
+    }
+
+    /// Counterexample: a new leader sent lifetimes with the time from before an outage, so they grew by its length.
+    #[test]
+    fn a_mover_runs_only_with_the_time_after_an_outage() {
+        use crate::sim::{Cluster, Crash, Settings};
+        use crate::{kv::KvStore, shard::Mover};
+        let mut cluster = Cluster::<KvStore>::new(Settings::new(1, 3));
+        let may_run = |cluster: &Cluster<KvStore>| {
+            cluster
+                .leader()
+                .and_then(|it| cluster.replica(it))
+                .filter(|it| Mover::may_run(it))
+                .map(|it| it.applied())
+        };
+        cluster.start_all().unwrap();
+        cluster.run_for(2 * super::SECOND).unwrap();
+        let before = may_run(&cluster).unwrap();
+        cluster.nodes().into_iter().for_each(|node| cluster.crash(node, Crash::Process));
+        cluster.run_for(20 * super::SECOND).unwrap();
+        cluster.start_all().unwrap();
+        cluster.run_until(20 * super::SECOND, |it| may_run(it).is_some()).unwrap();
+        assert!(
+            may_run(&cluster).unwrap().term > before.term,
+            "only an entry of its own has the present time"
+        );
     }
 
     /// Counterexample: one operator added and removed a cluster within another's addition of it.

@@ -2,10 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use super::world::{Shared, TICK, is_busy};
+use super::world::{Shared, TICK, address, is_busy};
 use super::{MS, SECOND, STORM};
 use crate::codec::resp::Value;
-use crate::shard::{Group, GroupId, Order, Sizes, Slots, Survey, Table};
+use crate::kv::KvStore;
+use crate::replica::StateMachine;
+use crate::shard::{
+    Advice, Consent, Findings, Group, GroupId, Leads, Order, Question, Repair, Search, Sighting, Sizes,
+    Slots, Survey, Table,
+};
 use crate::time::Micros;
 
 /// What an operator sees.
@@ -39,6 +44,7 @@ async fn operate(world: Shared) {
             draw if !view.spares.is_empty() && (draw < 5 || groups == 1) => add(&world, view).await,
             5 | 6 if groups > 2 => remove(&world, view).await,
             7 => plan(&world, &view, view.survey.balance(&sizes(&world), u64::MAX)).await,
+            8..14 if keeps_keys(&view) => drop_kept(&world, &view).await,
             _ => shuffle(&world, &view).await,
         };
     }
@@ -56,6 +62,7 @@ pub(super) async fn tidy_up(world: Shared) {
         let Some(view) = look(&world).await.filter(|_| world.get().operators == 1) else { continue };
         _ = match view.survey.check() {
             Err(_) => repair(&world, view).await,
+            Ok(_) if keeps_keys(&view) => drop_kept(&world, &view).await,
             Ok(_) if view.survey.tables().any(|it| it.retiring.is_some()) => remove(&world, view).await,
             // Late copies of orders arrive until then.
             Ok(_) if world.now() < STORM + 6 * SECOND => continue,
@@ -72,14 +79,9 @@ pub(super) async fn tidy_up(world: Shared) {
 async fn look(world: &Shared) -> Option<View> {
     let (mut view, count) = (View::default(), world.get().sites.len());
     for site in (0..count).filter(|it| !world.get().sites[*it].is_lost) {
-        let at = world.node_of(site);
-        let row = world.get().sites[site].row(at.1);
-        let reply =
-            world.connect(at).ask(&["SHARD", "TABLE"], 300 * MS + world.now().saturating_sub(STORM)).await;
-        match row.zip(reply) {
-            Some((row, Value::Null)) => view.spares.push((site, row)),
-            Some((row, Value::Bulk(bytes))) => {
-                let table = Table::decode(&bytes)?;
+        match ask_table(world, site).await {
+            Some((row, None)) => view.spares.push((site, row)),
+            Some((row, Some(table))) => {
                 // A group whose setup has come after a repair that gave it up.
                 if !table.is_of(0) {
                     view.sites.push((table.own, site));
@@ -91,7 +93,7 @@ async fn look(world: &Shared) -> Option<View> {
         }
     }
     let is_lost = |id: GroupId, row: &Group| {
-        let site = row.addresses().find_map(super::world::address).map_or(0, |it| it.0);
+        let site = row.addresses().find_map(address).map_or(0, |it| it.0);
         let is_another = view.sites.iter().any(|it| it.1 == site && it.0 != id);
         is_another || world.get().sites[site].is_lost || view.spares.iter().any(|it| it.0 == site)
     };
@@ -176,17 +178,71 @@ async fn remove(world: &Shared, mut view: View) -> Option<()> {
     None
 }
 
+fn keeps_keys(view: &View) -> bool {
+    view.survey.tables().any(|it| !it.kept().is_empty())
+}
+
+async fn drop_kept(world: &Shared, view: &View) -> Option<()> {
+    send(world, view, view.survey.tables().map(Table::drop_kept).collect()).await
+}
+
+/// This operator names all groups, and accepts only the loss of what is gone. `disasters` has one who errs.
 async fn repair(world: &Shared, view: View) -> Option<()> {
-    let (era, orders) = view
-        .survey
-        .missing()
-        .is_subset(&view.lost)
-        .then(|| view.survey.freeze(world.below(1 << 32) as u32))?;
+    let mut leads = Leads::default();
+    for (_, site) in view.sites.iter().filter(|(id, _)| view.survey.tables().any(|it| it.own == *id)) {
+        let nodes = world.get().sites[*site].cluster.nodes();
+        leads.named.push(nodes.iter().map(|node| format!("{site}:{}", node.0)).collect());
+    }
+    let plan = search(world, &leads).await?;
+    let present = plan.addresses().map(|(id, _)| id);
+    let accepted = plan.check(&Consent::Groups(present.chain(view.lost).collect())).ok()?;
+    let sites = plan.addresses().filter_map(|(id, it)| Some((id, address(it)?.0))).collect();
+    let (view, (era, orders)) = (View { sites, ..View::default() }, plan.freeze(world.below(1 << 32) as u32));
     send(world, &view, orders).await?;
-    let view = look(world).await?;
-    send(world, &view, view.survey.repair(era, &view.lost).ok()?).await?;
+    send(world, &view, plan.finish(era, &search(world, &leads).await?, &accepted).ok()?).await?;
     world.count("repairs");
     Some(())
+}
+
+async fn search(world: &Shared, leads: &Leads) -> Option<Repair> {
+    let mut search = Search::new(leads.clone());
+    while let Some(question) = search.question() {
+        match question {
+            Question::Probe(addresses) => {
+                for text in addresses {
+                    let cluster = address(&text)
+                        .and_then(|(site, node)| world.get().sites[site].cluster.status(node)?.cluster);
+                    search.enter(text, cluster.map_or(Sighting::Nobody, Sighting::Node));
+                }
+            }
+            Question::Read { cluster, addresses } => {
+                let answer = ask_table(world, address(&addresses[0])?.0).await;
+                let findings =
+                    answer.map(|(row, table)| Findings::new(row, table, KvStore::LEVEL, Vec::new()));
+                search.enter_cluster(cluster, findings.ok_or("no answer".into()));
+            }
+        }
+    }
+    let refusal = match search.plan() {
+        Ok(plan) => return Some(plan),
+        Err(refusal) => refusal,
+    };
+    // A group that was removed after its backup. Its keys have moved to the others.
+    if let Advice::Rescue(text) = refusal.advice {
+        let (site, mut world) = (address(&text)?.0, world.get());
+        world.broken = world.sites[site].destroy(None).err().or(world.broken.take());
+    }
+    None
+}
+
+async fn ask_table(world: &Shared, site: usize) -> Option<(Group, Option<Table>)> {
+    let at = world.node_of(site);
+    let row = world.get().sites[site].row(at.1);
+    match world.connect(at).ask(&["SHARD", "TABLE"], 300 * MS + world.now().saturating_sub(STORM)).await? {
+        Value::Null => Some((row?, None)),
+        Value::Bulk(bytes) => Some((row?, Some(Table::decode(&bytes)?))),
+        _ => None,
+    }
 }
 
 async fn disaster(world: Shared) -> Option<()> {

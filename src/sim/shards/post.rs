@@ -55,10 +55,15 @@ impl Post {
     fn step_leader(&mut self, world: &Shared, at @ (site, node): Address) -> Option<()> {
         let state = world.get();
         let (site, now) = (&state.sites[site], state.now);
-        let replica = site.cluster.replica(node).filter(|it| it.status().leader == Some(node))?;
+        let replica =
+            site.cluster.replica(node).filter(|it| it.status().leader == Some(node) && Mover::may_run(it))?;
         let (store, term) = (replica.state(), replica.status().term);
         let (known, office) = self.offices.entry(at).or_insert_with(|| {
-            let mover = Mover::new(piece_bytes(state.seed));
+            let mover = Mover::new(piece_bytes(state.seed)).with_most_slots(if state.seed % 4 == 1 {
+                4096
+            } else {
+                16_384
+            });
             (
                 term,
                 Rc::new(RefCell::new((Courier::default(), mover, site.row(node).map_or(0, |it| it.cluster)))),

@@ -24,6 +24,8 @@ pub(super) struct Site {
     id: u128,
     pub(super) table: Option<Arc<Table>>,
     pub(super) is_lost: bool,
+    /// The last time at which that table had a stuck move.
+    pub(super) stuck_at: Option<Micros>,
 }
 
 impl Site {
@@ -48,7 +50,17 @@ impl Site {
         })?;
         let nemesis = Nemesis::new(plan.seed, &plan.faults, usual_weather(&plan, rng));
         let operator = Operator::new(plan.seed, &plan.errands);
-        Ok(Self { cluster, number, nemesis, operator, applied: 0, id: 0, table: None, is_lost: false })
+        Ok(Self {
+            cluster,
+            number,
+            nemesis,
+            operator,
+            applied: 0,
+            id: 0,
+            table: None,
+            is_lost: false,
+            stuck_at: None,
+        })
     }
 
     /// The row that a node would report. Its addresses are `SITE:NODE`.
@@ -92,6 +104,9 @@ impl Site {
     }
 
     fn look(&mut self) {
+        if self.table.as_ref().is_some_and(|it| it.moves.is_stalled()) {
+            self.stuck_at = Some(self.cluster.now());
+        }
         if let Some((node, it)) = self.newest().filter(|(_, it)| it.status().applied > self.applied) {
             (self.applied, self.table) = (it.status().applied, it.state().shard_table().cloned());
             if self.id == 0 {

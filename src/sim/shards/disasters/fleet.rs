@@ -1,0 +1,252 @@
+//! All clusters that have ever existed in a run, each as one store with its courier and its mover.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::codec::resp::Value;
+use crate::kv::{self, Call, KvStore};
+use crate::raft::NodeId;
+use crate::replica::{Context, StateMachine};
+use crate::rng::Rng;
+use crate::shard::{Callers, Courier, Errand, Group, Letter, Mover, Order, Table, slot_of};
+use crate::sim::Tally;
+use crate::time::Micros;
+
+const TICK: Micros = 100_000;
+
+/// Clients write to so many keys.
+const KEYS: u64 = 48;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    Running,
+    /// Its disks are intact.
+    Stopped,
+    /// Its store is gone. It stays here, so that the judge knows what it had.
+    Destroyed,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trouble {
+    None,
+    /// It answers the operator with an error, such as `WRONGPASS`.
+    RefusesOperator,
+    /// A node answers, and no command runs.
+    Leaderless,
+    /// Only the operator cannot reach it.
+    HiddenFromOperator,
+    /// Only its own clients reach it.
+    CutOff,
+}
+
+pub(super) struct Site {
+    pub(super) store: KvStore,
+    pub(super) cluster: u128,
+    pub(super) address: String,
+    pub(super) state: State,
+    pub(super) trouble: Trouble,
+    pub(super) callers: Callers,
+    /// When each other site has last called it.
+    pub(super) called_at: BTreeMap<usize, Micros>,
+    courier: Courier,
+    mover: Mover,
+    entries: u64,
+}
+
+impl Site {
+    pub(super) fn table(&self) -> Option<&Table> {
+        self.store.shard_table().map(|it| &**it)
+    }
+
+    /// Its table, if it is a group by its own word.
+    pub(super) fn serving(&self) -> Option<&Table> {
+        self.table().filter(|it| it.is_of(self.cluster) && !it.is_removed)
+    }
+
+    pub(super) fn row(&self) -> Group {
+        Group::new(self.cluster, NodeId(1), [(NodeId(1), self.address.clone())])
+    }
+
+    pub(super) fn works(&self) -> bool {
+        self.state == State::Running && self.trouble != Trouble::Leaderless
+    }
+
+    pub(super) fn obeys_operator(&self) -> bool {
+        self.state == State::Running && self.trouble == Trouble::None
+    }
+
+    /// The keys of its slots, each with the number of its last write.
+    pub(super) fn versions(&self) -> BTreeMap<Vec<u8>, u64> {
+        let version = |value: &[u8]| str::from_utf8(value).ok()?.parse().ok();
+        self.store.items().filter_map(|it| Some((it.key.to_vec(), version(it.value)?))).collect()
+    }
+
+    /// The keys that it must not remove: all that it holds or keeps, unless their slot is on its way elsewhere.
+    fn entrusted(&self, also_leaving: bool) -> BTreeSet<Vec<u8>> {
+        let stays =
+            |key: &[u8]| also_leaving || self.table().is_none_or(|it| it.leaving(slot_of(key)).is_none());
+        let keys = self.store.stored_keys().chain(self.store.kept_keys());
+        keys.map(|it| it.name().to_vec()).filter(|key| stays(key)).collect()
+    }
+
+    pub(super) fn run(&mut self, call: Call) -> Result<Value, String> {
+        let (mut reply, at) = (Vec::new(), Context::at(self.entries + 1, 0));
+        match call {
+            Call::Write(command) => self.store.apply(at, &command, &mut reply),
+            Call::Read(query) => self.store.query(at, &query, &mut reply),
+        }
+        self.entries += 1;
+        match Value::parse(&reply.into()) {
+            Ok(Value::Error(text)) => Err(String::from_utf8_lossy(&text).into()),
+            reply => reply.map_err(|it| it.to_string()),
+        }
+    }
+
+    /// Applies an order. The outer error is a broken promise, and the inner one is the store's refusal.
+    pub(super) fn obey(&mut self, order: &Order) -> Result<Result<Value, String>, String> {
+        self.guarded(|site| site.run(order.call()))
+    }
+
+    fn guarded<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> Result<T, String> {
+        let before = self.entrusted(false);
+        let result = work(self);
+        match before.difference(&self.entrusted(true)).next() {
+            Some(key) => {
+                Err(format!("keys: {} has let go of {}", self.address, String::from_utf8_lossy(key)))
+            }
+            None => Ok(result),
+        }
+    }
+}
+
+pub(super) struct Fleet {
+    pub(super) sites: Vec<Site>,
+    pub(super) now: Micros,
+    pub(super) rng: Rng,
+    pub(super) tally: Tally,
+    addresses: u64,
+    writes: u64,
+}
+
+impl Fleet {
+    /// One to three groups, with all keys.
+    pub(super) fn new(seed: u64) -> Self {
+        let (sites, tally, rng) = (Vec::new(), Tally::default(), Rng::stream(seed, 321));
+        let mut fleet = Self { sites, now: 0, rng, tally, addresses: 0, writes: 0 };
+        (0..=seed % 3).for_each(|_| _ = fleet.found(None, None));
+        let table = Table::new(7, seed.into(), fleet.sites.iter().map(Site::row).collect());
+        (0..).zip(&mut fleet.sites).for_each(|(own, site)| _ = site.run(table.setup(own).call()));
+        (0..KEYS).for_each(|key| fleet.write(key));
+        fleet
+    }
+
+    pub(super) fn any(&mut self, test: impl Fn(&Site) -> bool) -> Option<usize> {
+        let all: Vec<_> = (0..self.sites.len()).filter(|at| test(&self.sites[*at])).collect();
+        all.get(self.rng.below(all.len().max(1) as u64) as usize).copied()
+    }
+
+    /// The site that runs at an address.
+    pub(super) fn at(&self, address: &str) -> Option<usize> {
+        self.sites.iter().position(|it| it.state == State::Running && it.address == address)
+    }
+
+    /// Starts a new cluster, empty or from a backup. It gets another address if this one is taken.
+    pub(super) fn found(&mut self, address: Option<String>, backup: Option<KvStore>) -> usize {
+        let at = self.sites.len();
+        self.sites.push(Site {
+            store: backup.unwrap_or_else(|| KvStore::newest(at as u128)),
+            cluster: 1 + at as u128,
+            address: address.unwrap_or_default(),
+            state: State::Stopped,
+            trouble: Trouble::None,
+            callers: Callers::default(),
+            called_at: BTreeMap::new(),
+            courier: Courier::default(),
+            mover: Mover::default(),
+            // The log of a restored cluster goes on after its backup.
+            entries: self.sites.iter().map(|it| it.entries).max().unwrap_or(0),
+        });
+        self.start(at);
+        at
+    }
+
+    pub(super) fn start(&mut self, at: usize) {
+        if self.sites[at].address.is_empty() || self.at(&self.sites[at].address).is_some() {
+            self.addresses += 1;
+            self.sites[at].address = format!("host{}:1", self.addresses);
+        }
+        let site = &mut self.sites[at];
+        (site.state, site.trouble) = (State::Running, Trouble::None);
+        (site.callers, site.called_at) = Default::default();
+        (site.courier, site.mover) = (Courier::default().asking_every(3 * TICK), Mover::new(512));
+    }
+
+    /// Writes a key at any cluster that serves it.
+    fn write(&mut self, key: u64) {
+        self.writes += 1;
+        let words: [bytes::Bytes; 3] =
+            ["SET".into(), format!("key{key}").into(), self.writes.to_string().into()];
+        let serves =
+            |site: &Site| site.works() && site.serving().is_some_and(|it| it.serves(slot_of(&words[1])));
+        if let Some((at, call)) = self.any(serves).zip(kv::parse(&words).ok()) {
+            _ = self.sites[at].run(call);
+        }
+    }
+
+    pub(super) fn pass(&mut self, ticks: u64) -> Result<(), String> {
+        for _ in 0..ticks {
+            self.now += TICK;
+            let key = self.rng.below(KEYS);
+            self.write(key);
+            (0..self.sites.len()).try_for_each(|at| self.step(at))?;
+        }
+        Ok(())
+    }
+
+    /// Does what the driver does for a leader.
+    fn step(&mut self, from: usize) -> Result<(), String> {
+        let (site, now) = (&mut self.sites[from], self.now);
+        let Some(table) =
+            site.store.shard_table().filter(|it| site.works() && it.is_of(site.cluster)).cloned()
+        else {
+            return Ok(());
+        };
+        let row = site.row();
+        if let Some(report) = site.courier.report(now, &table, row, site.mover.stall()) {
+            _ = site.run(report);
+        }
+        for letter in site.courier.letters(now, &site.store) {
+            let answer = self.carry(from, &letter)?;
+            self.sites[from].courier.answered(now, letter.to, answer);
+        }
+        let site = &mut self.sites[from];
+        match site.mover.step(now, &site.store) {
+            Some(Errand::Call(call)) => _ = site.guarded(|site| site.run(call))?,
+            Some(Errand::Letter(letter)) => {
+                let answer = self.carry(from, &letter)?;
+                self.sites[from].mover.answered(now, answer);
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Does what the network and the gateway of the receiver do.
+    fn carry(&mut self, from: usize, letter: &Letter) -> Result<Result<Value, String>, String> {
+        let is_connected =
+            |at: &usize| [from, *at].iter().all(|it| self.sites[*it].trouble != Trouble::CutOff);
+        let Some(to) = self.at(&letter.address).filter(is_connected) else {
+            return Ok(Err("no answer".into()));
+        };
+        let (site, words) = (&mut self.sites[to], letter.words());
+        if let [_, b"LEARN", news, ..] = words[..] {
+            site.callers.note(self.now, news);
+            site.called_at.insert(from, self.now);
+        }
+        let is_copy = site.table().is_some_and(|it| !it.is_of(site.cluster));
+        match (site.works() && (!is_copy || words[1] == b"TABLE"), letter.call()) {
+            (false, _) => Ok(Err("CLUSTERDOWN".into())),
+            (true, query @ Call::Read(_)) => Ok(site.run(query)),
+            (true, command) => site.guarded(|site| site.run(command)),
+        }
+    }
+}
