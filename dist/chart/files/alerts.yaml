@@ -50,7 +50,7 @@ groups:
           summary: "slots cannot leave {{ $labels.job }}, and may not be served"
           description: >-
             The target is down, full, or has other users or functions, or a repair has not ended: 'quorate shard status'
-            says which. Mend that. If the target is lost for good, run 'quorate shard repair --accept-loss'.
+            says which. Fix that. If the target is lost for good, see 'quorate shard repair --dry-run'.
       - alert: QuorateSlowSync
         expr: histogram_quantile(0.99, rate(quorate_log_sync_duration_seconds_bucket[5m])) > 0.1
         for: 10m

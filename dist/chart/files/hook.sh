@@ -73,7 +73,8 @@ renew_group() {
 
 join_groups() {
   set=$first
-  if ! layout=$(quorate shard status --brief) || [ -n "$layout" ]; then
+  # If the first group has only lost its table, the others call it, and `shard create` refuses.
+  if [ -n "$(quorate shard status --brief)" ]; then
     echo "the cluster has shards already"
   else
     [ "$(group status --json | jq -s 'map(.data_bytes) | max')" = 0 ] || quorate shard create "$(addresses)" --dry-run ||

@@ -98,6 +98,9 @@ spec:
             - --shard-password-file=/secrets/users/shard-password
             - --shard-tls-ca-file=/secrets/client/ca.crt
             {{- end }}
+            {{- if and (gt (int $.Values.groups) 1) (not (hasKey $.Values.settings "sharded")) }}
+            - --sharded={{ ternary "first" "yes" (eq $position 0) }}
+            {{- end }}
             {{- range $name, $value := $.Values.settings }}
             - {{ printf "--%s=%v" $name (ternary $value (int64 $value) (kindIs "string" $value)) | quote }}
             {{- end }}

@@ -15,7 +15,8 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
-    /// `known` are the flags of `command`, with `=` after those that take a value. `None` if help is asked for.
+    /// `known` are the flags of `command`, with `=` after those that take a value, and `[=]` after those that may
+    /// have one attached. `None` if help is asked for.
     pub(super) fn parse(
         command: &'static str,
         mut parser: Parser,
@@ -33,6 +34,15 @@ impl Arguments {
                 }
                 (Arg::Long(flag), _) if known.contains(&&*format!("{flag}=")) => {
                     arguments.flags.insert(flag.into(), parser.value().map_err(refused)?);
+                }
+                (Arg::Long(flag), _) if known.contains(&&*format!("{flag}[=]")) => {
+                    let flag = String::from(flag);
+                    let value = parser.optional_value();
+                    // An empty variable of a script must not turn into the meaning of the bare flag.
+                    if value.as_ref().is_some_and(|it| it.is_empty()) {
+                        return Err(Usage::flag(&flag, "has an empty value"));
+                    }
+                    arguments.flags.insert(flag, value.unwrap_or_default());
                 }
                 (Arg::Long(flag), Some(target)) if ConnectFlags::takes(flag) => {
                     target.take(command, &String::from(flag), &mut parser)?

@@ -42,7 +42,7 @@ pub(super) fn run(parser: Parser) -> Result<(), Failure> {
             _ => return Err(Usage("config takes maxmemory=SIZE and maxmemory-policy=WORD".into()).into()),
         }
     }
-    let groups = if target.group.is_some() { Vec::new() } else { target.groups()? };
+    let groups = target.concerned_groups()?;
     if groups.is_empty() {
         return configure(&target, &set);
     }

@@ -13,7 +13,7 @@ use crate::tls::TlsFiles;
 use crate::tools::blocking_client::Client;
 use crate::tools::connector::Connector;
 use crate::tools::crawl::Crawl;
-use crate::tools::node_info::GroupInfo;
+use crate::tools::node_info::{GroupInfo, NodeInfo};
 
 use super::{Failure, NOT_DONE};
 
@@ -158,7 +158,8 @@ pub(super) struct ConnectFlags {
     pub(super) credentials: Credentials,
     /// The largest allowed timeout, in milliseconds.
     max_ms: u64,
-    has_address: bool,
+    /// Whether `--connect` stands on the command line.
+    pub(super) has_address: bool,
     /// `--group`.
     pub(super) group: Option<u64>,
 }
@@ -200,7 +201,12 @@ impl ConnectFlags {
     pub(super) fn complete(&mut self) -> Result<(), Usage> {
         self.credentials.complete(&mut self.connect, self.has_address)?;
         if let Some(id) = self.group {
-            let group = self.groups()?.into_iter().find(|it| it.id == id);
+            let info = self.first_info()?.unwrap_or_default();
+            // The table of a restored copy still has the addresses of the original.
+            if info.number("shard_group") == Some(id) && info.is_outside_its_cluster() {
+                return Ok(());
+            }
+            let group = info.groups().into_iter().find(|it| it.id == id);
             self.connect = group
                 .ok_or_else(|| {
                     Usage::flag("group", "no node of --connect knows it; see 'quorate shard status'")
@@ -217,13 +223,21 @@ impl ConnectFlags {
 
     /// The groups that the first answering node knows. None unless its cluster is sharded.
     pub(super) fn groups(&self) -> Result<Vec<GroupInfo>, Usage> {
+        Ok(self.first_info()?.map(|it| it.groups()).unwrap_or_default())
+    }
+
+    /// The groups that a command concerns: none if `--group` is given, or if the cluster is no longer among them.
+    pub(super) fn concerned_groups(&self) -> Result<Vec<GroupInfo>, Usage> {
+        let info = if self.group.is_some() { None } else { self.first_info()? };
+        Ok(info.filter(|it| !it.is_outside_its_cluster()).map(|it| it.groups()).unwrap_or_default())
+    }
+
+    /// The INFO of the first node that answers and has data.
+    fn first_info(&self) -> Result<Option<NodeInfo>, Usage> {
         let connector = self.credentials.connector()?;
         let mut infos = Crawl::new(&connector, &self.connect, self.timeout.min(Duration::from_secs(2)))
-            .filter_map(|it| it.answer.ok());
-        Ok(infos
-            .find(|(it, _)| it.number("applied_index").is_some())
-            .map(|(it, _)| it.groups())
-            .unwrap_or_default())
+            .filter_map(|it| Some(it.answer.ok()?.0));
+        Ok(infos.find(|it| it.number("applied_index").is_some()))
     }
 
     /// A client of the whole cluster.

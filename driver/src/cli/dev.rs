@@ -112,6 +112,7 @@ fn parse(mut parser: Parser) -> Result<Option<Options>, Usage> {
     if options.groups.is_some() && options.flags.iter().any(|it| it.ends_with("=standalone")) {
         return Err(Usage::flag("groups", "needs --redis-mode cluster"));
     }
+    options.flags.extend(options.groups.map(|_| "--sharded=yes".into()));
     Ok(Some(options))
 }
 

@@ -23,8 +23,14 @@ use crate::tools::server_error::ServerError;
 /// How often the row of the group is compared with its table.
 const REPORT: Micros = 100_000;
 
-/// The time for a connection, and for an answer besides a microsecond for each byte of the letter.
+/// How often one of the other groups is asked. A group that has lost its data serves all slots until it is asked.
+const ROUND: Micros = 100_000;
+
+/// The time for a connection.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The least time between two warnings of missed messages.
+const QUIET: Micros = 10_000_000;
 
 /// It lives while its node leads. Its threads end with it.
 #[derive(Debug)]
@@ -34,8 +40,9 @@ pub(super) struct Post {
     /// Tells its answers from those for an earlier one.
     since: Micros,
     report_at: Micros,
+    quiet_until: Micros,
     lines: BTreeMap<Line, Sender<Letter>>,
-    /// When the mover needs a step.
+    /// When the mover or the courier needs a step.
     pub(super) due: Option<Micros>,
 }
 
@@ -65,26 +72,39 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
     #[inline(never)]
     pub(super) fn step_courier(&mut self) {
         let (now, leads) = (self.now.mono, self.node.leads() && self.process.shard_refusal().is_none());
-        let Some(replica) = self.node.replica().filter(|_| leads) else { return self.post = None };
+        let Some(replica) = self.node.replica().filter(|it| leads && Mover::may_run(it)) else {
+            return self.post = None;
+        };
         self.post.iter_mut().for_each(|it| it.due = None);
         let store = (&replica.state().state as &dyn Any)
             .downcast_ref::<KvStore>()
             .filter(|_| !replica.is_state_lent());
         let Some((store, table)) = store.and_then(|it| Some((it, it.shard_table()?))) else { return };
         let post = self.post.get_or_insert_with(|| Post {
-            courier: Courier::default(),
+            courier: Courier::default().asking_every(ROUND),
             mover: Mover::default(),
             due: None,
             since: now,
             report_at: 0,
+            quiet_until: 0,
             lines: BTreeMap::new(),
         });
         let (mut calls, mut letters) = (Vec::new(), Vec::new());
         if now >= post.report_at {
             post.report_at = now + REPORT;
             post.lines.retain(|line, _| !matches!(line, Line::News(id) if !table.groups.contains_key(id)));
-            let row = Group::led_by(&self.node.status(), replica.catalog(), store);
+            let mut row = Group::led_by(&self.node.status(), replica.catalog(), store);
+            self.process.complete_row(&mut row);
             calls.extend(post.courier.report(now, table, row, post.mover.stall()));
+            if now >= post.quiet_until {
+                for id in post.courier.take_overrun() {
+                    post.quiet_until = now + QUIET;
+                    self.stderr.warn(format_args!(
+                        "the subscribers of group {id} have missed messages, because PUBLISH here was 16 MiB ahead of \
+                         that group; publish more slowly, or use SPUBLISH"
+                    ));
+                }
+            }
         }
         letters.extend(post.courier.letters(now, store).into_iter().map(|it| (Line::News(it.to), it)));
         match post.mover.step(now, store) {
@@ -92,7 +112,7 @@ impl<S: StateMachine> EventLoop<Timed<S>> {
             Some(Errand::Letter(letter)) => letters.push((Line::Keys, letter)),
             None => {}
         }
-        post.due = post.mover.wake_at();
+        post.due = post.mover.wake_at().into_iter().chain(post.courier.wake_at()).min();
         for (line, letter) in letters {
             let sender = post.lines.entry(line).or_insert_with(|| {
                 let ((sender, letters), name, settings, mailbox) =
@@ -130,10 +150,7 @@ fn carry(letters: Receiver<Letter>, (since, line): (Micros, Line), settings: &Se
             Some(it) if it.0 == letter.address => it,
             other => other.insert((letter.address.clone(), connect(settings, &letter.address)?)),
         };
-        let words = letter.words();
-        match connection
-            .ask(&words, Instant::now() + PATIENCE + Duration::from_micros(words[2].len() as u64))?
-        {
+        match connection.ask(&letter.words(), Instant::now() + Duration::from_micros(letter.timeout()))? {
             Value::Error(text) => Err(ServerError::new(text).into()),
             reply => io::Result::Ok(reply),
         }

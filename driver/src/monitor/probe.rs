@@ -85,6 +85,9 @@ impl Probe {
             },
             disk,
         ];
+        if process.shard_table().is_some_and(quorate::shard::Table::has_left) {
+            checks.push(check(false, "group has left the sharded cluster"));
+        }
         let passes = || {
             matches!(self.handle.request(Request::Barrier).wait_at_most(ANSWER), Some(Outcome::Applied(_)))
         };

@@ -274,6 +274,11 @@ impl Settings {
                 "a client of --redis-mode standalone cannot follow MOVED; use forward",
             ));
         }
+        if self.options.is_standalone()
+            && self.options.get("sharded").is_some_and(|it| it == "yes" || it == "first")
+        {
+            return Err(Usage::flag("sharded", "needs --redis-mode cluster"));
+        }
         let (heartbeat, election) = (self.heartbeat.as_millis(), self.election_timeout.as_millis());
         if heartbeat >= election / 2 {
             let what =

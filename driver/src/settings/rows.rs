@@ -414,6 +414,9 @@ setting(
         "form of the lines on standard error",
     )
     .by(Changes::Set),
+    option!("sharded", "WORD",
+        "when a cluster without a slot table refuses keys: yes; no; auto, once a group has called it; first, also if it \
+         has no keys").by(Changes::Set),
     setting(
         "shard-user",
         "NAME",

@@ -88,6 +88,16 @@ impl NodeInfo {
         Some((self.number("applied_index")?, self.text("digest")?))
     }
 
+    /// Whether it has the table of a sharded cluster, but is no group: it was restored, given up or removed.
+    pub(crate) fn is_outside_its_cluster(&self) -> bool {
+        self.number("shard_retired") == Some(1)
+    }
+
+    /// Whether slots leave or arrive at its group, or are about to. A plan that its target refuses does not count.
+    pub(crate) fn moves_slots(&self) -> bool {
+        self.number("shard_moving") == Some(1) && self.number("shard_waiting") != Some(1)
+    }
+
     /// All groups, if its cluster is sharded.
     pub(crate) fn groups(&self) -> Vec<GroupInfo> {
         let group = |(name, line): (&str, &str)| {

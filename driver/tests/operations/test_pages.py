@@ -17,7 +17,7 @@ from tls import group
         ("backup", "imported 1 keys"),
         ("operations", "ok caught-up"),
         ("troubleshooting", "imported 1 keys"),
-        ("shards", "removed group 1"),
+        ("shards", "added group 4"),
         ("scripts", "OK\n0\n1\n"),
     ],
 )

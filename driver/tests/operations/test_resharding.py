@@ -188,7 +188,8 @@ def test_a_stuck_move_names_its_cause_and_a_lost_target_gives_its_slots_back(tmp
         target.connect()("ACL SETUSER odd")
         until(lambda: "other users" in source.run("status"))
         assert "other users" in source.run("shard", "move", 3300, "--to=1", "--long-pause", "--timeout-ms=900", code=3)
-        assert "slots are moving" in source.run("snapshot", "save", "--all", tmp_path, code=3)
+        until(lambda: source.info(1)["shard_waiting"] == "1")
+        source.run("snapshot", "save", "--all", tmp_path)
         assert client("STRLEN b") == 120000001
         target.connect()("ACL DELUSER odd")
         until(lambda: target.info(1)["shard_moving"] == "1")
@@ -196,11 +197,11 @@ def test_a_stuck_move_names_its_cause_and_a_lost_target_gives_its_slots_back(tmp
         until(lambda: "slots 3300-3300 are not served" in source.get(1, "/status.json")[1])
         until(lambda: source.metric(1, "quorate_shard_move_stuck"))
         assert "--accept-loss" in source.run("shard", "status", code=3)
-        client.socket.sendall(b"STRLEN b\r\n")
+        assert client("STRLEN b").startswith("-TRYAGAIN slot 3300")
         source.run("shard", "repair", "--accept-loss")
-        assert (client.reply(), client("STRLEN b")) == (f"-MOVED 3300 {at(source)}", 120000001)
+        assert client("STRLEN b") == 120000001
         target.start(1)
-        until(lambda: "shard repair" in str(target.connect()("GET c")))
+        until(lambda: "given up or replaced" in str(target.connect()("GET c")))
 
 
 def test_waiters_subscribers_and_sessions_follow_a_slot():
@@ -217,6 +218,7 @@ def test_waiters_subscribers_and_sessions_follow_a_slot():
             source.run("shard", *words.split(), code=2)
         assert "no slot has to move" in source.run("shard", "remove", 0)
         assert "removed" in target.run("shard", "remove", 0)
+        assert source.get(1, "/readyz")[0] == 503
         assert "was removed" in target.run("shard", "add", at(source), code=2)
 
 

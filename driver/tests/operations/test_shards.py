@@ -193,13 +193,75 @@ def test_all_groups_are_restored_and_so_is_one_from_an_older_backup(tmp_path):
             assert increment([groups[0], older, groups[2]]) == [3, 2, 3]
             assert groups[0].connect()("GET c").endswith(at(older))
             groups[1].start(1)
-            until(lambda: "shard repair" in str(groups[1].connect()("GET c")))
+            until(lambda: "given up or replaced" in str(groups[1].connect()("GET c")))
+            assert groups[1].get(1, "/readyz")[0] == 503
             groups[2].kill(1)
             assert "--accept-loss" in quorate("shard", "repair", at(older), code=2)
             assert "slots 10923-16383" in quorate("shard", "repair", at(older), "--accept-loss")
             older.run("shard", "add", at(empty))
             older.run("shard", "move", "10923-16383", "--to=3")
             assert increment([groups[0], older, empty]) == [4, 3, 1]
+
+
+def test_an_emptied_group_serves_no_slot_and_no_tool_takes_it_for_a_cluster():
+    with sharded() as (healthy, emptied, _):
+        emptied.kill(1)
+        shutil.rmtree(emptied.data_dir(1))
+        emptied.start(1)
+        emptied.leader()
+        until(lambda: str(emptied.connect()("GET b")).startswith("-CLUSTERDOWN"))
+        assert emptied.connect()("CLUSTER SLOTS") == []
+        assert "another cluster answers" in healthy.run("shard", "status", code=3)
+        assert "no slot table" in emptied.run("shard", "status", "--brief", code=3)
+        assert "expects a group" in quorate("shard", "create", at(emptied), code=2)
+        assert "--accept-loss=1" in healthy.run("shard", "repair", "--accept-loss", 2, code=2)
+        assert "dry run" in healthy.run("shard", "repair", "--accept-loss", 1, "--dry-run")
+        healthy.run("shard", "repair", "--accept-loss=", code=2)
+        assert emptied.connect()("CONFIG SET sharded no") == "+OK" and emptied.connect()("GET b") is None
+
+
+def test_a_first_group_serves_the_keys_that_it_starts_with():
+    with Nodes(1) as nodes:
+        nodes.connect()("SET k v")
+        for word, reply in ("first", "b'v'"), ("yes", "-CLUSTERDOWN"):
+            nodes.stop(1)
+            nodes.start(1, f"--sharded={word}")
+            nodes.ready(1)
+            assert str(nodes.connect()("GET k")).startswith(reply)
+        quorate("shard", "create", at(nodes), "--yes")
+        assert nodes.connect()("GET k") == b"v"
+
+
+def test_kept_keys_can_be_imported(tmp_path):
+    with sharded() as groups:
+        groups[1].connect()("SET c 1")
+        groups[1].run("snapshot", "save", backup := tmp_path / "backup", "--group=1")
+        groups[1].run("shard", "move", 7365, "--to=2")
+        groups[2].connect()("DEL c")
+        groups[1].kill(1)
+        with restored(backup, 1) as copy:
+            assert "its 1 older keys" in groups[0].run("shard", "repair", at(copy))
+            assert "shard drop" in copy.run("shard", "move", 7365, "--to=1", code=2)
+            assert "shard drop" in copy.run("shard", "remove", 1, code=2)
+            copy.run("snapshot", "save", kept := tmp_path / "kept", "--group=1")
+            copy.run("import", kept, "--kept", code=2)
+            assert "imported 1 keys" in copy.run("import", kept, "--kept", "--existing=keep")
+            assert groups[2].connect()("GET c") == b"1" and "dropped these 1 keys" in copy.run("shard", "drop", 1)
+            copy.run("shard", "move", 7365, "--to=1")
+
+
+def test_one_command_gives_all_groups_the_users_and_functions_and_a_move_brings_the_scripts():
+    with sharded() as groups:
+        first, second, third = (it.connect() for it in groups)
+        second("FUNCTION LOAD", "#!lua name=lib\nredis.register_function('one', function() return 1 end)")
+        second("ACL SETUSER app on >secret ~app:* +get (~b +set)")
+        third("ACL SETUSER odd")
+        sha = first("SCRIPT LOAD", "return 7")
+        assert "group 2: delete the user odd" in groups[0].run("shard", "sync", "--from=1", code=2)
+        assert "made 5 of 5 changes" in groups[0].run("shard", "sync", "--from=1", "--delete")
+        assert first("ACL LIST") == second("ACL LIST") == third("ACL LIST") and third("FCALL one 0") == 1
+        groups[0].run("shard", "move", 3300, "--to=2")
+        assert third("EVALSHA", sha, 1, "b") == 7 and third("FLUSHALL") == "+OK"
 
 
 def test_a_wrong_setup_is_refused_with_its_cure():

@@ -30,6 +30,16 @@ pub(in crate::cli) fn create(targets: &[ConnectFlags], takes_data: bool) -> Resu
     }
     let mut sites = targets.iter().map(Site::open).collect::<Result<Vec<_>, _>>()?;
     let table = plan(&sites)?;
+    for site in sites.iter_mut().filter(|it| it.table.is_none()) {
+        if let Some(caller) = site.callers().into_iter().find(|it| it.table != table.id && it.is_recent()) {
+            return Err(site.refuse(format_args!(
+                "group {} at {} expects a group of its own cluster here, and both would serve the same slots. If that \
+                 group has lost its data, see 'quorate shard repair --dry-run' there",
+                caller.group,
+                caller.row.addresses().next().unwrap_or_default()
+            )));
+        }
+    }
     if let [only @ Site { table: None, .. }] = &mut sites[..]
         && !takes_data
         && only.ask(&[b"DBSIZE"])? != Value::Integer(0)

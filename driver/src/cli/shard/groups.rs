@@ -5,20 +5,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::codec::resp::Value;
-use quorate::shard::{Group, GroupId, Order, Sizes, Survey};
+use quorate::replica::{MemoryLimit, StateSize};
+use quorate::shard::{Group, GroupId, Order, Room, Sizes, Survey, Table};
 
 use super::site::{GREETING, Site};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, printable};
 use crate::flags::Usage;
 use crate::tools::crawl::Crawl;
+use crate::tools::node_info::NodeInfo;
 
 pub(super) struct Groups {
     pub(super) flags: ConnectFlags,
     pub(super) sites: BTreeMap<GroupId, Site>,
     pub(super) survey: Survey,
-    /// The groups whose `add` has not reached their own cluster. They have no slots.
-    pub(super) unborn: BTreeSet<GroupId>,
 }
 
 /// The failure for a sentence of a [`Survey`], before any order.
@@ -41,15 +41,14 @@ impl Groups {
                 return Err(twin.refuse("this group is named twice"));
             }
         }
-        let mut groups =
-            Self { flags: named[0].clone(), sites, survey: Survey::default(), unborn: BTreeSet::new() };
+        let mut groups = Self { flags: named[0].clone(), sites, survey: Survey::default() };
         groups.look().map(|()| groups)
     }
 
     /// Reads all tables again, and connects to the groups that they name.
     pub(super) fn look(&mut self) -> Result<(), Failure> {
         let mut sought = BTreeSet::new();
-        (self.survey, self.unborn) = Default::default();
+        self.survey = Survey::default();
         for site in self.sites.values_mut() {
             self.survey.enter(site.read_table()?, site.row.clone());
         }
@@ -58,23 +57,17 @@ impl Groups {
                 continue;
             };
             // Another operator may have made it another group between the two halves of its addition.
-            match site
-                .table
-                .clone()
-                .filter(|new| new.own == id && self.survey.tables().all(|it| it.id == new.id))
-            {
-                Some(table) => {
-                    self.survey.enter(table, site.row.clone());
-                    self.sites.insert(id, site);
-                }
-                None => drop(self.unborn.insert(id)),
+            let is_same = |new: &Table| new.own == id && self.survey.tables().all(|it| it.id == new.id);
+            if let Some(table) = site.table.clone().filter(is_same) {
+                self.survey.enter(table, site.row.clone());
+                self.sites.insert(id, site);
             }
         }
         Ok(())
     }
 
     /// A node of the cluster that a row names, if one answers.
-    pub(super) fn find(&self, row: &Group) -> Result<Option<ConnectFlags>, Failure> {
+    fn find(&self, row: &Group) -> Result<Option<ConnectFlags>, Failure> {
         let (connector, addresses): (_, Vec<_>) =
             (self.flags.credentials.connector()?, row.addresses().map(Into::into).collect());
         let node = Crawl::new(&connector, &addresses, GREETING)
@@ -110,6 +103,24 @@ impl Groups {
         Ok(sizes)
     }
 
+    /// The memory of each group.
+    pub(super) fn rooms(&mut self) -> Result<BTreeMap<GroupId, Room>, Failure> {
+        let room = |site: &mut Site| {
+            let reply = site.ask(&[b"INFO", b"memory", b"keyspace", b"quorate"])?;
+            let info = NodeInfo::parse(&String::from_utf8_lossy(reply.text().map_or(&[], |it| it)));
+            let of_keys = |name| {
+                let mut fields = info.text("db0")?.split(',').filter_map(|it| it.split_once('='));
+                fields.find(|it| it.0 == name)?.1.parse().ok()
+            };
+            let size =
+                StateSize { keys: of_keys("keys").unwrap_or(0), mortal: of_keys("expires").unwrap_or(0) };
+            let policy = info.text("maxmemory_policy").unwrap_or_default();
+            let limit = MemoryLimit::named(info.number("data_limit").unwrap_or(0), policy.as_bytes());
+            Ok::<_, Failure>(Room::new(limit, info.number("data_bytes").unwrap_or(0), size))
+        };
+        self.sites.iter_mut().map(|(id, site)| Ok((*id, room(site)?))).collect()
+    }
+
     /// Waits until all groups have heard of each other, and shows them.
     pub(super) fn conclude(mut self) -> Result<(), Failure> {
         let end = Instant::now() + self.flags.timeout;
@@ -119,6 +130,8 @@ impl Groups {
                 !it.unreached.is_empty()
                     || it.groups.values().any(|row| row.index == 0)
                     || it.ranges().ne(first.ranges())
+                    // FLUSHALL is refused until a group has heard that all plans have ended.
+                    || (it.knows_of_moves() && !self.survey.tables().any(|it| it.moves.are_open()))
             });
             let Some(deaf) = deaf else {
                 return super::show(&self.flags, &crate::tools::node_info::GroupInfo::of(first));

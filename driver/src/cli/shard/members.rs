@@ -1,4 +1,4 @@
-//! `quorate shard add`, `remove` and `repair`. A [`Survey`](quorate::shard::Survey) decides the orders.
+//! `quorate shard add` and `remove`. A [`Survey`](quorate::shard::Survey) decides the orders.
 
 use std::slice;
 
@@ -7,10 +7,9 @@ use quorate::shard::GroupId;
 use super::create::{check_logins, copy_records};
 use super::groups::{Groups, refused};
 use super::moving::{self, Terms};
-use super::site::{Site, refusal};
+use super::site::Site;
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, say};
-use crate::os::process::random_u128;
 
 pub(super) fn add(target: &ConnectFlags, new: &ConnectFlags) -> Result<(), Failure> {
     let (mut groups, mut new) = (Groups::open(slice::from_ref(target))?, Site::open(new)?);
@@ -48,7 +47,15 @@ pub(super) fn remove(target: &ConnectFlags, id: GroupId, terms: Terms) -> Result
         return Err(refused("the last group cannot be removed"));
     }
     let sizes = groups.sizes()?;
-    moving::propose(&groups.survey.drain(&sizes, id), &sizes, terms)?;
+    let plans = groups.survey.drain(&sizes, id);
+    moving::propose(&mut groups, &plans, &sizes, terms)?;
+    let slots: Vec<_> = plans.values().flatten().map(|it| it.0).collect();
+    if let Some(site) = groups.sites.get_mut(&id).filter(|_| !slots.is_empty()) {
+        say(format_args!(
+            "no key is lost: all {} keys of group {id} move to the others",
+            site.count_keys(&slots)?
+        ));
+    }
     if terms.is_dry_run {
         return Ok(());
     }
@@ -64,57 +71,4 @@ pub(super) fn remove(target: &ConnectFlags, id: GroupId, terms: Terms) -> Result
     }
     say(format_args!("removed group {id}: stop its nodes, and delete their data"));
     groups.conclude()
-}
-
-pub(super) fn repair(named: &[ConnectFlags], accepts_loss: bool) -> Result<(), Failure> {
-    let mut groups = Groups::open(named)?;
-    check_originals(&groups)?;
-    let lost = &groups.survey.missing() - &groups.unborn;
-    if let Some(id) = lost.first().filter(|_| !accepts_loss) {
-        return Err(refused(format_args!(
-            "group {id} is not at its addresses, or has no leader: start it, or name its restored copy. If it is stopped \
-             for good, --accept-loss gives up its keys"
-        )));
-    }
-    let loss = |groups: &Groups| {
-        let all: Vec<_> = groups.survey.orphans().iter().map(ToString::to_string).collect();
-        (!all.is_empty()).then(|| format!("no group has the keys of slots {}", all.join(" ")))
-    };
-    let cure = |what| format!("{what}: restore another backup, or give them up by --accept-loss");
-    // Between the reads of two tables, slots may have passed from one to the other.
-    let is_still = groups.survey.tables().all(|it| !it.moves.are_open());
-    loss(&groups).filter(|_| is_still && !accepts_loss).map_or(Ok(()), |what| Err(refused(cure(what))))?;
-    check_logins(groups.sites.values_mut().collect())?;
-    let (era, orders) = groups.survey.freeze(random_u128().map_err(Failure::not_done)? as u32);
-    groups.send(&orders)?;
-    let orders = groups.survey.repair(era, &(&lost | &groups.unborn)).map_err(Failure::not_done)?;
-    match loss(&groups) {
-        Some(what) if accepts_loss => say(format_args!("{what}: they are served without them")),
-        Some(what) => return Err(Failure::not_done(cure(what))),
-        None => {}
-    }
-    groups.send(&orders)?;
-    groups.conclude()
-}
-
-/// Fails if a group that is to be replaced or given up still answers.
-fn check_originals(groups: &Groups) -> Result<(), Failure> {
-    let mut rows = groups.survey.rows();
-    let all = rows.len();
-    rows.retain(|id, row| {
-        !groups.unborn.contains(id) && groups.sites.get(id).is_none_or(|it| it.row.cluster != row.cluster)
-    });
-    // A copy of all groups is a cluster of its own, and the original may go on.
-    let is_whole_copy = rows.len() == all && groups.survey.missing().is_empty();
-    for (id, row) in rows.into_iter().filter(|_| !is_whole_copy) {
-        if let Some(old) = groups.find(row)? {
-            return Err(refusal(
-                &old,
-                format_args!(
-                    "group {id} still runs here: mend it, or stop it for good before others take its slots"
-                ),
-            ));
-        }
-    }
-    Ok(())
 }

@@ -4,22 +4,26 @@ mod create;
 mod groups;
 mod members;
 mod moving;
+mod repair;
+mod search;
 mod site;
+mod status;
+mod sync;
 mod trial;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lexopt::Parser;
 
 pub(super) use self::create::create;
+pub(super) use self::status::show;
+use super::Failure;
 use super::arguments::Arguments;
 use super::connect_flags::{ConnectFlags, print_help};
-use super::{Failure, printable, say};
 use crate::address;
 use crate::flags::{self, LOCAL_NODES, Usage};
-use crate::tools::crawl::Crawl;
-use crate::tools::node_info::{GroupInfo, NodeInfo};
-use quorate::shard::{GroupId, Slots};
+use quorate::shard::{Consent, GroupId, Leads, Slots};
 
 const HELP: &str = "\
 usage: quorate shard create ADDRESS… [--yes | --dry-run [--seconds N]] [FLAGS]
@@ -28,7 +32,9 @@ usage: quorate shard create ADDRESS… [--yes | --dry-run [--seconds N]] [FLAGS]
        quorate shard move FIRST[-LAST] --to GROUP [--dry-run] [--long-pause] [FLAGS]
        quorate shard move --cancel [FLAGS]
        quorate shard remove GROUP [--dry-run] [--long-pause] [FLAGS]
-       quorate shard repair [ADDRESS…] [--accept-loss] [FLAGS]
+       quorate shard sync --from GROUP [--dry-run] [--delete] [FLAGS]
+       quorate shard repair [ADDRESS…] [--dry-run] [--accept-loss=GROUPS] [--assume-stopped LIST] [FLAGS]
+       quorate shard drop GROUP [--dry-run] [FLAGS]
        quorate shard status [--brief] [FLAGS]
 
   create   makes running, empty clusters the groups 0, 1, … of one Redis Cluster, with equal shares of
@@ -37,17 +43,25 @@ usage: quorate shard create ADDRESS… [--yes | --dry-run [--seconds N]] [FLAGS]
   balance  moves slots until all groups have about the same number of bytes
   move     moves these slots, or drops the plans
   remove   moves all slots of a group to the others, and forgets it
-  repair   lets restored or recovered groups serve again, and ends all moves. Name each such group
+  sync     gives all groups the users and the functions of one group
+  repair   lets restored or recovered groups serve again, and ends all moves. Name each such group, and
+           give another one in --connect. It first shows what each group would lose
+  drop     deletes the keys that a group keeps, but does not serve, since a repair
   status   shows each group
 
 An ADDRESS is that of any node of a cluster, for clients. Each command can be repeated. A plan goes on
 without the command.
 
-  --dry-run       only show the plan; for 'create', what would break among the data and the commands
+  --dry-run       only show what would be done; for 'create', what would break among data and commands
   --seconds N     for how long that watches the commands (10)
   --yes           let a single cluster with data become a group; it then has the rules of Redis Cluster
   --long-pause    also move slots above 8 MiB, whose clients wait meanwhile
-  --accept-loss   give up groups that are stopped for good, and serve their slots without their keys
+  --delete        also delete the users and the libraries that the group of --from lacks
+  --accept-loss=GROUPS
+                  agree that these groups, such as 1,2, lose keys: all if they are stopped for good, or
+                  those that their backups lack. Without a list, it holds if only one group loses keys
+  --assume-stopped LIST
+                  whatever answers at these addresses is no node of this cluster
   --brief         for scripts: only the number, a node and the slots of each group, and nothing for a
                   cluster without shards. The exit code is 3 while slots move
   --connect LIST  client addresses of one or more nodes (127.0.0.1:7101,127.0.0.1:7102,127.0.0.1:7103)
@@ -58,13 +72,15 @@ Exit codes: 0 done, or all groups serve; 2 a flag or a cluster cannot be used, a
 ";
 
 /// Each with its flags.
-const COMMANDS: [(&str, &[&str]); 7] = [
+const COMMANDS: [(&str, &[&str]); 9] = [
     ("shard create", &["yes", "dry-run", "seconds="]),
     ("shard add", &[]),
     ("shard balance", &["dry-run", "long-pause"]),
     ("shard move", &["to=", "cancel", "dry-run", "long-pause"]),
     ("shard remove", &["dry-run", "long-pause"]),
-    ("shard repair", &["accept-loss"]),
+    ("shard sync", &["from=", "dry-run", "delete"]),
+    ("shard repair", &["dry-run", "accept-loss[=]", "assume-stopped="]),
+    ("shard drop", &["dry-run"]),
     ("shard status", &["brief"]),
 ];
 
@@ -75,7 +91,7 @@ pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
         Some((command, flags)) => Arguments::parse(command, parser, flags, Some(&mut target))?,
         None if name == "--help" || name == "-h" => None,
         None => return Err(Usage(
-            "shard takes create, add, balance, move, remove, repair or status; see 'quorate shard --help'"
+            "shard takes create, add, balance, move, remove, sync, repair, drop or status; see 'quorate shard --help'"
                 .into(),
         )
         .into()),
@@ -108,8 +124,24 @@ pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
             terms,
         ),
         ("remove", [number]) => members::remove(&target, group(number)?, terms),
-        ("repair", _) => members::repair(&named()?, has("accept-loss")),
-        ("status", [] | [_]) if has("brief") => list(&named()?[0]),
+        ("sync", []) => {
+            let from = group(&arguments.required("from")?.to_string_lossy())?;
+            sync::sync(&target, from, has("delete"), terms.is_dry_run)
+        }
+        ("repair", all) => {
+            let text = |flag| arguments.flag(flag).map(|it| it.to_string_lossy());
+            let (accepted, stopped) = (text("accept-loss"), text("assume-stopped"));
+            let mut addresses = all.iter().map(|it| &**it).collect();
+            let consent = consent(accepted.as_deref(), &mut addresses)?;
+            repair::repair(
+                &target,
+                &leads(&target, &addresses, stopped.as_deref())?,
+                &consent,
+                terms.is_dry_run,
+            )
+        }
+        ("drop", [number]) => repair::drop_kept(&target, group(number)?, terms.is_dry_run),
+        ("status", [] | [_]) if has("brief") => status::list(&named()?[0]),
         ("status", [] | [_]) => match &named()?[0].groups()?[..] {
             [] => Err(Failure::not_done(
                 "no node of a sharded cluster answers there; 'quorate status' shows what does",
@@ -138,73 +170,28 @@ fn group(text: &str) -> Result<GroupId, Usage> {
     text.parse().map_err(|_| Usage(format!("{text:?} is no number of a group; see 'quorate shard status'")))
 }
 
-/// Each group speaks for itself, through its leader.
-fn list(target: &ConnectFlags) -> Result<(), Failure> {
-    let (connector, mut is_moving) = (target.credentials.connector()?, false);
-    let leader = |nodes: &[String]| {
-        let mut all = Crawl::new(&connector, nodes, site::GREETING).filter_map(|it| Some(it.answer.ok()?.0));
-        all.find(NodeInfo::leads).ok_or_else(|| {
-            Failure::not_done(printable(&format!(
-                "no leader answers at {}; 'quorate status' shows why",
-                nodes.join(",")
-            )))
-        })
-    };
-    for group in leader(&target.connect)?.groups() {
-        let info = leader(&group.nodes)?;
-        let own = info
-            .groups()
-            .into_iter()
-            .find(|it| it.id == group.id && info.number("shard_group") == Some(it.id));
-        let own =
-            own.ok_or_else(|| Failure::not_done(format!("group {} is not at its addresses", group.id)))?;
-        is_moving |= info.number("shard_moving") == Some(1);
-        say(printable(
-            format!("{} {} {}", own.id, own.nodes.iter().min().map_or("", |it| it), own.slots).trim_end(),
-        ));
+/// The addresses of a repair. Without an operand, `--connect` names the cluster.
+fn leads(target: &ConnectFlags, operands: &[&str], stopped: Option<&str>) -> Result<Leads, Usage> {
+    let mut leads = Leads::default();
+    leads.named = operands.iter().map(|it| address::connect("connect", it)).collect::<Result<_, _>>()?;
+    leads.stopped = stopped.map_or(Ok(Vec::new()), |it| address::connect("assume-stopped", it))?;
+    if leads.named.is_empty() {
+        leads.named.push(target.connect.clone());
+    } else if target.has_address || target.connect != LOCAL_NODES {
+        (leads.others, leads.needs_others) = (target.connect.clone(), target.has_address);
     }
-    if is_moving { Err(Failure::not_done("slots are moving")) } else { Ok(()) }
+    Ok(leads)
 }
 
-/// Prints a line for each group, and their warnings. Fails unless each takes writes, and no move is stuck.
-pub(super) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Result<(), Failure> {
-    let (connector, mut warnings, mut failed) = (target.credentials.connector()?, Vec::new(), Vec::new());
-    let width = groups.iter().map(|it| it.slots.len()).max().unwrap_or(0).clamp(11, 48);
-    let line = |[group, slots, leader, nodes, keys, bytes, version]: [&str; 7]| {
-        say(printable(
-            format!("{group:5}  {slots:width$}  {leader:24}  {nodes:5}  {keys:>10}  {bytes:>12}  {version}")
-                .trim_end(),
-        ));
-    };
-    line(["group", "slots", "leader", "nodes", "keys", "bytes", "version"]);
-    for GroupInfo { id, slots, nodes } in groups {
-        let mut answers = Crawl::new(&connector, nodes, site::GREETING)
-            .filter_map(|it| Some((it.address, it.answer.ok()?.0)));
-        let (leader, info) =
-            answers.find(|(_, info)| info.leads()).unwrap_or(("none".into(), NodeInfo::default()));
-        let of = |name| info.text(name).unwrap_or("-");
-        let up = format!("{}/{}", of("connected_members"), nodes.len());
-        line([
-            &id.to_string(),
-            slots,
-            &leader,
-            &up,
-            of("shard_keys"),
-            of("data_bytes"),
-            of("cluster_version"),
-        ]);
-        let refusal = if info.leads() { info.text("writes_refused") } else { Some("no leader answers") };
-        let refusal = refusal.or((of("shard_stuck") == "1").then_some("its move is stuck"));
-        if let Some(planned @ 1..) = info.number("shard_slots_planned") {
-            say(format_args!("       {planned} slots have yet to leave"));
-        }
-        failed.extend(refusal.map(|why| format!("group {id}: {why}")));
-        for text in (0..).map_while(|n| info.text(&format!("warning{n}"))) {
-            if warnings.iter().all(|(_, known)| known != text) {
-                warnings.push((id, text.to_owned()));
-            }
+/// Reads `--accept-loss`. Its list may also stand among the operands, because no address looks like one.
+fn consent<'a>(flag: Option<&'a str>, operands: &mut Vec<&'a str>) -> Result<Consent, Usage> {
+    let Some(flag) = flag else { return Ok(Consent::Groups(BTreeSet::new())) };
+    let lists: Vec<_> =
+        operands.extract_if(.., |it| !it.contains(':')).chain([flag]).filter(|it| !it.is_empty()).collect();
+    match &lists[..] {
+        [] => Ok(Consent::OneGroup),
+        all => {
+            all.iter().flat_map(|it| it.split(',')).map(group).collect::<Result<_, _>>().map(Consent::Groups)
         }
     }
-    warnings.iter().for_each(|(id, text)| say(printable(&format!("warning of group {id}: {text}"))));
-    if failed.is_empty() { Ok(()) } else { Err(Failure::not_done(printable(&failed.join("; ")))) }
 }

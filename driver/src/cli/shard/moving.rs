@@ -91,7 +91,7 @@ pub(super) fn cancel(target: &ConnectFlags) -> Result<(), Failure> {
 }
 
 fn run(plans: Plans, mut groups: Groups, sizes: &Sizes, terms: Terms) -> Result<(), Failure> {
-    propose(&plans, sizes, terms)?;
+    propose(&mut groups, &plans, sizes, terms)?;
     if terms.is_dry_run {
         return Ok(());
     }
@@ -103,8 +103,13 @@ fn bytes_of(slots: Slots, sizes: &Sizes) -> u64 {
     sizes.range(slots.iter()).map(|(_, bytes)| bytes).sum()
 }
 
-/// Shows the plans with their longest pause. Fails if that is too long.
-pub(super) fn propose(plans: &Plans, sizes: &Sizes, terms: Terms) -> Result<(), Failure> {
+/// Shows the plans with their longest pause. Fails if that is too long, or if a target cannot take its slots.
+pub(super) fn propose(
+    groups: &mut Groups,
+    plans: &Plans,
+    sizes: &Sizes,
+    terms: Terms,
+) -> Result<(), Failure> {
     let mut routes = BTreeMap::<_, (usize, u64)>::new();
     for (from, &(slots, to)) in plans.iter().flat_map(|(from, plan)| plan.iter().map(move |it| (from, it))) {
         let (count, bytes) = routes.entry((from, to)).or_default();
@@ -130,7 +135,8 @@ pub(super) fn propose(plans: &Plans, sizes: &Sizes, terms: Terms) -> Result<(), 
     if routes.is_empty() {
         say("no slot has to move");
     }
-    Ok(())
+    let rooms = groups.rooms()?;
+    groups.survey.check_plans(plans, sizes, &rooms).map_err(refused)
 }
 
 pub(super) fn perform(groups: &mut Groups, plans: Plans, sizes: &Sizes) -> Result<(), Failure> {

@@ -1,12 +1,13 @@
 //! One cluster that is a group, or is to become one.
 
 use std::fmt::Display;
-use std::time::Duration;
+use std::io;
+use std::time::{Duration, Instant};
 
 use quorate::client::ClerkError;
-use quorate::codec::resp::Value;
+use quorate::codec::resp::{Value, write};
 use quorate::raft::NodeId;
-use quorate::shard::{Group, Order, Table};
+use quorate::shard::{Caller, Group, Order, Slots, Table};
 
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, call, printable};
@@ -14,6 +15,7 @@ use crate::flags::Usage;
 use crate::tools::blocking_client::{BlockingConnection, Client};
 use crate::tools::crawl::Crawl;
 use crate::tools::node_info::NodeInfo;
+use crate::tools::server_error::ServerError;
 
 /// How long a node has to say who it is.
 pub(super) const GREETING: Duration = Duration::from_secs(1);
@@ -27,36 +29,40 @@ pub(super) struct Site {
     pub(super) table: Option<Table>,
 }
 
-pub(super) fn refusal(target: &ConnectFlags, why: impl Display) -> Failure {
+fn refusal(target: &ConnectFlags, why: impl Display) -> Failure {
     Usage(printable(&format!("{}: {why}; nothing was changed", target.connect.join(",")))).into()
 }
 
 impl Site {
     pub(super) fn open(target: &ConnectFlags) -> Result<Self, Failure> {
-        let mut client = target.client()?;
+        target.client()?;
+        Self::reach(target).map_err(|why| refusal(target, why))
+    }
+
+    /// Like [`open`](Self::open), with the bare reason as its error.
+    pub(super) fn reach(target: &ConnectFlags) -> Result<Self, String> {
+        let text = |failure: Failure| failure.into_parts().1;
+        let mut client = target.client().map_err(text)?;
         let table = match client.read(&["SHARD", "TABLE"]) {
             Ok(Value::Null) => None,
-            Ok(reply) => Some(
-                reply
-                    .text()
-                    .and_then(|it| Table::decode(it))
-                    .ok_or_else(|| refusal(target, "its table is of another build"))?,
-            ),
-            Err(ClerkError::Command(text)) if text.starts_with(b"ERR unknown") => {
-                return Err(refusal(
-                    target,
-                    "it has no shards: start this build on all nodes, and run 'quorate upgrade'",
-                ));
+            Ok(reply) => {
+                Some(reply.text().and_then(|it| Table::decode(it)).ok_or("its table is of another build")?)
             }
-            Err(error) => return Err(refusal(target, call::failure(&error, &client, target).into_parts().1)),
+            Err(ClerkError::Command(text)) if text.starts_with(b"ERR unknown") => {
+                return Err(
+                    "it has no shards: start this build on all nodes, and run 'quorate upgrade'".into()
+                );
+            }
+            Err(error) => return Err(text(call::failure(&error, &client, target))),
         };
-        let mut crawl = Crawl::new(&target.credentials.connector()?, &target.connect, GREETING);
+        let connector = target.credentials.connector().map_err(|Usage(why)| why)?;
+        let mut crawl = Crawl::new(&connector, &target.connect, GREETING);
         let nodes: Vec<_> = crawl.by_ref().filter_map(|it| it.answer.ok()).collect();
         if nodes.iter().any(|(it, _)| it.text("mode") == Some("standalone")) {
-            return Err(refusal(target, "a node is in standalone mode: start all with --redis-mode cluster"));
+            return Err("a node is in standalone mode: start all with --redis-mode cluster".into());
         }
         if crawl.met_several_clusters() {
-            return Err(refusal(target, "these are several clusters: separate them by spaces"));
+            return Err("these are several clusters: separate them by spaces".into());
         }
         let row = nodes.iter().find_map(|(info, _)| {
             let members = info.text("member_addresses")?.split(',').filter_map(|it| it.split_once('='));
@@ -64,12 +70,51 @@ impl Site {
                 members.filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.into())));
             Some(Group::new(info.cluster()?, NodeId(info.leader()?), members))
         });
-        let row = row.ok_or_else(|| refusal(target, "it has no leader, or this user may not run INFO"))?;
+        let row = row.ok_or("it has no leader, or this user may not run INFO")?;
         // A command may outlive the node that it was given.
-        let client = target
-            .at(target.connect.iter().cloned().chain(row.addresses().map(Into::into)).collect())
-            .client()?;
+        let all = target.connect.iter().cloned().chain(row.addresses().map(Into::into)).collect();
+        let client = target.at(all).client().map_err(text)?;
         Ok(Self { target: target.clone(), client, nodes, row, table })
+    }
+
+    /// The groups that have called any of its nodes. A node of an older build knows none.
+    pub(super) fn callers(&mut self) -> Vec<Caller> {
+        let of_node = |connection: &mut BlockingConnection| {
+            let reply = connection.ask(&["SHARD", "CALLERS"], Instant::now() + GREETING).ok()?;
+            Caller::decode_all(reply.text()?)
+        };
+        self.nodes.iter_mut().filter_map(|(_, it)| of_node(it)).flatten().collect()
+    }
+
+    /// The number of keys that it stores in these slots, whether or not it serves them.
+    pub(super) fn count_keys(&mut self, ranges: &[Slots]) -> Result<u64, Failure> {
+        let (slots, connector): (Vec<_>, _) =
+            (ranges.iter().flat_map(|it| it.iter()).collect(), self.target.credentials.connector()?);
+        let count_at = |address: &str| {
+            let until = Instant::now() + self.target.timeout;
+            let (mut connection, mut sum) =
+                (BlockingConnection::connect_with(&connector, address, until)?, 0);
+            for batch in slots.chunks(1024) {
+                let mut requests = Vec::new();
+                batch.iter().for_each(|it| {
+                    write::request(&mut requests, &["CLUSTER", "COUNTKEYSINSLOT", &it.to_string()])
+                });
+                connection.send(&requests, until)?;
+                for _ in batch {
+                    match connection.reply(until)? {
+                        Value::Integer(keys) => sum += keys.unsigned_abs(),
+                        Value::Error(text) => return Err(ServerError::new(text).into()),
+                        _ => return Err(io::ErrorKind::InvalidData.into()),
+                    }
+                }
+            }
+            io::Result::Ok(sum)
+        };
+        let mut counted = Err(io::ErrorKind::NotFound.into());
+        for address in self.target.connect.iter().map(String::as_str).chain(self.row.addresses()) {
+            counted = counted.or_else(|_| count_at(address));
+        }
+        counted.map_err(|why| self.refuse(format_args!("its keys cannot be counted: {why}")))
     }
 
     pub(super) fn refuse(&self, why: impl Display) -> Failure {

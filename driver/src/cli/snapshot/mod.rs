@@ -95,7 +95,7 @@ fn save(arguments: &Arguments, target: &ConnectFlags, inspect: Inspect) -> Resul
     if arguments.flag("all").is_some() {
         return save_all(file.as_ref(), target, arguments.flag("stale").is_some(), inspect);
     }
-    if target.group.is_none() && target.groups()?.len() > 1 {
+    if target.concerned_groups()?.len() > 1 {
         return Err(Usage(
             "this cluster has several groups, and a file holds one: give --all DIR, or --group N".into(),
         )
@@ -133,12 +133,12 @@ fn save_all(
             .map_err(Failure::not_done)?;
         if info.number("shard_group") != Some(group.id) {
             return Err(Failure::not_done(format!(
-                "{address} is not of group {}: run 'quorate shard repair'",
+                "{address} is not of group {}, so nothing was saved: see 'quorate shard status'",
                 group.id
             )));
         }
         // Otherwise two files might have the same slot, or none.
-        if info.number("shard_moving") == Some(1)
+        if info.moves_slots()
             || !info.groups().iter().any(|it| (it.id, &it.slots) == (group.id, &group.slots))
         {
             return Err(Failure::not_done(

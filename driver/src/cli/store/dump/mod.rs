@@ -30,6 +30,8 @@ impl<T: BufRead + Seek + Send> Source for T {}
 pub(super) enum Dump {
     Rdb(Box<dyn Source>),
     Backup(Box<dyn Source>),
+    /// The backup of a group, of which only the keys count that the group keeps from a repair.
+    Kept(Box<dyn Source>),
     Json(String),
     Aof(aof::Replay),
 }
@@ -82,6 +84,7 @@ impl Dump {
         match self {
             Self::Rdb(source) => source.rewind().and_then(|()| read_rdb(source, visit)),
             Self::Backup(source) => source.rewind().and_then(|()| scan(source, visit)),
+            Self::Kept(source) => source.rewind().and_then(|()| scan_kept(source, visit)),
             Self::Json(text) => json::read(text, visit),
             Self::Aof(replay) => {
                 replay.each(visit);
@@ -112,7 +115,13 @@ pub(super) fn inspect(file: &mut dyn Read) -> io::Result<Contents> {
     Ok(Contents { meta, summary: scanner.finish().map_err(refused_state)? })
 }
 
-/// The same, and shows its keys and libraries.
+fn scan_kept(file: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
+    let mut scanner = KeyScanner::new(|key| show(key, visit)).of_kept_keys();
+    verify(file, |bytes| scanner.push(bytes))?;
+    scanner.finish().map(drop).map_err(refused_state)
+}
+
+/// Verifies a backup, and shows its keys and libraries.
 pub(super) fn scan(file: &mut dyn Read, visit: Visit<'_>) -> io::Result<()> {
     let mut scanner = KeyScanner::new(|key| show(key, visit));
     verify(file, |bytes| scanner.push(bytes))?;

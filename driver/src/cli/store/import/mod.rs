@@ -70,6 +70,7 @@ The password may also be in QUORATE_SOURCE_PASSWORD. rediss:// takes --source-tl
   --overwrite              take a cluster that is not empty, and delete what the running source lacks
   --partial                leave out what cannot come in, such as values of modules, and allow evictions
   --strings-only           take only the strings of one database, and leave out all else
+  --kept                   from a backup of a group, take only the keys that it keeps since a repair
   --db N                   take only this database of the dump, into database 0 (all; 0 with --strings-only)
   --dry-run                write nothing: check the dump, and say what it contains. For a running source or
                            with --connect, count the cluster's keys that would be deleted or replaced
@@ -91,7 +92,7 @@ impl Line {
     fn parse(command: &'static str, mut parser: Parser, own: &[&str], help: &str) -> Done<Option<Self>> {
         let words = parser.try_raw_args().map(|it| it.as_slice().to_vec()).unwrap_or_default();
         let mut target = ConnectFlags::new(&LOCAL_NODES, Duration::from_secs(15), 3_600_000);
-        let known = [own, &["partial", "strings-only", "db="], source::FLAGS].concat();
+        let known = [own, &["partial", "strings-only", "db=", "kept"], source::FLAGS].concat();
         let Some(arguments) = Arguments::parse(command, parser, &known, Some(&mut target))? else {
             print_help(help);
             return Ok(None);
@@ -109,7 +110,7 @@ impl Line {
     }
 
     fn source(&self, url: &OsStr) -> Done<Source> {
-        if let Some(flag) = ["existing", "strings-only", "db"].into_iter().find(|it| self.has(it)) {
+        if let Some(flag) = ["existing", "kept", "strings-only", "db"].into_iter().find(|it| self.has(it)) {
             return Err(Usage::flag(flag, "is for a FILE: a running source is taken as a whole").into());
         }
         Ok(Source::parse(&url.to_string_lossy(), &self.arguments, self.target.timeout)?)
@@ -125,6 +126,12 @@ impl Line {
         let mut census = Census::new(db, self.has("strings-only"), unix_ms());
         let unusable = |error: io::Error| Usage(format!("{}: {error}; nothing was written", file.display()));
         let mut dump = Dump::open(file.as_ref(), census.now).map_err(unusable)?;
+        if self.has("kept") {
+            let Dump::Backup(file) = dump else {
+                return Err(Usage::flag("kept", "is for a backup of a group").into());
+            };
+            dump = Dump::Kept(file);
+        }
         dump.each(&mut |entry| census.count(entry)).map_err(unusable)?;
         Ok((dump, census))
     }
@@ -144,14 +151,14 @@ impl Line {
         let is_passed = |flag: &str| {
             ConnectFlags::takes(flag)
                 || flag.starts_with("source-")
-                || matches!(flag, "partial" | "strings-only" | "db")
+                || matches!(flag, "partial" | "strings-only" | "db" | "kept")
         };
         let mut words: Vec<String> = source.iter().map(|&it| it.into()).collect();
         let mut rest = self.words.iter().map(|it| it.to_string_lossy().into_owned());
         while let Some(word) = rest.next() {
             if word.strip_prefix("--").and_then(|it| it.split('=').next()).is_some_and(is_passed) {
-                let has_value =
-                    !word.contains('=') && !matches!(&*word, "--partial" | "--strings-only" | "--tls");
+                let has_value = !word.contains('=')
+                    && !matches!(&*word, "--partial" | "--strings-only" | "--kept" | "--tls");
                 words.extend([word].into_iter().chain(rest.by_ref().take(has_value.into())));
             }
         }
@@ -255,6 +262,13 @@ fn import_by_scan(source: &Source, masters: &mut [Master<'_>], mut sender: Sende
 }
 
 fn import_dump(file: &OsStr, line: &Line) -> Done {
+    if line.has("kept") && !line.has("existing") && !line.has("dry-run") {
+        return Err(Usage::flag(
+            "kept",
+            "takes older keys, so give --existing keep, or else --existing replace",
+        )
+        .into());
+    }
     if line.has("overwrite") {
         return Err(Usage::flag("overwrite", "is for a running source: a dump deletes nothing").into());
     }
@@ -309,7 +323,7 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
             Some(file.rewind().and_then(|()| file.fill_buf()).ok().and_then(rdb::is_of_cluster))
         }
         Dump::Aof(_) => Some(None),
-        Dump::Backup(_) | Dump::Json(_) => None,
+        Dump::Backup(_) | Dump::Kept(_) | Dump::Json(_) => None,
     };
     is_of_cluster.map_or(Ok(()), |it| {
         link.links[0].compare_modes(it.or(census.has_other_databases.then_some(false)))

@@ -1,0 +1,107 @@
+//! `quorate shard repair` and `drop`, the two commands that can cost keys. A [`Repair`] decides what is done.
+
+use std::collections::BTreeMap;
+use std::slice;
+
+use quorate::shard::{Consent, GroupId, Leads, Order, Repair};
+
+use super::create::check_logins;
+use super::groups::{Groups, refused};
+use super::search;
+use super::site::Site;
+use crate::cli::connect_flags::ConnectFlags;
+use crate::cli::{Failure, printable, say};
+use crate::os::process::random_u128;
+
+type Sites = BTreeMap<GroupId, Site>;
+
+pub(super) fn repair(
+    flags: &ConnectFlags,
+    leads: &Leads,
+    consent: &Consent,
+    is_dry_run: bool,
+) -> Result<(), Failure> {
+    let plan = search::plan(flags, leads)?.map_err(refused)?;
+    let targets: Vec<_> =
+        plan.addresses().map(|(id, address)| (id, flags.at(vec![address.into()]))).collect();
+    let mut sites =
+        targets.iter().map(|(id, it)| Ok((*id, Site::open(it)?))).collect::<Result<Sites, Failure>>()?;
+    let shown = describe(&plan, &mut sites)?;
+    shown.iter().for_each(|line| say(printable(line)));
+    let accepted = plan.check(consent).map_err(refused)?;
+    check_logins(sites.values_mut().collect())?;
+    if is_dry_run {
+        say("this was a dry run, and nothing was changed");
+        return Ok(());
+    }
+
+    let unfinished = |why: String| {
+        Failure::not_done(printable(&format!(
+            "{why}. No slot has changed its group and no key was deleted, but no slot moves until a repair has ended"
+        )))
+    };
+    let (era, orders) = plan.freeze(random_u128().map_err(Failure::not_done)? as u32);
+    send(&mut sites, &orders).map_err(|(_, why)| unfinished(why))?;
+    let exact = search::plan(flags, leads)?.map_err(|it| unfinished(it.to_string()))?;
+    let orders = plan.finish(era, &exact, &accepted).map_err(|it| unfinished(it.to_string()))?;
+    send(&mut sites, &orders).map_err(|(id, why)| {
+        Failure::not_done(format!("{why}. The repair has not reached group {id} and the later ones"))
+    })?;
+    let losses: Vec<_> = exact.losses().iter().map(GroupId::to_string).collect();
+    match &losses[..] {
+        [] => say("repaired, and nothing was given up"),
+        all => say(format_args!("repaired, with the loss shown above for group {}", all.join(" and "))),
+    }
+    Groups::open(&targets.into_iter().map(|(_, it)| it).collect::<Vec<_>>())
+        .and_then(Groups::conclude)
+        .map_err(|failure| Failure::not_done(format!("the repair has ended, but {}", reason_of(failure))))
+}
+
+/// The text of a failure, without its claim that nothing was changed.
+fn reason_of(failure: Failure) -> String {
+    failure.into_parts().1.trim_end_matches("; nothing was changed").into()
+}
+
+fn describe(plan: &Repair, sites: &mut Sites) -> Result<Vec<String>, Failure> {
+    let mut failure = None;
+    let lines = plan.describe(&mut |id, slots| {
+        let counted = sites.get_mut(&id).map_or(Ok(0), |site| site.count_keys(slots));
+        counted.map_err(|it| failure = Some(it)).unwrap_or(0)
+    });
+    failure.map_or(Ok(lines), Err)
+}
+
+/// The error names the first group that has not confirmed its order.
+fn send(sites: &mut Sites, orders: &[Order]) -> Result<(), (GroupId, String)> {
+    for order in orders {
+        let sent = sites.get_mut(&order.to()).into_iter().try_for_each(|site| site.obey(order));
+        sent.map_err(|failure| (order.to(), reason_of(failure)))?;
+    }
+    Ok(())
+}
+
+/// Deletes the keys that repairs have taken away from a group.
+pub(super) fn drop_kept(target: &ConnectFlags, id: GroupId, is_dry_run: bool) -> Result<(), Failure> {
+    let mut groups = Groups::open(slice::from_ref(target))?;
+    groups.survey.check().map_err(refused)?;
+    let found = groups.survey.tables().find(|it| it.own == id).zip(groups.sites.get_mut(&id));
+    let (table, site) =
+        found.ok_or_else(|| refused(format_args!("there is no group {id}; see 'quorate shard status'")))?;
+    if table.kept().is_empty() {
+        say(format_args!("group {id} keeps no keys of other groups"));
+        return Ok(());
+    }
+    let keys = site.count_keys(table.kept())?;
+    let slots: Vec<_> = table.kept().iter().map(ToString::to_string).collect();
+    say(format_args!("group {id} keeps {keys} keys of slots {}, which it does not serve", slots.join(" ")));
+    if is_dry_run {
+        say(format_args!(
+            "this was a dry run. To bring in those that the cluster lacks, run 'quorate snapshot save FILE --group {id}' \
+             and 'quorate import FILE --kept --existing keep'. That also revives keys that were deleted since"
+        ));
+        return Ok(());
+    }
+    site.obey(&table.drop_kept())?;
+    say(format_args!("dropped these {keys} keys"));
+    Ok(())
+}

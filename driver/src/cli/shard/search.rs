@@ -1,0 +1,120 @@
+//! Answers the questions of a [`Search`] over the network. The search and its plan make all decisions.
+
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use quorate::shard::{Advice, Findings, Leads, Question, Refusal, Repair, Search, Sighting};
+
+use super::site::{GREETING, Site};
+use crate::cli::Failure;
+use crate::cli::connect_flags::ConnectFlags;
+use crate::tools::blocking_client::{BlockingConnection, Connector};
+use crate::tools::node_info::NodeInfo;
+use crate::tools::server_error::ServerError;
+
+/// How long one search waits for the leader of a cluster.
+const READING: Duration = Duration::from_secs(3);
+
+/// How many addresses are probed at the same time.
+const AT_ONCE: usize = 64;
+
+/// Plans a repair. An obstacle that may pass by itself, such as an election, has the time of `--timeout-ms`.
+pub(super) fn plan(flags: &ConnectFlags, leads: &Leads) -> Result<Result<Repair, Refusal>, Failure> {
+    let (connector, end) = (flags.credentials.connector()?, Instant::now() + flags.timeout);
+    loop {
+        let mut search = Search::new(leads.clone());
+        while let Some(question) = search.question() {
+            match question {
+                Question::Probe(addresses) => {
+                    let sightings = addresses.chunks(AT_ONCE).flat_map(|some| probe_all(&connector, some));
+                    addresses
+                        .iter()
+                        .zip(sightings)
+                        .for_each(|(address, it)| search.enter(address.clone(), it));
+                }
+                Question::Read { cluster, addresses } => {
+                    search.enter_cluster(cluster, read(flags.at(addresses)))
+                }
+            }
+        }
+        match search.plan() {
+            Err(Refusal { advice: Advice::Wait(_), .. }) if Instant::now() < end => {
+                thread::sleep(Duration::from_millis(250))
+            }
+            planned => return Ok(planned),
+        }
+    }
+}
+
+fn probe_all(connector: &Connector, addresses: &[String]) -> Vec<Sighting> {
+    let unknown = || Sighting::Busy("this command cannot start a thread".into());
+    thread::scope(|scope| {
+        let start = |address| thread::Builder::new().spawn_scoped(scope, move || probe(connector, address));
+        let threads: Vec<_> = addresses.iter().map(|address| start(address.as_str())).collect();
+        threads.into_iter().map(|it| it.ok().and_then(|it| it.join().ok()).unwrap_or_else(unknown)).collect()
+    })
+}
+
+fn probe(connector: &Connector, address: &str) -> Sighting {
+    let until = Instant::now() + GREETING;
+    let answer = BlockingConnection::connect_with(connector, address, until)
+        .and_then(|mut connection| NodeInfo::ask(&mut connection, until));
+    sighting(answer, || BlockingConnection::connect(address, Instant::now() + GREETING).is_ok())
+}
+
+/// What an answer to `INFO` shows. `takes_connections` tries TCP alone, without TLS and login.
+fn sighting(answer: io::Result<NodeInfo>, takes_connections: impl FnOnce() -> bool) -> Sighting {
+    use io::ErrorKind::{
+        BrokenPipe, ConnectionRefused, ConnectionReset, TimedOut, UnexpectedEof, WouldBlock,
+    };
+    match answer {
+        Ok(info) => match (info.cluster(), info.text("phase")) {
+            (Some(cluster), _) => Sighting::Node(cluster),
+            (None, Some("forming")) => Sighting::Nobody,
+            (None, Some(_)) => Sighting::Busy("the node is reading its disk".into()),
+            (None, None) => Sighting::Refusing("it is no node of Quorate".into()),
+        },
+        Err(error) if ServerError::within(&error).is_some() => Sighting::Refusing(error.to_string()),
+        // A proxy or a mapped port without a server behind it closes the connection without a byte.
+        Err(error)
+            if matches!(error.kind(), ConnectionRefused | ConnectionReset | BrokenPipe | UnexpectedEof) =>
+        {
+            Sighting::Nobody
+        }
+        Err(_) if !takes_connections() => Sighting::Nobody,
+        Err(error) if matches!(error.kind(), TimedOut | WouldBlock) => {
+            Sighting::Busy("it takes connections, and does not answer".into())
+        }
+        Err(error) => Sighting::Refusing(error.to_string()),
+    }
+}
+
+fn read(mut flags: ConnectFlags) -> Result<Findings, String> {
+    flags.timeout = flags.timeout.min(READING);
+    let mut site = Site::reach(&flags)?;
+    // Builds without this line have level 2 if they have shards at all.
+    let level = site.nodes.iter().map(|(info, _)| info.number("shard_level").unwrap_or(2)).max();
+    let callers = site.callers();
+    Ok(Findings::new(site.row, site.table, level.unwrap_or(2), callers))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_address_without_any_answer_counts_as_free() {
+        let of_error = |error: io::Error, takes_connections| sighting(Err(error), || takes_connections);
+        for text in ["WRONGPASS invalid username-password pair", "ERR max number of clients reached"] {
+            assert_eq!(of_error(ServerError::new(text).into(), true), Sighting::Refusing(text.into()));
+        }
+        let untrusted = io::Error::new(io::ErrorKind::InvalidData, "unknown issuer");
+        assert_eq!(of_error(untrusted, true), Sighting::Refusing("unknown issuer".into()));
+        assert!(matches!(of_error(io::ErrorKind::TimedOut.into(), true), Sighting::Busy(_)));
+        assert_eq!(of_error(io::ErrorKind::TimedOut.into(), false), Sighting::Nobody);
+        let of_info = |text| sighting(Ok(NodeInfo::parse(text)), || true);
+        assert!(matches!(of_info("phase:recovering\ncluster_id:0"), Sighting::Busy(_)));
+        assert_eq!(of_info("phase:forming\ncluster_id:0"), Sighting::Nobody);
+        assert_eq!(of_info("phase:running\ncluster_id:1f"), Sighting::Node(31));
+    }
+}

@@ -1,0 +1,211 @@
+//! `quorate shard status`. Each group speaks for itself through its leader, and the answers must fit together.
+
+use std::ops::RangeInclusive;
+
+use super::site::GREETING;
+use crate::cli::connect_flags::ConnectFlags;
+use crate::cli::{Failure, printable, say};
+use crate::tools::blocking_client::Connector;
+use crate::tools::crawl::Crawl;
+use crate::tools::node_info::{GroupInfo, NodeInfo};
+
+const SEE_REPAIR: &str = "'quorate shard repair --dry-run' shows what can be done";
+
+/// What answers at the addresses of a group.
+#[derive(Default)]
+struct Answer {
+    id: u64,
+    /// The address of a leader, and its INFO.
+    leader: Option<(String, NodeInfo)>,
+    has_several_clusters: bool,
+}
+
+impl Answer {
+    fn ask(connector: &Connector, group: &GroupInfo) -> Self {
+        let mut crawl = Crawl::new(connector, &group.nodes, GREETING);
+        let nodes = crawl.by_ref().filter_map(|it| Some((it.address, it.answer.ok()?.0)));
+        let leaders = nodes.filter(|(_, info)| info.leads());
+        let leader = leaders
+            .max_by_key(|(_, info)| (info.number("shard_group") == Some(group.id), info.number("term")));
+        Self { id: group.id, leader, has_several_clusters: crawl.met_several_clusters() }
+    }
+
+    /// The INFO of the leader, if that leads this group.
+    fn info(&self) -> Option<&NodeInfo> {
+        self.leader.as_ref().map(|it| &it.1).filter(|it| it.number("shard_group") == Some(self.id))
+    }
+
+    /// Why the group does not do all its work.
+    fn fault(&self) -> Option<String> {
+        let Some(info) = self.info() else {
+            return Some(match self.leader {
+                Some(_) => format!(
+                    "another cluster answers at its addresses, so it may have lost its data. {SEE_REPAIR}"
+                ),
+                None => "no leader answers".into(),
+            });
+        };
+        let flags = [
+            ("shard_stuck", "its move is stuck"),
+            ("shard_split", "a repair has missed a group that calls it"),
+            ("shard_unreached", "it cannot reach all other groups"),
+        ];
+        let flagged = flags.into_iter().find(|(name, _)| info.number(name) > Some(0)).map(|it| it.1);
+        let several = self.has_several_clusters.then_some("its nodes belong to several clusters");
+        several.or(info.text("writes_refused")).or(flagged).map(Into::into)
+    }
+}
+
+/// All that is wrong, a sentence each.
+fn faults(answers: &[Answer]) -> Vec<String> {
+    let mut all: Vec<_> =
+        answers.iter().filter_map(|it| Some(format!("group {}: {}", it.id, it.fault()?))).collect();
+    let infos = || answers.iter().filter_map(|it| Some((it.id, it.info()?)));
+    let mut tables = infos().filter_map(|(id, info)| Some((id, info.text("shard_id")?)));
+    if let Some((first, model)) = tables.next() {
+        let foreign = tables.filter(|(_, table)| *table != model);
+        all.extend(
+            foreign
+                .map(|(id, _)| format!("group {id} belongs to another sharded cluster than group {first}")),
+        );
+    }
+    // While slots move, one group has taken them before the other one has given them up.
+    if all.is_empty() && infos().all(|(_, info)| info.number("shard_moving") != Some(1)) {
+        let own = |(id, info): (u64, &NodeInfo)| info.groups().into_iter().find(|it| it.id == id);
+        all.extend(coverage_fault(
+            infos().filter_map(own).flat_map(|it| it.ranges().collect::<Vec<_>>()).collect(),
+        ));
+    }
+    all
+}
+
+/// The first slot that the ranges of all groups have twice, or not at all.
+fn coverage_fault(mut ranges: Vec<RangeInclusive<usize>>) -> Option<String> {
+    ranges.sort_by_key(|it| *it.start());
+    let (mut next, end) = (0, quorate::shard::Slots::ALL.iter().len());
+    for range in ranges.into_iter().chain([end..=end]) {
+        if *range.start() < next {
+            return Some(format!("two groups serve slot {}. {SEE_REPAIR}", range.start()));
+        }
+        if *range.start() > next {
+            return Some(format!("no group serves slot {next}. {SEE_REPAIR}"));
+        }
+        next = range.end() + 1;
+    }
+    None
+}
+
+/// Prints a line for each group, and their warnings. Fails unless each slot is served by exactly one group, and the
+/// groups take writes, reach each other and have no stuck move.
+pub(in crate::cli) fn show(target: &ConnectFlags, groups: &[GroupInfo]) -> Result<(), Failure> {
+    let connector = target.credentials.connector()?;
+    let ask = || groups.iter().map(|it| Answer::ask(&connector, it)).collect::<Vec<_>>();
+    let mut answers = ask();
+    if answers.iter().all(|it| it.fault().is_none()) && !faults(&answers).is_empty() {
+        // A short plan may have begun and ended between two answers.
+        answers = ask();
+    }
+    let width = groups.iter().map(|it| it.slots.len()).max().unwrap_or(0).clamp(11, 48);
+    let line = |[group, slots, leader, nodes, keys, bytes, version]: [&str; 7]| {
+        say(printable(
+            format!("{group:5}  {slots:width$}  {leader:24}  {nodes:5}  {keys:>10}  {bytes:>12}  {version}")
+                .trim_end(),
+        ));
+    };
+    line(["group", "slots", "leader", "nodes", "keys", "bytes", "version"]);
+    let mut warnings = Vec::new();
+    for (GroupInfo { id, slots, nodes }, answer) in groups.iter().zip(&answers) {
+        let of = |name| answer.info().and_then(|it| it.text(name));
+        let shown = |name| of(name).unwrap_or("-");
+        let leader = answer.leader.as_ref().filter(|_| answer.info().is_some()).map_or("none", |it| &it.0);
+        let up = format!("{}/{}", shown("connected_members"), nodes.len());
+        line([
+            &id.to_string(),
+            slots,
+            leader,
+            &up,
+            shown("shard_keys"),
+            shown("data_bytes"),
+            shown("cluster_version"),
+        ]);
+        if let Some(planned) = of("shard_slots_planned").filter(|it| *it != "0") {
+            say(format_args!("       {} slots have yet to leave", printable(planned)));
+        }
+        for text in (0..).map_while(|n| answer.info()?.text(&format!("warning{n}"))) {
+            if warnings.iter().all(|(_, known)| *known != text) {
+                warnings.push((id, text));
+            }
+        }
+    }
+    warnings.iter().for_each(|(id, text)| say(printable(&format!("warning of group {id}: {text}"))));
+    match &faults(&answers)[..] {
+        [] => Ok(()),
+        all => Err(Failure::not_done(printable(&all.join("; ")))),
+    }
+}
+
+/// Prints the number, a node and the slots of each group, for scripts. Fails while slots move.
+pub(super) fn list(target: &ConnectFlags) -> Result<(), Failure> {
+    let (connector, mut is_moving) = (target.credentials.connector()?, false);
+    let leader = |nodes: &[String]| {
+        let mut all = Crawl::new(&connector, nodes, GREETING).filter_map(|it| Some(it.answer.ok()?.0));
+        all.find(NodeInfo::leads).ok_or_else(|| {
+            Failure::not_done(printable(&format!(
+                "no leader answers at {}; 'quorate status' shows why",
+                nodes.join(",")
+            )))
+        })
+    };
+    let first = leader(&target.connect)?;
+    if first.number("shard_table_missing") == Some(1) {
+        // A script would take an emptied group for a cluster without shards, and save that as a complete backup.
+        return Err(Failure::not_done(
+            "this cluster should be a group, but has no slot table; see 'quorate status'",
+        ));
+    }
+    for group in first.groups() {
+        let info = leader(&group.nodes)?;
+        let own = info
+            .groups()
+            .into_iter()
+            .find(|it| it.id == group.id && info.number("shard_group") == Some(it.id));
+        let own =
+            own.ok_or_else(|| Failure::not_done(format!("group {} is not at its addresses", group.id)))?;
+        is_moving |= info.moves_slots();
+        say(printable(
+            format!("{} {} {}", own.id, own.nodes.iter().min().map_or("", |it| it), own.slots).trim_end(),
+        ));
+    }
+    if is_moving { Err(Failure::not_done("slots are moving")) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The faults of two groups, whose second leader also reports these lines.
+    fn faults_with(lines: &str) -> Vec<String> {
+        let answer = |id, slots, more| {
+            let text = format!("shard_group:{id}\nshard_id:7\ngroup{id}:slots={slots},nodes=a:1\n{more}");
+            Answer { id, leader: Some(("a:1".into(), NodeInfo::parse(&text))), ..Answer::default() }
+        };
+        faults(&[answer(0, "0-8191", ""), answer(1, "8192-16383", lines)])
+    }
+
+    #[test]
+    fn groups_that_do_not_fit_together_are_not_healthy() {
+        assert!(faults_with("").is_empty());
+        assert!(faults_with("group1:slots=8000-16383,nodes=a:1\nshard_moving:1").is_empty());
+        for (lines, fault) in [
+            ("shard_group:none", "group 1: another cluster answers"),
+            ("shard_id:8", "group 1 belongs to another sharded cluster"),
+            ("shard_unreached:1", "group 1: it cannot reach"),
+            ("shard_split:1", "group 1: a repair has missed"),
+            ("group1:slots=8000-16383,nodes=a:1", "two groups serve slot 8000"),
+            ("group1:slots=8192-9999 10001-16383,nodes=a:1", "no group serves slot 10000"),
+            ("group1:slots=8192-16382,nodes=a:1", "no group serves slot 16383"),
+        ] {
+            assert!(faults_with(lines).concat().starts_with(fault), "{lines}");
+        }
+    }
+}
