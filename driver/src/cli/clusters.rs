@@ -13,7 +13,21 @@ const ADVICE: &str = "\
 If --connect mixes clusters that are meant to be separate, give the addresses of one. Otherwise each may
 have writes that the other lacks, so delete nothing. Stop the nodes of the old cluster, and keep their
 directories. 'quorate recover' or 'quorate snapshot restore' has printed the id of the new one.
-The manual has the steps under \"Old nodes return\".";
+The manual has the steps under \"Old nodes return\". For groups of a sharded cluster, give one address of
+each to 'quorate shard repair --dry-run'.";
+
+/// Whether two clusters are different groups of one sharded cluster. If a repair has made a serving group forget the
+/// other one, both serve the same slots.
+fn are_partners(one: &NodeInfo, other: &NodeInfo) -> bool {
+    let Some((first, second)) = one.number("shard_group").zip(other.number("shard_group")) else {
+        return false;
+    };
+    let knows = |info: &NodeInfo, id| info.text(&format!("group{id}")).is_some();
+    let is_same_table =
+        one.text("shard_id").zip(other.text("shard_id")).is_none_or(|(one, other)| one == other);
+    let has_left = one.is_outside_its_cluster() || other.is_outside_its_cluster();
+    first != second && is_same_table && (has_left || (knows(one, second) && knows(other, first)))
+}
 
 /// Says which nodes are in which cluster, if there are several. Each node comes with its address.
 pub(super) fn describe_split<'a>(nodes: impl Iterator<Item = (&'a str, &'a NodeInfo)>) -> Option<String> {
@@ -24,11 +38,11 @@ pub(super) fn describe_split<'a>(nodes: impl Iterator<Item = (&'a str, &'a NodeI
             clusters.entry(cluster).or_default().push((address, info));
         }
     }
-    // Each group of a sharded cluster has an id of its own, so different groups are no split.
-    let group = |nodes: &Vec<(&str, &NodeInfo)>| nodes.iter().find_map(|(_, it)| it.number("shard_group"));
-    let groups: Vec<_> = clusters.values().map(group).collect();
-    let is_own_group = |(at, it): (usize, &Option<u64>)| it.is_some() && !groups[..at].contains(it);
-    if clusters.len() < 2 || groups.iter().enumerate().all(is_own_group) {
+    let infos: Vec<_> = clusters
+        .values()
+        .filter_map(|nodes| nodes.iter().map(|it| it.1).max_by_key(|it| it.leads()))
+        .collect();
+    if infos.iter().enumerate().all(|(at, one)| infos[..at].iter().all(|other| are_partners(one, other))) {
         return None;
     }
     let count = if clusters.len() == 2 { "two".into() } else { clusters.len().to_string() };
@@ -73,7 +87,9 @@ mod tests {
     #[test]
     fn an_empty_node_and_another_group_are_no_second_cluster() {
         assert_eq!(split(&[(1, "a", ""), (2, "00", "")]), None);
-        assert_eq!(split(&[(1, "a", "shard_group:0"), (1, "b", "shard_group:1")]), None);
+        let first = (1, "a", "shard_group:0\ngroup0:\ngroup1:");
+        assert_eq!(split(&[first, (1, "b", "shard_group:1\ngroup0:\ngroup1:")]), None);
+        assert!(split(&[first, (1, "b", "shard_group:1\ngroup1:")]).is_some(), "it has given group 0 up");
         assert!(split(&[(1, "a", "shard_group:1"), (1, "b", "shard_group:1")]).is_some());
         assert!(split(&[(1, "a", "shard_group:1"), (1, "b", "")]).is_some());
     }

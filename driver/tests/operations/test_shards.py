@@ -234,7 +234,7 @@ def test_a_first_group_serves_the_keys_that_it_starts_with():
 
 def test_kept_keys_can_be_imported(tmp_path):
     with sharded() as groups:
-        groups[1].connect()("SET c 1")
+        groups[1].connect()("RPUSH c 1")
         groups[1].run("snapshot", "save", backup := tmp_path / "backup", "--group=1")
         groups[1].run("shard", "move", 7365, "--to=2")
         groups[2].connect()("DEL c")
@@ -245,8 +245,10 @@ def test_kept_keys_can_be_imported(tmp_path):
             assert "shard drop" in copy.run("shard", "remove", 1, code=2)
             copy.run("snapshot", "save", kept := tmp_path / "kept", "--group=1")
             copy.run("import", kept, "--kept", code=2)
+            assert "--kept" in copy.run("import", kept, "--dry-run")
+            copy.run("shard", "move", "0-4000", "--to=2")
             assert "imported 1 keys" in copy.run("import", kept, "--kept", "--existing=keep")
-            assert groups[2].connect()("GET c") == b"1" and "dropped these 1 keys" in copy.run("shard", "drop", 1)
+            assert groups[2].connect()("LPOP c") == b"1" and "dropped these 1 keys" in copy.run("shard", "drop", 1)
             copy.run("shard", "move", 7365, "--to=1")
 
 

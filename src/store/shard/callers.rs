@@ -81,9 +81,9 @@ impl Callers {
     }
 
     /// The running groups of the same sharded cluster that `table` has never heard of. A repair has then missed
-    /// them, and both sides serve their slots.
+    /// them, and both sides serve their slots. A stopped group leaves this list before a repair would go on.
     pub(crate) fn strangers<'a>(&'a self, now: Micros, table: &'a Table) -> impl Iterator<Item = &'a Caller> {
-        let recent = self.0.values().filter(move |(_, at)| now < at + 3 * LIVELY).map(|(it, _)| it);
+        let recent = self.0.values().filter(move |(_, at)| now < at + LIVELY * 2 / 3).map(|(it, _)| it);
         recent.filter(|it| it.table == table.id && it.group >= table.next)
     }
 }

@@ -300,7 +300,7 @@ impl Mover {
             level: store.level(),
             digests: table.groups[&table.own].digests,
             details: (store.level() >= level::SAFE_REPAIRS)
-                .then(|| (slots, [store.size().keys, store.size().mortal])),
+                .then(|| (slots, [store.bytes(), store.lasting_bytes()])),
         };
         self.post(now, table, to, Kind::Offer, news::encode(&offer))
     }

@@ -14,6 +14,9 @@ use crate::time::Millis;
 pub(crate) const WRITE: u8 = 0x48;
 pub(crate) const READ: u8 = 0xca;
 
+/// The word of SHARD SIZES that asks for the bytes of all keys without an expiry time.
+pub(crate) const LASTING: &str = "lasting";
+
 /// The code of the error for a group that was restored elsewhere.
 pub(crate) const REPLACED: &str = "REPLACED";
 
@@ -75,7 +78,7 @@ pub(crate) struct Offer {
     /// The source's level of the store, and the digests of its row.
     pub(crate) level: u64,
     pub(crate) digests: [u64; 3],
-    /// From level 3 on: the slots, and how many keys the source has in all and with an expiry time.
+    /// From level 3 on: the slots, and the source's bytes of all keys and of those without an expiry time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) details: Option<(Slots, [u64; 2])>,
 }

@@ -52,7 +52,8 @@ impl Advice {
 fn rescue(address: &str) -> String {
     format!(
         "save its keys by 'quorate snapshot save FILE --connect {address}', stop it, and bring them in by \
-         'quorate import FILE --existing keep'"
+         'quorate import FILE --existing keep'. That adds only the keys that the cluster lacks. 'quorate verify FILE \
+         --ignore-surplus' then lists those that differ, of which the file may have the newer values"
     )
 }
 
@@ -67,16 +68,16 @@ impl fmt::Display for Refusal {
                  --assume-stopped={address}"
             ),
             Advice::LeaveOut(address) => write!(f, "repeat the command without {address}"),
-            Advice::Name(address) => write!(f, "name {address} to 'quorate shard repair' too, or stop it"),
+            Advice::Name(address) => write!(f, "name {address} to 'quorate shard repair' too"),
             Advice::Stop(_) => f.write_str(
-                "it has the newest keys, so keep it if it works. Otherwise stop all of its nodes for good, and repeat \
-                 the command",
+                "no copy replaces a group that runs, because it would lack the latest writes. Leave the copy out. Only \
+                 if the group cannot be fixed, stop all of its nodes for good, and repeat the command",
             ),
             Advice::Rescue(address) => write!(f, "no repair takes it back, so {}", rescue(address)),
             Advice::Choose(..) => write!(
                 f,
-                "no repair can merge them. Choose the side that goes on. For each group of the other side, {}. Run \
-                 this command for the first side before you import",
+                "no repair can merge them. Choose the side that goes on, usually the one that was never restored, and \
+                 repair it when the other one is stopped. For each group of the other side, {}",
                 rescue("ADDRESS --group N")
             ),
             Advice::AcceptLoss(groups) => {

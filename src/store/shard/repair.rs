@@ -14,7 +14,7 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use super::slots::{contains, listed, ranges_where};
+use super::slots::{Claim, contains, listed, ranges_where};
 use super::{Advice, Epoch, GroupId, Order, Refusal, Slots, Survey, Table};
 use crate::kv::level;
 
@@ -40,9 +40,9 @@ pub enum Consent {
 /// What a repair does to the keys of one group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
-    /// The group is forgotten, and its slots are served without their keys.
+    /// The group is forgotten. Its slots are served without their keys, or with those of an older backup.
     GivenUp,
-    /// The group got these slots after its backup was saved. They are served without their keys.
+    /// The group got these slots after its backup was saved. They are served in the same way.
     Lacking,
     /// The slots go to others, and the store is too old to keep their keys.
     Deleted,
@@ -79,16 +79,16 @@ impl Repair {
         let given_up = &self.survey.missing() - &self.unborn;
         let mut all: BTreeMap<_, _> =
             given_up.iter().map(|id| ((*id, Effect::GivenUp), Vec::new())).collect();
-        let newest_holder =
-            |slot| self.survey.tables().map(|it| it.claims.of(slot)).max_by_key(|it| it.1).map(|it| it.0);
         // Between the reads of two tables, slots may have passed from one to the other.
         let is_moving =
             self.survey.tables().any(|it| it.moves.are_open() && !it.is_frozen() && !self.is_copy(it));
-        let orphans = self.survey.orphans();
-        let each = orphans
-            .iter()
-            .flat_map(|it| it.iter())
-            .filter_map(|it| Some((Slots(it, it), newest_holder(it)?)));
+        // A slot's last writes are gone if no group holds it, or if an older backup has it and not its last holder.
+        let lost_by = |(slot, holder): (u16, Option<Claim>)| {
+            let Claim(last, epoch) =
+                self.survey.tables().map(|it| it.claims.of(slot)).max_by_key(|it| it.1)?;
+            holder.is_none_or(|it| it.0 != last && it.1 < epoch).then_some((Slots(slot, slot), last))
+        };
+        let each = Slots::ALL.iter().zip(self.survey.holders()).filter_map(lost_by);
         for (slots, id) in super::slots::joined(each) {
             if !(is_moving && self.survey.tables().any(|it| it.own == id && !self.is_copy(it))) {
                 let effect = if given_up.contains(&id) { Effect::GivenUp } else { Effect::Lacking };
@@ -125,6 +125,13 @@ impl Repair {
         self.effects().into_keys().filter(is_loss).map(|(id, _)| id).collect()
     }
 
+    fn last_report(&self, id: GroupId) -> String {
+        match self.last_keys.get(&id) {
+            Some(keys) => format!("the group last reported {keys} keys"),
+            None => "no running node knows how many keys the group had".into(),
+        }
+    }
+
     /// What the repair does, a sentence each. `count` returns how many keys a group that takes part has in some slots.
     pub fn describe(&self, count: &mut dyn FnMut(GroupId, &[Slots]) -> u64) -> Vec<String> {
         let mut lines = Vec::new();
@@ -137,17 +144,19 @@ impl Repair {
         for id in self.survey.tables().filter(|it| self.is_copy(it)).map(|it| it.own) {
             let keys = count(id, &ranges_where(|slot| assignment[usize::from(slot)] == id));
             let address = &self.participants[&id].address;
-            lines.push(format!("group {id}: the copy at {address} takes over, with {keys} keys"));
+            let mut line = format!("group {id}: the copy at {address} takes over, with {keys} keys");
+            if !self.is_separate {
+                line += &format!(". It lacks all later writes of the group, and {}", self.last_report(id));
+            }
+            lines.push(line);
         }
         for ((id, effect), slots) in self.effects() {
-            let (list, reported) = (listed(&slots), self.last_keys.get(&id));
-            let reported = reported
-                .map_or("its number of keys is not known".into(), |it| format!("it last reported {it} keys"));
+            let (list, reported) = (listed(&slots), self.last_report(id));
             lines.push(match effect {
                 Effect::GivenUp if slots.is_empty() => format!("group {id}: LOSS of the group, which has no slots; {reported}"),
                 Effect::GivenUp => format!("group {id}: LOSS of the group, with all keys of slots {list}; {reported}"),
                 Effect::Lacking => format!(
-                    "group {id}: LOSS of all keys of slots {list}, which it got after its backup; {reported} in all its slots"
+                    "group {id}: LOSS of all keys of slots {list}, which it got after its backup; {reported}"
                 ),
                 Effect::Deleted => format!(
                     "group {id}: its {} older keys of slots {list} are deleted, because other groups hold those. After \

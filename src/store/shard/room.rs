@@ -5,41 +5,42 @@ use alloc::format;
 use alloc::string::String;
 
 use super::{GroupId, Plan, Sizes, Survey};
-use crate::replica::{MemoryLimit, StateSize};
+use crate::replica::MemoryLimit;
 
 /// The memory of one group.
 #[derive(Debug, Clone, Copy)]
 pub struct Room {
     limit: MemoryLimit,
     bytes: u64,
-    size: StateSize,
+    lasting: u64,
 }
 
 impl Room {
-    /// A group with this `maxmemory` and policy, whose keys count so many `bytes`.
-    pub fn new(limit: MemoryLimit, bytes: u64, size: StateSize) -> Self {
-        Self { limit, bytes, size }
+    /// A group with this `maxmemory` and policy. Its keys count `bytes`, and those without an expiry time `lasting`.
+    pub fn new(limit: MemoryLimit, bytes: u64, lasting: u64) -> Self {
+        Self { limit, bytes, lasting: lasting.min(bytes) }
     }
 
-    /// The part of `bytes` that this group's policy cannot evict, if they come from a store of this `size`. Keys
-    /// with an expiry time are assumed to be as long as the others.
-    pub(crate) fn lasting(&self, bytes: u64, size: StateSize) -> u64 {
-        if self.limit.choice.is_some_and(|it| !it.is_volatile) {
-            return 0;
+    /// The part of `bytes` from the group `source` that this group's policy cannot evict. All slots of the source
+    /// are assumed to have the same share of keys with an expiry time.
+    pub(crate) fn lasting(&self, bytes: u64, source: &Self) -> u64 {
+        match self.limit.choice {
+            Some(choice) if !choice.is_volatile => 0,
+            _ if !self.limit.is_cache() || source.bytes == 0 => bytes,
+            _ => (u128::from(bytes) * u128::from(source.lasting) / u128::from(source.bytes)) as u64,
         }
-        let evictable = if self.limit.is_cache() { size.mortal.min(size.keys) } else { 0 };
-        bytes - (u128::from(bytes) * u128::from(evictable) / u128::from(size.keys.max(1))) as u64
     }
 
     /// Whether the group stays within 90 % of its limit if so many bytes leave, and so many lasting ones arrive.
     pub(crate) fn takes(&self, leaving: u64, arriving: u64) -> bool {
-        let own = self.lasting(self.bytes.saturating_sub(leaving), self.size);
+        let own = self.lasting(self.bytes.saturating_sub(leaving), self);
         self.limit.bytes == 0 || own.saturating_add(arriving) <= self.limit.bytes / 10 * 9
     }
 }
 
 impl Survey {
-    /// Checks that plans can end. A group that `rooms` lacks counts as unlimited.
+    /// Checks that plans can end. A group that `rooms` lacks counts as unlimited. Returns the caches that
+    /// will evict keys to make room, each with about so many bytes.
     ///
     /// # Errors
     ///
@@ -49,7 +50,8 @@ impl Survey {
         plans: &BTreeMap<GroupId, Plan>,
         sizes: &Sizes,
         rooms: &BTreeMap<GroupId, Room>,
-    ) -> Result<(), String> {
+    ) -> Result<BTreeMap<GroupId, u64>, String> {
+        let mut evictions = BTreeMap::new();
         let moves =
             || plans.iter().flat_map(|(from, plan)| plan.iter().map(move |&(slots, to)| (*from, slots, to)));
         let bytes_of = |slots: super::Slots| sizes.range(slots.iter()).map(|(_, bytes)| bytes).sum::<u64>();
@@ -61,9 +63,10 @@ impl Survey {
                 return Err(format!("{warning}. Those slots cannot move there until the keys are dropped"));
             }
             let Some(room) = rooms.get(&id) else { continue };
-            let size_of = |from| rooms.get(&from).map_or(StateSize::default(), |it: &Room| it.size);
-            let arriving =
-                arrivals().map(|(from, slots, _)| room.lasting(bytes_of(slots), size_of(from))).sum();
+            let lasting = |(from, slots, _)| {
+                rooms.get(&from).map_or(bytes_of(slots), |it| room.lasting(bytes_of(slots), it))
+            };
+            let arriving = arrivals().map(lasting).sum();
             let leaving = moves().filter(|(from, ..)| *from == id).map(|it| bytes_of(it.1)).sum();
             if !room.takes(leaving, arriving) {
                 return Err(format!(
@@ -72,7 +75,11 @@ impl Survey {
                     room.limit.bytes
                 ));
             }
+            let all = (room.bytes + arrivals().map(|it| bytes_of(it.1)).sum::<u64>()).saturating_sub(leaving);
+            evictions.extend(
+                (room.limit.bytes > 0 && all > room.limit.bytes).then(|| (id, all - room.limit.bytes)),
+            );
         }
-        Ok(())
+        Ok(evictions)
     }
 }

@@ -87,6 +87,10 @@ pub struct Search {
     pub(super) clusters: BTreeMap<u128, Result<Findings, String>>,
 }
 
+fn follows_all_leads() -> bool {
+    !planted!("repair-looks-only-at-the-backup")
+}
+
 impl Search {
     /// A search that has seen nothing yet.
     pub fn new(leads: Leads) -> Self {
@@ -105,7 +109,7 @@ impl Search {
         let named = || self.leads.named.iter().flatten();
         let ids: BTreeSet<_> =
             named().filter_map(|it| Some(self.findings_at(it)?.table.as_ref()?.id)).collect();
-        let others = self.leads.others.iter().filter(|_| !planted!("repair-looks-only-at-the-backup"));
+        let others = self.leads.others.iter().filter(|_| follows_all_leads());
         let tables = self.findings().filter_map(|it| it.table.as_ref()).filter(|it| ids.contains(&it.id));
         let callers = self.callers().filter(|it| ids.contains(&it.table) && it.is_recent());
         let rows = tables.flat_map(|it| it.groups.values()).chain(callers.map(|it| &it.row));
@@ -151,6 +155,6 @@ impl Search {
     }
 
     pub(super) fn callers(&self) -> impl Iterator<Item = &Caller> {
-        self.findings().flat_map(|it| &it.callers).filter(|_| !planted!("repair-looks-only-at-the-backup"))
+        self.findings().flat_map(|it| &it.callers).filter(|_| follows_all_leads())
     }
 }

@@ -270,6 +270,13 @@ impl Search {
             if let Some(rival) =
                 rivals().find(|it| it.serves() && site.is_some_and(|site| site.cluster() != it.cluster()))
             {
+                if let Some(it) = site.filter(|it| it.table.is_of(0)) {
+                    let reason = format!(
+                        "group {group} at {} was replaced by the one at {}",
+                        it.address, rival.address
+                    );
+                    return Err(Advice::Rescue(it.address.clone()).because(reason));
+                }
                 self.check_stopped(group, &rival.findings.row)?;
             }
             if site.is_some_and(|it| it.cluster() == row.cluster) {
@@ -280,6 +287,14 @@ impl Search {
             if site.is_none() && !has_slots && self.clusters.get(&row.cluster).is_some_and(Result::is_ok) {
                 unborn.insert(group);
                 continue;
+            }
+            let has_stepped_down = |it: &&Site<'_>| it.cluster() == row.cluster && it.table.is_of(0);
+            if let Some(it) = others.iter().find(has_stepped_down).filter(|_| site.is_none()) {
+                return Err(Advice::Name(it.address.clone()).because(format_args!(
+                    "group {group} at {} has its keys, but stopped serving when another side gave it up. If that side \
+                     is stopped for good, it can come back",
+                    it.address
+                )));
             }
             self.check_stopped(group, row)?;
             if let Some(copy) = rivals().find(|it| site.is_none() && !it.serves()) {

@@ -29,6 +29,10 @@ struct Sight {
     applicants: BTreeSet<String>,
     /// The number of its group, if the cluster is sharded.
     group: Option<u64>,
+    /// The client addresses of the other groups' nodes, each with its group.
+    foreign: Vec<(String, u64)>,
+    /// The addresses with which it is a member: for peers, and for clients.
+    addresses: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +63,20 @@ fn next_step(sight: &Sight, has_added: bool, has_waited: bool) -> Step {
     }
 }
 
+/// Fails if the given `addresses` show that the operator means another node than the member with this id.
+fn check_addresses(sight: &Sight, id: &str, addresses: &[String]) -> Result<(), String> {
+    if let Some((address, group)) = sight.foreign.iter().find(|(it, _)| addresses.contains(it)) {
+        return Err(format!("{address} is a node of group {group}: give --group {group}; nothing was done"));
+    }
+    match sight.is_connected && sight.addresses != addresses {
+        true => Err(format!(
+            "node {id} runs at {}: stop it before another machine replaces it; nothing was done",
+            sight.addresses.join("/")
+        )),
+        false => Ok(()),
+    }
+}
+
 /// The changes that this command has made so far.
 #[derive(Debug, Default, Clone, Copy)]
 struct Changes {
@@ -85,6 +103,7 @@ pub(super) fn run(options: &mut Options) -> Result<(), Failure> {
     let words = options.command.clone();
     let (id, addresses, force) = (&words[2], &words[3..5], &words[5..]);
     let sight = look(options, id)?;
+    check_addresses(&sight, id, addresses).map_err(Failure::not_done)?;
     say(what_is_lost(id, &info(options, "keyspace")?, sight.group));
     if options.is_dry_run {
         say(format_args!("{}; nothing was done", plan(id, &sight)));
@@ -154,7 +173,10 @@ fn look(options: &mut Options, id: &str) -> Result<Sight, Failure> {
     let member = members.iter().find(|it| field(it, "id") == id && field(it, "role") != "applicant");
     let leader = info(options, "quorate")?;
     let is_absent = leader.text("absent_members").is_some_and(|all| all.split(',').any(|it| it == id));
+    let others = leader.groups().into_iter().filter(|it| Some(it.id) != leader.number("shard_group"));
     Ok(Sight {
+        foreign: others.flat_map(|group| group.nodes.into_iter().map(move |it| (it, group.id))).collect(),
+        addresses: member.iter().flat_map(|it| [field(it, "peer"), field(it, "client")]).collect(),
         disk: member.map(|it| field(it, "disk")),
         is_connected: member.is_some() && !is_absent,
         applicants: applications(id, options, Instant::now() + options.target.timeout),
@@ -215,6 +237,20 @@ fn why_stuck(id: &str, sight: &Sight) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_of_another_group_or_at_other_addresses_is_not_taken_for_the_member() {
+        let pair = |host: &str| vec![format!("{host}:7201"), format!("{host}:7101")];
+        let mut sight =
+            Sight { foreign: vec![("b:7101".into(), 1)], addresses: pair("a"), ..Sight::default() };
+        assert!(check_addresses(&sight, "3", &pair("b")).unwrap_err().contains("--group 1"));
+        assert_eq!(check_addresses(&sight, "3", &pair("c")), Ok(()));
+        sight.is_connected = true;
+        assert!(
+            check_addresses(&sight, "3", &pair("c")).is_err()
+                && check_addresses(&sight, "3", &pair("a")).is_ok()
+        );
+    }
 
     fn absent(disk: Option<&str>, applicants: &[&str]) -> Sight {
         let applicants = applicants.iter().map(|&it| it.into()).collect();

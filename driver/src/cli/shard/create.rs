@@ -33,8 +33,9 @@ pub(in crate::cli) fn create(targets: &[ConnectFlags], takes_data: bool) -> Resu
     for site in sites.iter_mut().filter(|it| it.table.is_none()) {
         if let Some(caller) = site.callers().into_iter().find(|it| it.table != table.id && it.is_recent()) {
             return Err(site.refuse(format_args!(
-                "group {} at {} expects a group of its own cluster here, and both would serve the same slots. If that \
-                 group has lost its data, see 'quorate shard repair --dry-run' there",
+                "group {} at {} expects a group of its own cluster here, and both would serve the same slots. If this \
+                 cluster has lost its data, see 'quorate shard repair --dry-run' there. If the old cluster is \
+                 gone for good, repeat this command a minute after its last group has stopped",
                 caller.group,
                 caller.row.addresses().next().unwrap_or_default()
             )));

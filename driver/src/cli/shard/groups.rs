@@ -5,10 +5,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::codec::resp::Value;
-use quorate::replica::{MemoryLimit, StateSize};
-use quorate::shard::{Group, GroupId, Order, Room, Sizes, Survey, Table};
+use quorate::replica::MemoryLimit;
+use quorate::shard::{GroupId, Order, Room, Sizes, Survey, Table};
 
-use super::site::{GREETING, Site};
+use super::site::{GREETING, Site, refusal_in};
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, printable};
 use crate::flags::Usage;
@@ -19,6 +19,8 @@ pub(super) struct Groups {
     pub(super) flags: ConnectFlags,
     pub(super) sites: BTreeMap<GroupId, Site>,
     pub(super) survey: Survey,
+    /// The missing groups that have answered with an error, each with that.
+    refusals: BTreeMap<GroupId, String>,
 }
 
 /// The failure for a sentence of a [`Survey`], before any order.
@@ -41,19 +43,20 @@ impl Groups {
                 return Err(twin.refuse("this group is named twice"));
             }
         }
-        let mut groups = Self { flags: named[0].clone(), sites, survey: Survey::default() };
+        let mut groups =
+            Self { flags: named[0].clone(), sites, survey: Survey::default(), refusals: BTreeMap::new() };
         groups.look().map(|()| groups)
     }
 
     /// Reads all tables again, and connects to the groups that they name.
     pub(super) fn look(&mut self) -> Result<(), Failure> {
         let mut sought = BTreeSet::new();
-        self.survey = Survey::default();
+        (self.survey, self.refusals) = Default::default();
         for site in self.sites.values_mut() {
             self.survey.enter(site.read_table()?, site.row.clone());
         }
         while let Some(id) = self.survey.missing().into_iter().find(|id| sought.insert(*id)) {
-            let Some(site) = self.find(self.survey.rows()[&id])?.and_then(|it| Site::open(&it).ok()) else {
+            let Some(site) = self.find(id)?.and_then(|it| Site::open(&it).ok()) else {
                 continue;
             };
             // Another operator may have made it another group between the two halves of its addition.
@@ -66,13 +69,26 @@ impl Groups {
         Ok(())
     }
 
-    /// A node of the cluster that a row names, if one answers.
-    fn find(&self, row: &Group) -> Result<Option<ConnectFlags>, Failure> {
-        let (connector, addresses): (_, Vec<_>) =
-            (self.flags.credentials.connector()?, row.addresses().map(Into::into).collect());
+    /// A node of the cluster that the newest row of a group names, if one answers.
+    fn find(&mut self, id: GroupId) -> Result<Option<ConnectFlags>, Failure> {
+        let (row, connector) = (self.survey.rows()[&id], self.flags.credentials.connector()?);
+        let addresses: Vec<_> = row.addresses().map(Into::into).collect();
         let node = Crawl::new(&connector, &addresses, GREETING)
+            .inspect(|it| self.refusals.extend(refusal_in(it).map(|why| (id, why))))
             .find(|it| it.answer.as_ref().is_ok_and(|(info, _)| info.cluster() == Some(row.cluster)));
         Ok(node.map(|it| self.flags.at(vec![it.address])))
+    }
+
+    /// Like [`open`](Self::open), for a command that needs all groups. Fails if one of them refuses the command.
+    pub(super) fn open_all(target: &ConnectFlags) -> Result<Self, Failure> {
+        let groups = Self::open(std::slice::from_ref(target))?;
+        match groups.survey.missing().iter().find_map(|id| groups.refusals.get_key_value(id)) {
+            Some((id, why)) => Err(refused(format_args!(
+                "group {id}: {why}. The command needs a login that all groups accept, so after a change of your \
+                 password send the same ACL SETUSER to that group"
+            ))),
+            None => Ok(groups),
+        }
     }
 
     /// Sends orders one after the other, and looks again.
@@ -106,17 +122,16 @@ impl Groups {
     /// The memory of each group.
     pub(super) fn rooms(&mut self) -> Result<BTreeMap<GroupId, Room>, Failure> {
         let room = |site: &mut Site| {
-            let reply = site.ask(&[b"INFO", b"memory", b"keyspace", b"quorate"])?;
+            let reply = site.ask(&[b"INFO", b"memory", b"quorate"])?;
             let info = NodeInfo::parse(&String::from_utf8_lossy(reply.text().map_or(&[], |it| it)));
-            let of_keys = |name| {
-                let mut fields = info.text("db0")?.split(',').filter_map(|it| it.split_once('='));
-                fields.find(|it| it.0 == name)?.1.parse().ok()
+            // Older builds refuse the word, and take no slots for keys that they could evict.
+            let lasting = match site.ask(&[b"SHARD", b"SIZES", b"LASTING"]) {
+                Ok(Value::Integer(bytes)) => bytes.unsigned_abs(),
+                Ok(_) | Err(_) => u64::MAX,
             };
-            let size =
-                StateSize { keys: of_keys("keys").unwrap_or(0), mortal: of_keys("expires").unwrap_or(0) };
             let policy = info.text("maxmemory_policy").unwrap_or_default();
             let limit = MemoryLimit::named(info.number("data_limit").unwrap_or(0), policy.as_bytes());
-            Ok::<_, Failure>(Room::new(limit, info.number("data_bytes").unwrap_or(0), size))
+            Ok::<_, Failure>(Room::new(limit, info.number("data_bytes").unwrap_or(0), lasting))
         };
         self.sites.iter_mut().map(|(id, site)| Ok((*id, room(site)?))).collect()
     }

@@ -1,7 +1,5 @@
 //! `quorate shard add` and `remove`. A [`Survey`](quorate::shard::Survey) decides the orders.
 
-use std::slice;
-
 use quorate::shard::GroupId;
 
 use super::create::{check_logins, copy_records};
@@ -12,7 +10,7 @@ use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, say};
 
 pub(super) fn add(target: &ConnectFlags, new: &ConnectFlags) -> Result<(), Failure> {
-    let (mut groups, mut new) = (Groups::open(slice::from_ref(target))?, Site::open(new)?);
+    let (mut groups, mut new) = (Groups::open_all(target)?, Site::open(new)?);
     let mut orders = groups.survey.add(&new.row).map_err(refused)?;
     if !orders.is_empty() {
         if new.table.is_some() {
@@ -48,13 +46,11 @@ pub(super) fn remove(target: &ConnectFlags, id: GroupId, terms: Terms) -> Result
     }
     let sizes = groups.sizes()?;
     let plans = groups.survey.drain(&sizes, id);
-    moving::propose(&mut groups, &plans, &sizes, terms)?;
+    let evicts = moving::propose(&mut groups, &plans, &sizes, terms)?;
     let slots: Vec<_> = plans.values().flatten().map(|it| it.0).collect();
     if let Some(site) = groups.sites.get_mut(&id).filter(|_| !slots.is_empty()) {
-        say(format_args!(
-            "no key is lost: all {} keys of group {id} move to the others",
-            site.count_keys(&slots)?
-        ));
+        let (keys, loss) = (site.count_keys(&slots)?, if evicts { "" } else { ", and none is lost" });
+        say(format_args!("all {keys} keys of group {id} move to the others{loss}"));
     }
     if terms.is_dry_run {
         return Ok(());

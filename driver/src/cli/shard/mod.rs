@@ -142,12 +142,7 @@ pub(super) fn run(mut parser: Parser) -> Result<(), Failure> {
         }
         ("drop", [number]) => repair::drop_kept(&target, group(number)?, terms.is_dry_run),
         ("status", [] | [_]) if has("brief") => status::list(&named()?[0]),
-        ("status", [] | [_]) => match &named()?[0].groups()?[..] {
-            [] => Err(Failure::not_done(
-                "no node of a sharded cluster answers there; 'quorate status' shows what does",
-            )),
-            groups => show(&target, groups),
-        },
+        ("status", [] | [_]) => status::run(&named()?[0]),
         _ => {
             let forms = HELP
                 .lines()

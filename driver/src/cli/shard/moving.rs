@@ -27,7 +27,7 @@ pub(super) struct Terms {
 
 /// All groups, once an earlier plan has ended. So a repeated command goes on where the last one was killed.
 pub(super) fn settled(target: &ConnectFlags, terms: Terms) -> Result<Groups, Failure> {
-    let mut groups = Groups::open(slice::from_ref(target))?;
+    let mut groups = Groups::open_all(target)?;
     groups.survey.check().map_err(refused)?;
     if remaining(&groups).next().is_some() && !terms.is_dry_run {
         say("an earlier plan has to end first; 'quorate shard move --cancel' drops it");
@@ -104,12 +104,13 @@ fn bytes_of(slots: Slots, sizes: &Sizes) -> u64 {
 }
 
 /// Shows the plans with their longest pause. Fails if that is too long, or if a target cannot take its slots.
+/// Returns whether a target is going to evict keys.
 pub(super) fn propose(
     groups: &mut Groups,
     plans: &Plans,
     sizes: &Sizes,
     terms: Terms,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     let mut routes = BTreeMap::<_, (usize, u64)>::new();
     for (from, &(slots, to)) in plans.iter().flat_map(|(from, plan)| plan.iter().map(move |it| (from, it))) {
         let (count, bytes) = routes.entry((from, to)).or_default();
@@ -136,7 +137,14 @@ pub(super) fn propose(
         say("no slot has to move");
     }
     let rooms = groups.rooms()?;
-    groups.survey.check_plans(plans, sizes, &rooms).map_err(refused)
+    let evictions = groups.survey.check_plans(plans, sizes, &rooms).map_err(refused)?;
+    for (id, bytes) in &evictions {
+        say(format_args!(
+            "group {id} is a cache, and evicts about {} of keys to make room",
+            HumanBytes(*bytes)
+        ));
+    }
+    Ok(!evictions.is_empty())
 }
 
 pub(super) fn perform(groups: &mut Groups, plans: Plans, sizes: &Sizes) -> Result<(), Failure> {

@@ -1,7 +1,6 @@
 //! `quorate shard repair` and `drop`, the two commands that can cost keys. A [`Repair`] decides what is done.
 
 use std::collections::BTreeMap;
-use std::slice;
 
 use quorate::shard::{Consent, GroupId, Leads, Order, Repair};
 
@@ -49,7 +48,7 @@ pub(super) fn repair(
     })?;
     let losses: Vec<_> = exact.losses().iter().map(GroupId::to_string).collect();
     match &losses[..] {
-        [] => say("repaired, and nothing was given up"),
+        [] => say("repaired, and no group or slot was given up"),
         all => say(format_args!("repaired, with the loss shown above for group {}", all.join(" and "))),
     }
     Groups::open(&targets.into_iter().map(|(_, it)| it).collect::<Vec<_>>())
@@ -82,7 +81,7 @@ fn send(sites: &mut Sites, orders: &[Order]) -> Result<(), (GroupId, String)> {
 
 /// Deletes the keys that repairs have taken away from a group.
 pub(super) fn drop_kept(target: &ConnectFlags, id: GroupId, is_dry_run: bool) -> Result<(), Failure> {
-    let mut groups = Groups::open(slice::from_ref(target))?;
+    let mut groups = Groups::open_all(target)?;
     groups.survey.check().map_err(refused)?;
     let found = groups.survey.tables().find(|it| it.own == id).zip(groups.sites.get_mut(&id));
     let (table, site) =

@@ -13,7 +13,7 @@ use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, call, printable};
 use crate::flags::Usage;
 use crate::tools::blocking_client::{BlockingConnection, Client};
-use crate::tools::crawl::Crawl;
+use crate::tools::crawl::{Crawl, Visit};
 use crate::tools::node_info::NodeInfo;
 use crate::tools::server_error::ServerError;
 
@@ -31,6 +31,12 @@ pub(super) struct Site {
 
 fn refusal(target: &ConnectFlags, why: impl Display) -> Failure {
     Usage(printable(&format!("{}: {why}; nothing was changed", target.connect.join(",")))).into()
+}
+
+/// Says that a node runs but refuses the command, if it has answered with an error.
+pub(super) fn refusal_in(visit: &Visit) -> Option<String> {
+    let error = ServerError::within(visit.answer.as_ref().err()?)?;
+    Some(format!("{} runs, but refuses this command ({error})", visit.address))
 }
 
 impl Site {

@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::site::GREETING;
+use crate::cli::clusters::describe_split;
 use crate::cli::connect_flags::ConnectFlags;
 use crate::cli::{Failure, printable, say};
 use crate::tools::blocking_client::Connector;
@@ -18,16 +19,20 @@ struct Answer {
     /// The address of a leader, and its INFO.
     leader: Option<(String, NodeInfo)>,
     has_several_clusters: bool,
+    /// An error with which a node has answered.
+    refusal: Option<String>,
 }
 
 impl Answer {
     fn ask(connector: &Connector, group: &GroupInfo) -> Self {
         let mut crawl = Crawl::new(connector, &group.nodes, GREETING);
-        let nodes = crawl.by_ref().filter_map(|it| Some((it.address, it.answer.ok()?.0)));
+        let visits: Vec<_> = crawl.by_ref().collect();
+        let refusal = visits.iter().find_map(super::site::refusal_in);
+        let nodes = visits.into_iter().filter_map(|it| Some((it.address, it.answer.ok()?.0)));
         let leaders = nodes.filter(|(_, info)| info.leads());
         let leader = leaders
             .max_by_key(|(_, info)| (info.number("shard_group") == Some(group.id), info.number("term")));
-        Self { id: group.id, leader, has_several_clusters: crawl.met_several_clusters() }
+        Self { id: group.id, leader, has_several_clusters: crawl.met_several_clusters(), refusal }
     }
 
     /// The INFO of the leader, if that leads this group.
@@ -42,7 +47,7 @@ impl Answer {
                 Some(_) => format!(
                     "another cluster answers at its addresses, so it may have lost its data. {SEE_REPAIR}"
                 ),
-                None => "no leader answers".into(),
+                None => self.refusal.clone().unwrap_or("no leader answers".into()),
             });
         };
         let flags = [
@@ -93,6 +98,21 @@ fn coverage_fault(mut ranges: Vec<RangeInclusive<usize>>) -> Option<String> {
         next = range.end() + 1;
     }
     None
+}
+
+/// Shows the cluster that the first answering node knows. Fails too if the given nodes belong to several.
+pub(super) fn run(target: &ConnectFlags) -> Result<(), Failure> {
+    let groups = target.groups()?;
+    if groups.is_empty() {
+        return Err(Failure::not_done(
+            "no node of a sharded cluster answers there; 'quorate status' shows what does",
+        ));
+    }
+    let shown = show(target, &groups);
+    let crawl = Crawl::new(&target.credentials.connector()?, &target.connect, GREETING);
+    let nodes: Vec<_> = crawl.filter_map(|it| Some((it.address, it.answer.ok()?.0))).collect();
+    describe_split(nodes.iter().map(|(address, info)| (&**address, info)))
+        .map_or(shown, |it| Err(Failure::not_done(it)))
 }
 
 /// Prints a line for each group, and their warnings. Fails unless each slot is served by exactly one group, and the

@@ -2,7 +2,6 @@
 //! that have the same, because a redirected client must find both at the target.
 
 use std::collections::BTreeMap;
-use std::slice;
 
 use bytes::Bytes;
 use quorate::codec::resp::Value;
@@ -101,7 +100,7 @@ pub(super) fn sync(
     may_delete: bool,
     is_dry_run: bool,
 ) -> Result<(), Failure> {
-    let mut groups = Groups::open(slice::from_ref(target))?;
+    let mut groups = Groups::open_all(target)?;
     groups.survey.check().map_err(refused)?;
     let ids: Vec<_> = groups.survey.tables().map(|it| it.own).collect();
     groups.sites.retain(|id, _| ids.contains(id));

@@ -28,7 +28,7 @@ pub(super) const SHARD: ServerCommand = container("shard", Group::Cluster, "0.1.
         |_, arguments, _| change(Kind::Piece, arguments)).routine(),
     row(describe("shard|scripts", 3, ADMIN, "scripts", "Take the scripts of a group whose slots move here."),
         |_, arguments, _| change(Kind::Scripts, arguments)).routine(),
-    row(describe("shard|sizes", 3, ADMIN, "cursor:int", "Return the next cursor, and slots with bytes of their keys."),
+    row(describe("shard|sizes", 3, ADMIN, "cursor", "Return the next cursor, and slots with bytes of their keys. LASTING returns the bytes that never expire."),
         sizes).routine(),
     row(describe("shard|table", 2, ADMIN, "", "Return the table of this group."),
         |_, _, _| request(Kind::Table, &[], false)).routine(),
@@ -70,6 +70,9 @@ fn offer(_: &mut Connection, arguments: &[Bytes], step: &mut Step<'_>) -> Answer
 }
 
 fn sizes(_: &mut Connection, arguments: &[Bytes], _: &mut Step<'_>) -> Answer {
+    if argument(arguments, 2).eq_ignore_ascii_case(news::LASTING.as_bytes()) {
+        return request(Kind::Sizes, news::LASTING.as_bytes(), false);
+    }
     let place = str::from_utf8(argument(arguments, 2)).ok().and_then(|it| it.parse::<u64>().ok());
     request(Kind::Sizes, &news::encode(&place.ok_or(CommandError::Text("ERR invalid cursor"))?), false)
 }

@@ -3,7 +3,6 @@
 use crate::kv::store::Assembled;
 use crate::kv::{KvStore, level};
 use crate::raft::LogIndex;
-use crate::replica::{StateMachine, StateSize};
 use crate::shard::news::{Offer, Piece, Scripts};
 use crate::shard::{Claim, Cursor, MALFORMED, Room, Table};
 
@@ -19,9 +18,9 @@ pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
     let [users, functions, _] = table.groups[&table.own].digests;
     let details = offer.details.filter(|_| store.has(level::SAFE_REPAIRS));
     // Without the details, no key counts as one that a `volatile-` policy can evict.
-    let [own, offered] =
-        details.map_or(Default::default(), |(_, [keys, mortal])| [store.size(), StateSize { keys, mortal }]);
-    let room = Room::new(store.limit, store.bytes(), own);
+    let room = Room::new(store.limit, store.bytes(), details.map_or(u64::MAX, |_| store.lasting_bytes()));
+    let [all, lasting] = details.map_or([0, 0], |it| it.1);
+    let offered = Room::new(store.limit, all, lasting);
     let [other_users, other_functions] = match details {
         Some(_) => [
             "ERR it has other users: see 'quorate shard sync'",
@@ -38,7 +37,7 @@ pub(super) fn judge(store: &KvStore, table: &Table, offer: &Offer) -> Receipt {
         (offer.digests[1] != functions, other_functions),
         (details.is_some_and(|(slots, _)| table.keeps_any_of(slots)), KEPT),
         (
-            !room.takes(0, room.lasting(offer.bytes, offered)),
+            !room.takes(0, room.lasting(offer.bytes, &offered)),
             "ERR it would exceed 90 % of its maxmemory: raise that, or add a group",
         ),
     ];

@@ -27,7 +27,7 @@ const PAGE: u64 = 1 << 20;
 /// What an entry does besides changing the table.
 enum Effect {
     None,
-    Publish(News),
+    Publish(alloc::boxed::Box<News>),
     Sweep,
 }
 
@@ -132,6 +132,10 @@ pub(in crate::kv) fn read(store: &KvStore, packed: &[u8], out: &mut Vec<u8>) {
         (Some((Kind::Table, _)), _) => {
             reply::bulk_or_null(out, store.shard_table().map(|it| it.encode()).as_deref())
         }
+        (Some((Kind::Sizes, body)), _) if body == news::LASTING.as_bytes() => {
+            let bytes = if store.has(level::SAFE_REPAIRS) { store.lasting_bytes() } else { store.bytes() };
+            reply::integer(out, bytes.cast_signed());
+        }
         (Some((Kind::Sizes, body)), _) => {
             let (sizes, next) = store.sizes(news::decode(body).unwrap_or(0)..=u64::MAX, PAGE);
             reply::array(out, 1 + 2 * sizes.len());
@@ -201,7 +205,7 @@ fn judge(store: &KvStore, index: LogIndex, packed: &[u8]) -> Result<(Option<Tabl
         }
         (Kind::Learn, body) => {
             let news = news::decode(body).ok_or(MALFORMED)?;
-            (learn(old.ok_or(NO_GROUP)?, &news, now)?, Effect::Publish(news))
+            (learn(old.ok_or(NO_GROUP)?, &news, now)?, Effect::Publish(news.into()))
         }
         (Kind::Offer | Kind::Piece | Kind::Scripts | Kind::Table | Kind::Keys | Kind::Sizes, _) => {
             return Err(MALFORMED.into());

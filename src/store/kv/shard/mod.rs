@@ -37,6 +37,10 @@ impl Sharding {
         self.table.holder(crate::slot::of_key(key)) == self.table.own
     }
 
+    pub(super) fn keeps_any(&self) -> bool {
+        !self.table.kept().is_empty()
+    }
+
     /// Whether a key is among those that a repair has taken away from this group.
     pub(super) fn keeps(&self, key: &[u8]) -> bool {
         crate::shard::contains(self.table.kept(), crate::slot::of_key(key))

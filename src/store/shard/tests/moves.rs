@@ -185,22 +185,27 @@ fn all_groups_refuse_a_flush_during_a_plan_unless_its_source_is_down() {
 
 #[test]
 fn a_full_cache_of_keys_with_expiry_times_takes_slots() {
-    for (expiry, takes_them) in [(" px 90000", true), ("", false)] {
+    // Most keys expire in both cases, but not most bytes.
+    for (lasting, takes_them) in [(1, true), (500_000, false)] {
         let mut world = World::new(2);
         for (site, tag) in world.sites.iter_mut().zip(["b", "a"]) {
-            (0..200).for_each(|n| _ = site.say(&format!("set {{{tag}}}{n} 1{expiry}")));
+            (0..200).for_each(|n| _ = site.say(&format!("set {{{tag}}}{n} 1 px 90000")));
+            site.say(&format!("setrange {{{tag}}} {lasting} x"));
             limit(site, site.store.usage().bytes.unwrap(), "volatile-lru");
         }
         let room = |it: &Site| {
             let bytes = it.store.usage().bytes.unwrap();
-            Room::new(MemoryLimit::named(bytes, b"volatile-lru"), bytes, it.store.size())
+            Room::new(MemoryLimit::named(bytes, b"volatile-lru"), bytes, it.store.lasting_bytes())
         };
         let (rooms, plan) = ((0..).zip(world.sites.iter().map(room)).collect(), vec![(Slots(3300, 3300), 1)]);
         let checked =
             world.survey().check_plans(&[(0, plan.clone())].into(), &[(3300, 9_000)].into(), &rooms);
         world.send(vec![world.sites[0].table().replan(plan)]);
         world.run_for(1_000_000);
-        assert_eq!((checked.is_ok(), world.sites[1].table().serves(3300)), (takes_them, takes_them));
+        assert_eq!(
+            (checked.ok(), world.sites[1].table().serves(3300)),
+            (takes_them.then(|| [(1, 9_000)].into()), takes_them)
+        );
     }
 }
 

@@ -196,7 +196,7 @@ fn a_group_that_was_given_up_is_not_taken_back() {
     let shown = world.plan(&Line { named: &[0], ..Line::default() }).unwrap().describe(&mut |_, _| 0);
     assert_eq!(
         shown,
-        ["group 1: LOSS of the group, with all keys of slots 8192-16383; it last reported 1 keys"]
+        ["group 1: LOSS of the group, with all keys of slots 8192-16383; the group last reported 1 keys"]
     );
     assert_eq!([world.repair_with(&[0], &[]), world.repair_with(&[0], &[1])], [loss_of(&[1]), Ok(())]);
     world.sites[1].is_down = false;
@@ -263,4 +263,46 @@ fn a_group_whose_addition_was_killed_is_forgotten_without_consent() {
     world.sites.push(site(1));
     assert_eq!(world.repair_with(&[0], &[]), Ok(()));
     assert_eq!(world.sites[0].table().groups.len(), 1);
+}
+
+#[test]
+fn slots_that_an_older_backup_serves_again_are_a_loss_of_their_last_holder() {
+    let mut world = filled(3);
+    let copy = copy_of(&world.sites[0], 5);
+    world.send(vec![world.sites[0].table().replan(vec![(Slots(3300, 3300), 2)])]);
+    world.run_for(3_000_000);
+    (world.sites[0].is_down, world.sites[2].is_down) = (true, true);
+    world.run_for(4_000_000);
+    world.sites.push(copy);
+    let shown = world.plan(&Line { named: &[5], ..Line::default() }).unwrap().describe(&mut |_, _| 0);
+    assert!(
+        shown[0].ends_with("lacks all later writes of the group, and the group last reported 0 keys"),
+        "{shown:?}"
+    );
+    assert!(shown[1].contains("all keys of slots 3300-3300 10923-16383"), "{shown:?}");
+}
+
+#[test]
+fn a_group_that_was_given_up_by_the_side_that_is_stopped_can_come_back() {
+    let mut world = filled(3);
+    (world.sites[1].is_down, world.sites[2].is_down) = (true, true);
+    world.run_for(4_000_000);
+    world.repair_with(&[0], &[1, 2]).unwrap();
+    world.sites[1].is_down = false;
+    world.run_for(2_000_000);
+    (world.sites[0].is_down, world.sites[1].is_down, world.sites[2].is_down) = (true, false, false);
+    assert_eq!(world.repair_with(&[2], &[0]), Err(Advice::Name("g1:1".into())));
+    assert_eq!(world.repair_with(&[2, 1], &[0]), Ok(()));
+    assert_eq!(world.sites[1].say("incr c"), ":2");
+}
+
+#[test]
+fn an_original_that_was_replaced_is_not_told_to_stop_its_replacement() {
+    let mut world = filled(2);
+    world.lose(1);
+    world.sites.push(copy_of(&world.sites[1], 5));
+    world.repair_with(&[5], &[]).unwrap();
+    world.sites[1].is_down = false;
+    world.run_for(2_000_000);
+    assert_eq!(world.repair_with(&[1], &[]), Err(Advice::Rescue("g1:1".into())));
 }

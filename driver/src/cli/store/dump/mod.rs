@@ -79,6 +79,20 @@ impl Dump {
         aof::Replay::of_file(&mut source, now).map(Self::Aof)
     }
 
+    /// Whether this is the backup of a group with kept keys, which [`each`](Self::each) does not show.
+    pub(super) fn hides_kept_keys(&mut self) -> bool {
+        let Self::Backup(source) = self else { return false };
+        let has_seen_a_key = std::cell::Cell::new(false);
+        let mut scanner = KeyScanner::new(|_| has_seen_a_key.set(true));
+        // The table stands before the keys, so the first key ends the reading. Other passes report real errors.
+        let until_a_key = |bytes: &[u8]| match has_seen_a_key.get() {
+            true => Err(quorate::replica::RestoreError::Malformed("the rest is not needed")),
+            false => scanner.push(bytes),
+        };
+        _ = source.rewind().and_then(|()| verify(source, until_a_key));
+        scanner.has_kept_keys()
+    }
+
     /// Shows all keys. An error may come after some of them.
     pub(super) fn each(&mut self, visit: Visit<'_>) -> io::Result<()> {
         match self {

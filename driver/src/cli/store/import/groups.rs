@@ -46,6 +46,11 @@ impl Groups {
         Ok(Self { links, holders })
     }
 
+    /// Refuses a cluster that keeps only strings. A sharded one has all types, and would redirect the question.
+    pub(super) fn check_level(&mut self) -> Done {
+        if self.is_sharded() { Ok(()) } else { self.links[0].check_level() }
+    }
+
     /// One group after the other. A cursor is `GROUP-CURSOR`.
     fn scan(&mut self, words: &[Bytes]) -> Done<Value> {
         let text = String::from_utf8_lossy(&words[1]);

@@ -186,7 +186,7 @@ pub(super) fn run(parser: Parser) -> Done {
     }
     let (source, mut link) = (line.source(operand)?, Groups::new(&line.target)?);
     let mut masters = source.masters()?;
-    link.links[0].check_level()?;
+    link.check_level()?;
     if link.is_sharded() && sizes(&mut masters)?.len() > 1 {
         return Err(Usage(groups::ONE_DATABASE.into()).into());
     }
@@ -287,6 +287,11 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
     if census.libraries > 0 {
         say(format_args!("{} libraries of functions come with the keys", census.libraries));
     }
+    if dump.hides_kept_keys() {
+        say(
+            "left out: the keys that this group has kept from a repair. A second import with --kept takes them",
+        );
+    }
     if census.expired > 0 {
         say(format_args!("left out: {} keys that have expired", census.expired));
     }
@@ -312,7 +317,7 @@ fn import_dump(file: &OsStr, line: &Line) -> Done {
 
     let mut link = Groups::new(&line.target)?;
     if census.has_collections || census.has_other_databases || census.libraries > 0 {
-        link.links[0].check_level()?;
+        link.check_level()?;
     }
     if link.is_sharded() && census.has_other_databases {
         return Err(Usage(groups::ONE_DATABASE.into()).into());

@@ -78,8 +78,24 @@ impl Eviction {
 
 impl KvStore {
     /// The size of all keys, as `maxmemory` counts it.
-    pub(in crate::kv) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.databases.iter().map(|it| it.bytes + it.trees * self.per_tree()).sum()
+    }
+
+    /// About the size of the keys without an expiry time, from a sample of the others. The same on all nodes.
+    pub(crate) fn lasting_bytes(&self) -> u64 {
+        const SAMPLE: u64 = 256;
+        let (database, mut rng) = (&self.databases[0], crate::rng::Rng::new(0));
+        let draw =
+            |_| database.deadlines.draw(&mut rng).and_then(|(at, place)| database.expiring_at(at, place));
+        let sampled: u64 = (0..SAMPLE).filter_map(draw).map(|record| self.counted(record)).sum();
+        let expiring = sampled.saturating_mul(database.deadlines.len() as u64) / SAMPLE;
+        // An unlucky sample must not make a cache look full whose keys all expire.
+        if database.deadlines.len() == database.tree.len() {
+            0
+        } else {
+            self.bytes().saturating_sub(expiring)
+        }
     }
 
     pub(super) fn counted(&self, record: &super::record::Record) -> u64 {

@@ -54,7 +54,7 @@ pub struct KvRestorer {
     pub(in crate::kv) hasher: KeyHasher,
     version: u32,
     level: u64,
-    sharding: Option<Sharding>,
+    pub(super) sharding: Option<Sharding>,
     has_long_elements: bool,
     eviction: Eviction,
     tombstones: Tombstones,

@@ -234,6 +234,11 @@ impl<F: FnMut(StoredKey<'_>)> KeyScanner<F> {
         Self { pass: Pass::new(), visit }
     }
 
+    /// Whether the state is that of a group which keeps keys from a repair. This is known before the first key.
+    pub fn has_kept_keys(&mut self) -> bool {
+        self.pass.restorer.state_mut().sharding.as_ref().is_some_and(crate::kv::shard::Sharding::keeps_any)
+    }
+
     /// Shows only the keys that a group of a sharded cluster [keeps](crate::shard::Table::kept) from a repair,
     /// instead of those that it serves. Call it before the first bytes.
     #[must_use]
