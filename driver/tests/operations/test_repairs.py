@@ -92,7 +92,7 @@ def test_two_clusters_swap_their_addresses():
             one.start(i, wait=False)
             other.start(i, wait=False)
         for name, nodes in ("one", one), ("other", other):
-            until(lambda: nodes.alive() != nodes.ids or all("changed this" in nodes.whole_log(i) for i in nodes.ids))
+            until(lambda it=nodes: it.alive() != it.ids or all("changed this" in it.whole_log(i) for i in it.ids))
             assert nodes.alive() == nodes.ids
             listed = nodes.run("member", "list")
             assert all(nodes.address(i) in listed for i in nodes.ids) and nodes.run("get", "name") == name + "\n"

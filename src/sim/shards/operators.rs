@@ -81,12 +81,11 @@ async fn look(world: &Shared) -> Option<View> {
     for site in (0..count).filter(|it| !world.get().sites[*it].is_lost) {
         match ask_table(world, site).await {
             Some((row, None)) => view.spares.push((site, row)),
+            // A group whose setup has come after a repair that gave it up.
+            Some((_, Some(table))) if table.is_of(0) => {}
             Some((row, Some(table))) => {
-                // A group whose setup has come after a repair that gave it up.
-                if !table.is_of(0) {
-                    view.sites.push((table.own, site));
-                    view.survey.enter(table, row);
-                }
+                view.sites.push((table.own, site));
+                view.survey.enter(table, row);
             }
             _ if world.now() > STORM => return None,
             _ => {}

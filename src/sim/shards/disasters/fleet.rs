@@ -16,6 +16,9 @@ const TICK: Micros = 100_000;
 /// Clients write to so many keys.
 const KEYS: u64 = 48;
 
+/// Keys, each with the number of its last write.
+pub(super) type Versions = BTreeMap<Vec<u8>, u64>;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum State {
     Running,
@@ -74,8 +77,8 @@ impl Site {
         self.state == State::Running && self.trouble == Trouble::None
     }
 
-    /// The keys of its slots, each with the number of its last write.
-    pub(super) fn versions(&self) -> BTreeMap<Vec<u8>, u64> {
+    /// The keys of its slots.
+    pub(super) fn versions(&self) -> Versions {
         let version = |value: &[u8]| str::from_utf8(value).ok()?.parse().ok();
         self.store.items().filter_map(|it| Some((it.key.to_vec(), version(it.value)?))).collect()
     }

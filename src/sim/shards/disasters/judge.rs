@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fleet::{Fleet, State, Trouble};
+use super::fleet::{Fleet, State, Trouble, Versions};
 use crate::shard::{GroupId, Leads, Table, slot_of};
 use crate::time::Micros;
 
@@ -12,7 +12,7 @@ const JUST_NOW: Micros = 2_000_000;
 /// The fleet just before the last orders of a repair.
 pub(super) struct Before {
     /// The table of each site, whether it served by that, and its keys.
-    sites: Vec<(Option<Table>, bool, BTreeMap<Vec<u8>, u64>)>,
+    sites: Vec<(Option<Table>, bool, Versions)>,
 }
 
 impl Before {
