@@ -96,10 +96,12 @@ impl Connection {
     /// Turns the store's refusal into a redirect. Returns `false` while the slot is still on its way: libraries fail
     /// on TRYAGAIN, and the target would send them back. A move that is stuck gets TRYAGAIN at once, because the
     /// replies for healthy slots wait behind this one.
+    ///
+    /// A new member forwards commands before it has the table of its group. Its clients wait in the same way.
     #[cold]
     pub(super) fn settle_redirect(
         &mut self,
-        table: &Table,
+        table: Option<&Table>,
         stamp: Stamp,
         reply: &mut Reply,
         now: Micros,
@@ -108,19 +110,18 @@ impl Connection {
         let (error, waited) =
             (str::from_utf8(&error[1..]).unwrap_or_default().trim_end(), now.saturating_sub(stamp.parsed));
         self.redirect_due = None;
-        let moved = match awaited_move(error) {
-            Some((slot, epoch)) if table.claims.of(slot).1 >= epoch => table.moved(slot, table.holder(slot)),
-            Some(_)
-                if waited < LONGEST_WAIT
-                    && !table.moves.is_stalled()
-                    && !planted!("redirect-does-not-wait") =>
-            {
+        let may_wait = waited < LONGEST_WAIT && !table.is_some_and(|it| it.moves.is_stalled());
+        let moved = match (awaited_move(error), table) {
+            (Some((slot, epoch)), Some(table)) if table.claims.of(slot).1 >= epoch => {
+                table.moved(slot, table.holder(slot))
+            }
+            (Some(_), _) if may_wait && !planted!("redirect-does-not-wait") => {
                 // Few connections wait, so this costs less than waking all after each move.
                 self.redirect_due = Some(now + (waited / 16).clamp(1_000, 50_000));
                 return false;
             }
-            None if error.starts_with("MOVED ") => error.into(),
-            Some(_) | None => return true,
+            (None, Some(_)) if error.starts_with("MOVED ") => error.into(),
+            (Some(_) | None, _) => return true,
         };
         *reply = Reply::error(&if self.is_once(stamp) { elsewhere(&moved) } else { moved });
         true

@@ -500,8 +500,7 @@ impl Connection {
         while let Some((protocol, mut stamp, mut reply)) = self.queue.pop() {
             if reply.is_error() {
                 self.keep_once_open(stamp, &mut reply);
-                if let Some(table) = &step.context.process.shards
-                    && !self.settle_redirect(table, stamp, &mut reply, step.now.mono)
+                if !self.settle_redirect(step.context.process.shard_table(), stamp, &mut reply, step.now.mono)
                 {
                     self.queue.put_back(protocol, stamp, reply);
                     break;

@@ -91,7 +91,10 @@ fn a_group_that_was_given_up_does_not_ask_for_a_repair() {
 
 #[test]
 fn replies_for_healthy_slots_do_not_wait_behind_a_stuck_move() {
-    for (stall, replies) in [(None, 0), (Some("it is down".into()), 2)] {
+    // The last case is a new member, which has no table yet.
+    for (has_table, stall, replies) in
+        [(true, None, 0), (true, Some("it is down".into()), 2), (false, None, 0)]
+    {
         let (mut h, mut mover) = (node("auto"), Mover::default());
         h.store = first_group();
         let plan = h.store.shard_table().unwrap().replan(vec![(Slots(3300, 3300), 1)]);
@@ -103,7 +106,7 @@ fn replies_for_healthy_slots_do_not_wait_behind_a_stuck_move() {
         apply(&mut h.store, release);
         let mut table = Table::clone(h.store.shard_table().unwrap());
         table.moves.stall = stall;
-        h.process.shards = Some(table.into());
+        h.process.shards = has_table.then(|| table.into());
         h.feed(b"GET b\r\nGET f\r\n");
         h.settle();
         assert_eq!(h.text().lines().count(), replies);
