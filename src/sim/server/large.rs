@@ -48,8 +48,14 @@ impl Run {
         self.slow_down(slow);
         let script = [words("EVAL toy 0"), vec!["INCR count".into()]].concat();
         let term = self.cluster.replica(leader).map(|it| it.status().term);
-        let heavy = words("SETRANGE wide 20000000 x");
-        let mut sockets = vec![self.send(leader, vec![words("DEL wide"), heavy, script.clone()])];
+        // A leader holds writes back behind an entry that its applied state shows to be heavy. The BITOP is heavy
+        // only through the write before it, which a short delay keeps uncommitted. So the fork is the first to notice.
+        let heavy = words(&format!("BITOP OR wide{}", " s".repeat(80)));
+        let until = self.cluster.now() + 40 * MS;
+        self.members().into_iter().for_each(|node| self.cluster.network.clog(leader, node, until));
+        let mut sockets = vec![self.send(leader, vec![words("SETRANGE s 500000 x")])];
+        self.cluster.run_for(15 * MS)?;
+        sockets.push(self.send(leader, vec![heavy, script.clone()]));
         self.pass(SECOND)?;
         let applied = self.cluster.replica(leader).map_or(0, |it| it.applied().index);
         if self.cluster.committed().iter().filter(|it| it.id.index > applied && it.command.is_some()).count()
@@ -88,7 +94,7 @@ impl Run {
                 );
             }
         }
-        self.insist(slow, "DEL wide long").and_then(|_| self.check_service())
+        self.insist(slow, "DEL wide s long").and_then(|_| self.check_service())
     }
 
     /// A follower is cut off during its task, and needs a snapshot before that ends.

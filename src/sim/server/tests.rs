@@ -34,11 +34,11 @@ fn each_rule_of_scripts_is_needed() {
         ("script-overlooks-its-step", "model", 0),
         ("fork-keeps-a-refused-script", "model", 0),
         ("fork-keeps-an-aborted-script", "model", 0),
-        ("fork-outlives-its-log", "model", 33),
+        ("fork-outlives-its-log", "model", 40),
         ("fork-repeats-a-script", "model", 1),
         ("script-evicts-at-its-first-write", "model", 0),
-        ("effects-need-no-space", "space", 66),
-        ("only-requests-count-as-uncommitted", "order", 77),
+        ("effects-need-no-space", "space", 74),
+        ("only-requests-count-as-uncommitted", "writes", 112),
     ]);
 }
 
