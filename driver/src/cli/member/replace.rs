@@ -1,6 +1,6 @@
 //! `quorate member replace`: gives a node that has lost its directory its vote back.
 //!
-//! That takes three changes of the membership (remove, add, promote), and between them the operator
+//! A replacement takes three membership changes (remove, add, promote), and between them the operator
 //! starts the node. The command may end at any point, and the node may start at any point. So the
 //! command keeps no plan: it looks at the cluster, and [`next_step`] decides from that [`Sight`] alone.
 //! Whenever the command ends, it lists the changes that it has made.

@@ -15,7 +15,7 @@ use super::{functions, scan};
 use crate::cli::store::dump::{self, DATABASES, Dump};
 use crate::cli::{Failure, say};
 
-/// So many keys of a dump are looked up together.
+/// The number of keys of a dump that are looked up in one batch.
 const LOOKUPS: usize = 1000;
 
 /// A number of keys for each group, in the order of [`Groups::links`]. Without shards a group has no id.
