@@ -6,7 +6,9 @@
 /// The crate of the byte strings in this library's interface.
 pub use bytes;
 #[doc(inline)]
-pub use quorate_core::{budget, client, codec, node, pubsub, raft, replica, rng, storage, time};
+pub use quorate_core::{
+    budget, clerk, client, codec, node, pubsub, raft, replica, rng, storage, time, typed,
+};
 #[doc(inline)]
 pub use quorate_store::{app, command, gateway, kv, script, shard};
 

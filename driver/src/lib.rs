@@ -45,7 +45,8 @@
 //!
 //! # The source
 //!
-//! A module imports only from the rows below its own.
+//! The data directory and its threads are in the crate `quorate-files`. Within this crate, a module imports only
+//! from the rows below its own.
 //!
 //! | modules | purpose |
 //! | --- | --- |
@@ -55,7 +56,7 @@
 //! | `monitor`, `settings` | probes, metrics and reports to systemd; the table of settings and their sources |
 //! | `handle`, `timed`, `lua` | calls from other threads; the timing of slow commands; the interpreter of scripts |
 //! | `clients`, `peer` | connections of clients; links between nodes |
-//! | `disk`, `tls`, `net` | the data directory and its threads; certificates and handshakes; listeners and slabs |
+//! | `tls`, `net` | certificates and handshakes; listeners and slabs |
 //! | `os`, `address` | clocks, signals and the log on standard error; `host:port` and lists of members |
 //! | `flags` | parsers for the values of flags |
 //!
@@ -70,8 +71,12 @@
 mod address;
 pub mod cli;
 mod clients;
+/// The data directory and its threads, under the names that they have had in this crate.
 #[doc(hidden)]
-pub mod disk;
+pub mod disk {
+    pub use quorate_files::{Files as Disk, directory_lock, job_lane, log_lane};
+    pub(crate) use quorate_files::{SEGMENT_BYTES, history, sync_times};
+}
 #[doc(hidden)]
 pub mod event_loop;
 mod flags;

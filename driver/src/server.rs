@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpListener};
+use std::panic::{self, AssertUnwindSafe};
 use std::path::PathBuf;
 use std::sync::Weak;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
@@ -81,6 +82,9 @@ pub enum ServerError {
     Halted(Fault),
     /// The node did not stop in time: its disk may have stalled.
     Late,
+    /// The state machine or the node has panicked, with this message. All acknowledged writes are safe. If a
+    /// command has caused the panic, it does so again at each start, until the state machine is fixed.
+    Panicked(String),
 }
 
 impl fmt::Display for ServerError {
@@ -90,6 +94,7 @@ impl fmt::Display for ServerError {
             Self::Setting(text) => f.write_str(text.strip_prefix("--").unwrap_or(text)),
             Self::System(error) => write!(f, "the system refused a poll, a thread or a socket: {error}"),
             Self::Halted(fault) => fault.fmt(f),
+            Self::Panicked(message) => write!(f, "the node has panicked: {message}"),
             Self::Late => f.write_str("the node did not stop in time"),
         }
     }
@@ -169,11 +174,15 @@ impl<S: Service> Server<S> {
         let run = move || {
             let ended = Prepared::new(site, &settings, S::commands()).and_then(|prepared| {
                 let disk = prepared.disk.clone();
-                let mut server = prepared.open::<S>(&settings, stop, stderr.clone(), Notifier::default())?;
-                let handles = (server.handle(), server.tls_reloader());
-                let end = server.run(|| drop(sender.send(Ok(handles))));
-                drop(server);
+                let end = panic::catch_unwind(AssertUnwindSafe(|| -> Result<End, ServerError> {
+                    let mut server =
+                        prepared.open::<S>(&settings, stop, stderr.clone(), Notifier::default())?;
+                    let handles = (server.handle(), server.tls_reloader());
+                    Ok(server.run(|| drop(sender.send(Ok(handles))))?)
+                }));
                 disk.wait_until_unshared();
+                let end =
+                    end.map_err(|cause| ServerError::Panicked(quorate_files::panic_message(&*cause)))?;
                 match end? {
                     End::Stopped => Ok(()),
                     End::Halted(fault) => Err(ServerError::Halted(fault)),
@@ -394,7 +403,7 @@ impl Running {
     ///
     /// # Errors
     ///
-    /// The node has halted before, or it has not ended after `within`.
+    /// The node has halted or panicked before, or it has not ended after `within`.
     pub fn stop(self, within: Duration) -> Result<(), ServerError> {
         self.stopper.stop();
         let until = Instant::now() + within;
@@ -413,7 +422,7 @@ impl Running {
     ///
     /// # Errors
     ///
-    /// The node has halted.
+    /// The node has halted or panicked.
     pub fn wait(self) -> Result<(), ServerError> {
         let ended = self.results.recv().map_err(|_| ServerError::Late);
         self.end(ended, Instant::now() + Duration::from_secs(1))

@@ -3,14 +3,17 @@
 //!
 //! | you want | take | test it with |
 //! | --- | --- | --- |
+//! | a replicated value with typed commands | a [`Model`], run by the crate `quorate-tokio` | [`node::testing`] |
+//! | a whole node on your own runtime | [`node::Node`], and a [`clerk`] for its callers | [`node::testing`] |
+//! | your own log store, with sessions and snapshots | [`replica::Replica`] | [`replica::Replica::step`] |
 //! | consensus, and nothing else | [`raft::Raft`] | [`raft::testing`] |
-//! | also a state machine, sessions and snapshots | [`replica::Replica`] | [`replica::testing`] |
-//! | also files, handshakes and forwarding | [`node::Node`] | [`storage::testing`] |
+//!
+//! Most programs begin with the example in [`typed`].
 //!
 //! The crate `quorate` has these modules under the same names, and adds a store for Redis clients, a simulator
 //! and the manual.
 //!
-//! # The core in twenty lines
+//! # The bare core in twenty lines
 //!
 //! A cluster of one node, in memory:
 //!
@@ -69,6 +72,7 @@ mod allowance;
 pub mod budget;
 #[doc(hidden)]
 pub mod checksum;
+pub mod clerk;
 pub mod client;
 pub mod codec;
 #[doc(hidden)]
@@ -82,3 +86,7 @@ pub mod replica;
 pub mod rng;
 pub mod storage;
 pub mod time;
+pub mod typed;
+
+pub use replica::Context;
+pub use typed::{Model, Typed};

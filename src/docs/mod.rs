@@ -1,7 +1,8 @@
 //! The manual, one page a module. Read the pages of a part in this order:
 //!
-//! * **The library:** [Test a transition](transitions), [Fuzz your messages](fuzzing), [Your own
-//!   runtime](runtime), [The I/O contract](io_contract), [Your own service](service).
+//! * **The library:** [Which layer to take](layers), [A node on tokio](tokio), [Test a
+//!   transition](transitions), [Fuzz your messages](fuzzing), [Your own runtime](runtime), [The I/O
+//!   contract](io_contract), [Your own service](service).
 //! * **Using the store:** [Connecting an application](applications), [Redis
 //!   compatibility](redis_compatibility), [Collections](collections), [Job queues](queues), [Exactly
 //!   once](exactly_once), [Scripts](scripts), [Messages](messages), [`maxmemory` and
@@ -36,7 +37,7 @@ macro_rules! pages {
 }
 
 pages!(".": glossary);
-pages!("library": transitions, fuzzing, runtime, io_contract);
+pages!("library": layers, tokio, transitions, fuzzing, runtime, io_contract);
 pages!("using": applications, redis_compatibility, collections, queues, exactly_once, scripts, messages, eviction, time);
 pages!("running": setup, troubleshooting, operations, settings, security, users, limits, backup, moving);
 pages!("running": shards, kubernetes, upgrading, disk_faults);

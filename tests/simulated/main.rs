@@ -8,3 +8,4 @@ mod lab;
 mod runs;
 mod storage_rows;
 mod support;
+mod test_cluster;

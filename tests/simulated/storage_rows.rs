@@ -670,7 +670,7 @@ fn row_16_a_lost_vote_is_refused_and_never_term_zero() {
 }
 
 // Row 17, a second process on the same directory, is the driver's: a simulated directory has no lock. See
-// `row_17_a_second_holder_is_refused_and_told_who_holds_it` (driver/src/disk/directory_lock.rs) and
+// `row_17_a_second_holder_is_refused_and_told_who_holds_it` (driver/files/src/directory_lock.rs) and
 // `row_17_a_second_process_on_one_directory_is_refused` (driver/tests/cluster/faults.rs).
 
 #[test]

@@ -55,6 +55,9 @@ where
     #[cold]
     pub(super) fn check_lanes(&mut self) {
         if !self.log.is_alive() || !self.jobs.are_alive() {
+            if let Some(cause) = self.jobs.take_panic() {
+                std::panic::resume_unwind(cause);
+            }
             self.fault = Some(Fault::Disk(DiskError::Io(None, 0)));
         }
         self.check_disk_space();

@@ -90,7 +90,7 @@ use quorate::gateway::{self, Commands, Context, Process, Push};
 use quorate::node::{Action, Actions, Event, Fault, Garbage, Job, Node, Phase};
 use quorate::raft::NodeId;
 use quorate::replica::StateMachine;
-use quorate::storage::{DiskBatch, DiskOp};
+use quorate::storage::DiskBatch;
 use quorate::time::{Micros, Millis, Now};
 
 use self::alarm::Alarm;
@@ -101,7 +101,7 @@ use self::scripts::Scripts;
 use self::sleep_timer::SleepTimer;
 use crate::clients::Clients;
 use crate::disk::job_lane::JobLanes;
-use crate::disk::log_lane::{LogLane, SyncTimes};
+use crate::disk::log_lane::{LogLane, SyncTimes, written_bytes};
 use crate::handle::{Calls, Facts, Gauges, Handle};
 use crate::monitor::{Http, Notifier};
 use crate::os::clock::{Clock, micros};
@@ -347,6 +347,9 @@ where
         while let Some(done) = self.log.try_next() {
             self.events.push(Event::DiskDone { batch: done.batch, result: done.result });
         }
+        if let Some(cause) = self.jobs.take_panic() {
+            std::panic::resume_unwind(cause);
+        }
         while let Some(report) = self.jobs.try_next_report() {
             self.events.push(Event::JobDone(*report.job));
             self.events.extend(report.free_bytes.map(Event::DiskFree));
@@ -366,6 +369,7 @@ where
             Facts { node, process: self.process.clone(), gauges }
         };
         self.calls.take(now.mono, level, self.request_timeout, facts, &mut self.events);
+        self.calls.announce(self.node.role());
     }
 
     /// Steps the connections, then the node with the whole batch, then performs what it asks for.
@@ -429,6 +433,7 @@ where
             }
             self.clients.hold_long_input(self.node.is_congested());
             self.note_slow();
+            self.calls.announce(self.node.role());
             if let Some(new) = self.node.leader()
                 && let Some(old) = self.seen.leader.replace(new).filter(|old| *old != new)
             {
@@ -569,13 +574,4 @@ fn count(
         process::measure(process);
         process.command_stats.sample(now);
     }
-}
-
-/// The number of bytes that the batches write.
-fn written_bytes(batches: &[DiskBatch]) -> usize {
-    let written = |op: &DiskOp| match op {
-        DiskOp::WriteAt { data, .. } => data.iter().map(bytes::Bytes::len).sum(),
-        _ => 0,
-    };
-    batches.iter().flat_map(|batch| &batch.ops).map(written).sum()
 }

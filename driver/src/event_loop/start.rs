@@ -138,8 +138,9 @@ where
         if log_bytes == crate::Settings::default().snapshot_log_bytes {
             node.measure_log_by_restart(ENTRY_COST);
         }
-        let log = LogLane::start_with(setup.disk.clone(), Arc::clone(&wakeup), settings.direct_io)?;
-        let jobs = JobLanes::start(&setup.disk, &wakeup)?;
+        let waker = std::task::Waker::from(Arc::clone(&wakeup));
+        let log = LogLane::start_with(setup.disk.clone(), waker.clone(), settings.direct_io)?;
+        let jobs = JobLanes::start(&setup.disk, &waker)?;
         let registry = || poll.registry().try_clone();
         let handshakes = |side| Handshakes::new(side, Arc::clone(&wakeup), setup.stderr.clone());
         let peers =
@@ -227,7 +228,8 @@ where
             fault: None,
         };
         this.retain_history();
-        this.history.start(this.stderr.clone())?;
+        let stderr = this.stderr.clone();
+        this.history.start(move |text| stderr.warn(text))?;
         this.perform();
         Ok(this)
     }

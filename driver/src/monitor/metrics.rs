@@ -240,6 +240,11 @@ impl Page {
     }
 
     fn histogram(&mut self, labels: &[(&str, &str)], within: [u64; 12], count: u64, micros: u64) {
+        debug_assert_eq!(
+            Totals::BOUNDS,
+            crate::disk::sync_times::BOUNDS,
+            "commands and syncs share their buckets"
+        );
         let bounds = Totals::BOUNDS.into_iter().map(|bound| seconds(bound).to_string());
         for (bound, count) in bounds.zip(within).chain([("+Inf".into(), count)]) {
             self.sample("_bucket", &[labels, &[("le", &bound)]].concat(), count);

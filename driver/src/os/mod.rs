@@ -1,7 +1,6 @@
 //! What the driver needs of the operating system: clocks, signals, limits, the log on standard error, and
 //! text files.
 
-pub(crate) mod clock;
 pub(crate) mod interrupt;
 pub(crate) mod json;
 pub(crate) mod memory;
@@ -11,3 +10,5 @@ pub mod stderr;
 pub(crate) mod temporary;
 pub(crate) mod text;
 pub(crate) mod wakeup;
+
+pub(crate) use quorate_files::clock;

@@ -56,6 +56,17 @@ impl Wakeup {
     }
 }
 
+/// The threads of the disk know no poll. They take a [`std::task::Waker`].
+impl std::task::Wake for Wakeup {
+    fn wake(self: std::sync::Arc<Self>) {
+        self.notify();
+    }
+
+    fn wake_by_ref(self: &std::sync::Arc<Self>) {
+        self.notify();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

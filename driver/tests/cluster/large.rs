@@ -8,6 +8,7 @@ use quorate::codec::resp::Value;
 use quorate_driver::{Running, Server};
 use redis::{cmd, pipe};
 
+use crate::server::members;
 use crate::support::{Alone, Cluster, PATIENCE, places};
 
 #[test]
@@ -46,6 +47,7 @@ impl App for Slow {
     const COMMANDS: &'static [Command<Self>] = &[
         Command::write("REBUILD", 1, Self::rebuild).heavy(),
         Command::read("REPORT", 1, Self::report).heavy(),
+        Command::write("CRASH", 1, |_, _| panic!("the app has a bug")),
     ];
 }
 
@@ -93,4 +95,14 @@ fn a_service_whose_command_takes_five_seconds_keeps_its_leader() {
     GATE.1.notify_all();
     reports.into_iter().chain([rebuild]).for_each(|call| assert_eq!(call.wait(), Ok(Value::Integer(1))));
     nodes.into_iter().for_each(|node| node.stop(PATIENCE).unwrap());
+}
+
+#[test]
+fn a_panic_of_the_state_machine_is_reported_with_its_message() {
+    let directory = Alone::new();
+    let places = places(directory.path(), 1);
+    let server = Server::<Slow>::new(1, &places[0].directory, &members(&places)).log(|_| ());
+    let node = server.set(|it| (it.segment_bytes, it.request_timeout) = (1 << 20, PATIENCE)).start().unwrap();
+    assert_eq!(node.handle().call(&["CRASH"]).wait(), Err(quorate_driver::CallError::NotKnown));
+    assert_eq!(node.wait().unwrap_err().to_string(), "the node has panicked: the app has a bug");
 }

@@ -1,6 +1,8 @@
 //! Nodes within this process: [`Server`], [`Running`] and [`Handle`].
 
+use std::pin::Pin;
 use std::sync::mpsc::channel;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use quorate::codec::resp::Value;
@@ -135,4 +137,22 @@ fn each_start_has_another_run_id_although_the_process_id_is_the_same() {
         info.get::<String>("run_id").unwrap()
     };
     assert_eq!((0..8).map(run_id).collect::<std::collections::BTreeSet<_>>().len(), 8);
+}
+
+#[test]
+fn a_handle_announces_each_new_role_until_its_node_ends() {
+    let directory = Alone::new();
+    let places = places(directory.path(), 1);
+    let node = server(&places[0], &members(&places)).start().unwrap();
+    let handle = node.handle();
+    let mut known = handle.next_role(None).wait().unwrap();
+    while known.role != quorate::raft::Role::Leader {
+        known = handle.next_role(Some(known)).wait().unwrap();
+    }
+    let mut next = handle.next_role(Some(known));
+    let mut poll = || Pin::new(&mut next).poll(&mut Context::from_waker(Waker::noop()));
+    call(&handle, "SET k v").unwrap();
+    assert_eq!(poll(), Poll::Pending);
+    node.stop(STOP).unwrap();
+    assert_eq!(poll(), Poll::Ready(Err(CallError::NotDone("the node has ended".into()))));
 }

@@ -127,3 +127,16 @@ pub enum Event<S: StateMachine> {
     /// The time of the last `WakeAt` has come. Comes last in a batch.
     Wake,
 }
+
+impl<S: StateMachine> Event<S> {
+    /// A request that is independent of all others, with the configured timeout. Its [`Action::Reply`]
+    /// has `number` in both fields of its [`RequestId`].
+    ///
+    /// Give each request a higher number than the one before. For a pipeline, whose writes must run in order
+    /// and without gaps, use [`Event::Request`] with one connection instead.
+    ///
+    /// [`Action::Reply`]: super::Action::Reply
+    pub const fn request(number: u64, request: Request) -> Self {
+        Self::Request { id: RequestId { connection: number, number }, epoch: 0, deadline: None, request }
+    }
+}

@@ -17,7 +17,7 @@
 //!
 //! Each part of a node's state is defined in the file that works on it, such as `startup.rs`,
 //! `standing.rs` or `transfers.rs`. `step.rs` dispatches every event, and every action of the
-//! replica.
+//! replica. [`testing`] runs a cluster of nodes in memory.
 //!
 //! # Phases
 //!
@@ -66,6 +66,7 @@ mod promises;
 mod reach;
 mod requests;
 mod roster;
+mod silence;
 mod space;
 mod standing;
 mod startup;
@@ -73,6 +74,7 @@ mod status;
 mod step;
 mod stop;
 mod subscriptions;
+pub mod testing;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -243,7 +245,7 @@ impl Config {
 /// A cluster of one node, on a disk in memory:
 ///
 /// ```
-/// use quorate_core::node::{Action, Actions, Addresses, Config, Event, Node, RequestId};
+/// use quorate_core::node::{Action, Actions, Addresses, Config, Event, Node};
 /// use quorate_core::raft::{DiskId, NodeId};
 /// use quorate_core::replica::{Outcome, Request, testing::Tape};
 /// use quorate_core::{storage::testing::MemoryDisk, time::Now};
@@ -253,8 +255,7 @@ impl Config {
 /// let config = Config::new(NodeId(1), founders.into(), DiskId(7 << 100), 42);
 /// let mut node = Node::<Tape>::new(config, now, &mut actions)?;
 ///
-/// let (id, request) = (RequestId { connection: 1, number: 1 }, Request::Write("hello".into()));
-/// let mut write = Some(Event::Request { id, epoch: 0, deadline: None, request });
+/// let mut write = Some(Event::request(1, Request::Write("hello".into())));
 /// let mut events = std::collections::VecDeque::new();
 /// let outcome = 'done: loop {
 ///     for action in actions {
@@ -300,6 +301,8 @@ pub struct Node<S: StateMachine> {
 
     // Peers.
     links: Links,
+    /// Only after [`close_silent_links`](Self::close_silent_links).
+    silence: Option<silence::Silence>,
     roster: Arc<Roster>,
     standing: Standing,
     duplicates: Duplicates,
@@ -383,6 +386,7 @@ impl<S: StateMachine> Node<S> {
             draining: None,
             stopping: None,
             links: Links::new(own, configured, rng),
+            silence: None,
             roster: Arc::default(),
             standing: Standing::default(),
             duplicates: Duplicates::default(),
@@ -485,6 +489,12 @@ impl<S: StateMachine> Node<S> {
     /// The leader, if this node knows one.
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
+    }
+
+    /// This node's role and term, and the leader that it knows. A driver that wants to announce changes
+    /// compares this after each step. Before the node has recovered, it is a follower in term 0.
+    pub const fn role(&self) -> crate::raft::RoleChange {
+        crate::raft::RoleChange { role: self.role, term: self.term, leader: self.leader }
     }
 
     /// Whether its phase is [`Phase::Recovering`].

@@ -96,6 +96,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn link_frame(&mut self, link: LinkId, frame: &Bytes, out: &mut Actions<S>) {
         let Some(stage) = self.links.stage(link) else { return };
         self.counters.frames_in += 1;
+        self.heard(link);
         let (message, packed) = match (PeerMessage::open(frame), stage) {
             (Ok(opened), _) => opened,
             (Err(FrameError::EntryKind(kind)), Stage::Open(peer)) => {

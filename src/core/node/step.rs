@@ -41,6 +41,7 @@ impl<S: StateMachine> Node<S> {
             Event::DialFailed { peer } => self.links.dial_failed(peer, self.now.mono),
             Event::LinkFrame { link, frame } => self.link_frame(link, &frame, out),
             Event::LinkProgress { link } => {
+                self.heard(link);
                 if let Some(peer) = self.links.peer_of(link).filter(|_| self.member.is_some()) {
                     self.inbox.push(replica::Event::Contact { peer });
                 }

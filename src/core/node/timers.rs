@@ -98,6 +98,7 @@ impl<S: StateMachine> Node<S> {
         self.notices.log_connections(&self.links, self.now.mono, out);
         self.notices.warn_of_idle_ticks(self.replica().map_or(0, Replica::ticks_in_vain), out);
         self.close_lingering_guests(out);
+        self.housekeep_silence(out);
         self.check_subscribers(out);
         self.housekeep_blocked(out);
         self.housekeep_upload(out);

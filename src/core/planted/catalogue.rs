@@ -151,6 +151,10 @@ pub(super) const ALL: &[Bug] = &[
 /// cost time and not safety, or something else stands behind them.
 #[rustfmt::skip]
 pub(super) const GUARDS: &[Bug] = &[
+    bug("kept-reply-is-ignored", Replica, "a command of a session is applied again when its clerk repeats it", "exactly once"),
+    bug("clerk-renumbers-a-lost-write", Clerk, "a write whose answer was lost is sent again under a new number", "exactly once"),
+    bug("clerk-forgets-its-doubt", Clerk, "a write that may have run is reported as not done after a later refusal", "exactly once"),
+    bug("clerk-repeats-in-a-new-session", Clerk, "a write that may have run in an expired session is sent in the next one", "exactly once"),
     bug("change-before-an-own-entry", Raft, "a leader changes the membership before it knows what is committed", "trap 15"),
     bug("joint-is-not-left", Raft, "a joint configuration stays for ever", "trap 17"),
     bug("switch-counts-nothing-anew", Raft, "what another majority has agreed on waits for the next message", "trap 18"),

@@ -189,6 +189,7 @@ impl Sessions {
             return Admission::Refused(SessionError::Stale);
         }
         if let Ok(at) = session.replies.binary_search_by_key(&seq, |&(seq, _)| seq)
+            && !planted!("kept-reply-is-ignored")
             && let Some((_, reply)) = session.replies.get(if planted!("reply-of-another") { 0 } else { at })
         {
             let reply = reply.clone();

@@ -99,7 +99,8 @@ impl Usage {
 /// | messages, and caches in clients | `keep_published`, `take_published`, `keep_invalidated`, `take_invalidated` |
 /// | commands that block | `is_ready`, `awaits`, `feeds`, `keep_changes`, `take_changes` |
 ///
-/// For a small state, `quorate::app::App` is shorter. `quorate::sim::check_machine` tests the rules.
+/// For a small state, a [`Model`](crate::Model) is shorter. The [test cluster](crate::node::testing) and
+/// `quorate::sim::check_machine` test the rules.
 ///
 /// ```
 /// use quorate_core::replica::{Context, RestoreError, StateMachine, Whole};

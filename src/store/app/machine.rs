@@ -4,8 +4,9 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
+use quorate_core::typed::snapshot;
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{Xxh3Default, xxh3_128};
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::{Answer, App, Call, Command, Run, Table, Timer, Words};
 use crate::codec::resp::write;
@@ -119,7 +120,8 @@ impl<A: App> StateMachine for AppState<A> {
     }
 
     fn view(&self) -> AppView<A> {
-        AppView { state: Some((self.app.clone(), self.digest)), bytes: Vec::new() }
+        let digest = ((self.digest >> 64) as u64, self.digest as u64);
+        AppView(snapshot::Writer::new(Snapshot { version: VERSION, digest, app: self.app.clone() }))
     }
 
     fn restorer() -> AppRestorer<A> {
@@ -144,7 +146,7 @@ impl<A> fmt::Debug for AppState<A> {
     }
 }
 
-/// The whole snapshot, in CBOR. The checksum finds what CBOR cannot: the file has one, too.
+/// The contents of a snapshot.
 #[derive(Serialize, Deserialize)]
 struct Snapshot<A> {
     version: u32,
@@ -153,23 +155,11 @@ struct Snapshot<A> {
 }
 
 /// A clone of an [`AppState`], which becomes bytes on the thread that writes the snapshot.
-pub struct AppView<A> {
-    /// Until it is written.
-    state: Option<(A, u128)>,
-    bytes: Vec<u8>,
-}
+pub struct AppView<A>(snapshot::Writer<Snapshot<A>>);
 
 impl<A: App> View for AppView<A> {
     fn read(&mut self, target: usize, out: &mut Vec<u8>) -> bool {
-        if let Some((app, digest)) = self.state.take() {
-            let snapshot = Snapshot { version: VERSION, digest: ((digest >> 64) as u64, digest as u64), app };
-            // Memory takes everything. What an app refuses to write is missing, and is found when the
-            // snapshot is read.
-            let _ = ciborium::into_writer(&snapshot, &mut self.bytes);
-            let checksum = xxh3_128(&self.bytes);
-            self.bytes.extend_from_slice(&checksum.to_le_bytes());
-        }
-        self.bytes.read(target, out)
+        self.0.read(target, out)
     }
 }
 
@@ -194,12 +184,7 @@ impl<A: App> Restorer for AppRestorer<A> {
     }
 
     fn finish(self) -> Result<AppState<A>, RestoreError> {
-        let (body, checksum) = self.bytes.split_last_chunk().ok_or(RestoreError::Length)?;
-        if xxh3_128(body) != u128::from_le_bytes(*checksum) {
-            return Err(RestoreError::Malformed("the checksum is wrong"));
-        }
-        let Snapshot { version, digest: (high, low), app } = ciborium::from_reader(body)
-            .map_err(|_| RestoreError::Malformed("this build's state does not have such fields"))?;
+        let Snapshot { version, digest: (high, low), app } = snapshot::restore(&self.bytes)?;
         if version != VERSION {
             return Err(RestoreError::Version(version));
         }

@@ -19,6 +19,16 @@ pub enum Call {
     Read(Bytes),
 }
 
+/// For a [clerk](quorate_core::clerk), such as those of the [test cluster](quorate_core::node::testing).
+impl From<Call> for quorate_core::clerk::Call {
+    fn from(call: Call) -> Self {
+        match call {
+            Call::Write(command) => Self::Write(command),
+            Call::Read(query) => Self::Read(query),
+        }
+    }
+}
+
 /// A command, as COMMAND and COMMAND DOCS describe it.
 #[derive(Debug, Clone, Copy)]
 pub struct CommandInfo {

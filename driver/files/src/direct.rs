@@ -1,0 +1,214 @@
+//! Appends to a segment past the page cache (`O_DIRECT`).
+//!
+//! Through the cache, the kernel allocates pages for each record, finds them again for the sync, and
+//! frees them. Here the records of one sync gather in a buffer, which the disk reads itself. The sync is
+//! still needed, for the disk's own cache. Only whole pages can be written, so the last page stays in the
+//! buffer and is written again with the next record, as the page cache would do.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use bytes::Bytes;
+use memmap2::MmapMut;
+use quorate_core::storage::{DiskError, DiskOp, DiskReply, FileName};
+
+use super::errors::classify;
+use crate::directory::{Files, ZERO_PIECE};
+
+/// One huge page, so that a write is one piece of physical memory. Bytes.
+const BUFFER: usize = 2 << 20;
+
+/// The part of it for records. The rest is for the zeros behind them.
+const RECORDS: usize = BUFFER - ZERO_PIECE;
+
+/// The end of a segment. After an error it must be dropped: the file may lack what the buffer had.
+#[derive(Debug)]
+pub struct Direct {
+    disk: Files,
+    name: FileName,
+    file: File,
+    page: usize,
+    buffer: MmapMut,
+    /// The offset of the buffer in the file, a multiple of `page`.
+    start: u64,
+    /// Bytes of records in the buffer.
+    len: usize,
+    /// The offset up to which the file has to be written, or 0 if nothing waits.
+    due: u64,
+    /// Whether the last write was refused, and went through the page cache instead.
+    pub(super) fell_back: bool,
+}
+
+impl Direct {
+    /// `None` if this file is better written through the page cache.
+    pub fn open(disk: &Files, name: FileName) -> Option<Self> {
+        Self::of(disk, name, open(&disk.path(name))?)
+    }
+
+    fn of(disk: &Files, name: FileName, file: File) -> Option<Self> {
+        let (buffer, page) = (MmapMut::map_anon(BUFFER).ok()?, rustix::param::page_size());
+        // This is only advice, so an error is ignored.
+        #[cfg(target_os = "linux")]
+        let _ = buffer.advise(memmap2::Advice::HugePage);
+        Some(Self {
+            disk: disk.clone(),
+            name,
+            file,
+            page,
+            buffer,
+            start: 0,
+            len: 0,
+            due: 0,
+            fell_back: false,
+        })
+    }
+
+    /// A writer whose every write fails with a full disk.
+    #[cfg(all(test, target_os = "linux"))]
+    pub fn without_space(disk: &Files, name: FileName) -> Self {
+        Self::of(disk, name, File::options().write(true).open("/dev/full").unwrap()).unwrap()
+    }
+
+    /// Switches to another segment, after a [flush](Self::flush). It keeps the buffer, because allocating one
+    /// would stall a write.
+    pub fn reopen(self, name: FileName) -> Option<Self> {
+        Some(Self { file: open(&self.disk.path(name))?, name, start: 0, len: 0, ..self })
+    }
+
+    /// Adds a record, and at most [`ZERO_PIECE`] zeros that end at a page's end. The file has them after
+    /// the next [flush](Self::flush).
+    pub fn write(&mut self, offset: u64, data: &[Bytes], zeros: usize) -> Result<(), DiskError> {
+        self.seek(offset)?;
+        for mut rest in data.iter().map(|piece| &piece[..]) {
+            while !rest.is_empty() {
+                if self.len == RECORDS {
+                    self.flush()?;
+                }
+                let (now, later) = rest.split_at(rest.len().min(RECORDS - self.len));
+                self.buffer[self.len..][..now.len()].copy_from_slice(now);
+                (self.len, rest) = (self.len + now.len(), later);
+                self.due = self.due.max(self.end());
+            }
+        }
+        self.due = self.due.max(self.end() + zeros as u64);
+        Ok(())
+    }
+
+    fn end(&self) -> u64 {
+        self.start + self.len as u64
+    }
+
+    /// Moves the end of the buffer to `offset`. Usually that skips the few bytes that align a record.
+    fn seek(&mut self, offset: u64) -> Result<(), DiskError> {
+        if (self.end()..=self.end().next_multiple_of(self.page as u64)).contains(&offset) {
+            let len = (offset - self.start) as usize;
+            self.buffer[self.len..len].fill(0);
+            self.len = len;
+            return Ok(());
+        }
+        self.flush()?;
+        let len = offset % self.page as u64;
+        (self.start, self.len) = (offset - len, len as usize);
+        match self.disk.perform(&DiskOp::ReadAt { file: self.name, offset: self.start, len })? {
+            DiskReply::Bytes(earlier) if earlier.len() == self.len => {
+                self.buffer[..self.len].copy_from_slice(&earlier);
+                Ok(())
+            }
+            _ => Err(classify(Some(self.name), &rustix::io::Errno::IO.into())),
+        }
+    }
+
+    /// Writes the buffered bytes. They are not durable before a sync.
+    pub fn flush(&mut self) -> Result<(), DiskError> {
+        if self.due == 0 {
+            return Ok(());
+        }
+        let pages = &mut self.buffer[..(self.due - self.start) as usize];
+        pages[self.len..].fill(0);
+        self.fell_back = false;
+        match self.file.write_all_at(pages, self.start) {
+            // The device has larger blocks, or a short write has ended within one.
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                self.fell_back = true;
+                let data = [Bytes::copy_from_slice(pages)].into_iter().collect();
+                self.disk.perform(&DiskOp::WriteAt { file: self.name, offset: self.start, data })?;
+            }
+            written => written.map_err(|error| classify(Some(self.name), &error))?,
+        }
+        let whole = self.len / self.page * self.page;
+        self.buffer.copy_within(whole..self.len, 0);
+        (self.start, self.len, self.due) = (self.start + whole as u64, self.len - whole, 0);
+        Ok(())
+    }
+}
+
+/// Only on ext4 and XFS. Other file systems ignore the flag, or give it rules of their own.
+#[cfg(target_os = "linux")]
+fn open(path: &std::path::Path) -> Option<File> {
+    use rustix::fs::{FsWord, Mode, OFlags};
+
+    const EXT4: FsWord = 0xef53;
+    const XFS: FsWord = 0x5846_5342;
+    let file =
+        rustix::fs::open(path, OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    matches!(rustix::fs::fstatfs(&file).ok()?.f_type, EXT4 | XFS).then(|| file.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn open(_: &std::path::Path) -> Option<File> {
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_core::rng::Rng;
+
+    const FILE: FileName = FileName::Segment(1);
+
+    #[test]
+    fn the_file_gets_what_plain_writes_would_give_it() {
+        for seed in 0..6 {
+            let (dir, mut rng) = (tempfile::tempdir().unwrap(), Rng::stream(seed, 0));
+            let disk = Files::open(dir.path()).unwrap();
+            let (path, mut expected) = (disk.path(FILE), vec![b'x'; 4 * BUFFER]);
+            std::fs::write(&path, &expected).unwrap();
+            let file = open(&path).unwrap_or_else(|| File::options().write(true).open(&path).unwrap());
+            let mut direct = Direct::of(&disk, FILE, file).unwrap();
+            let mut offset = 128 * rng.below(100) as usize;
+            while offset < 2 * BUFFER {
+                let len = match rng.below(40) {
+                    0 => BUFFER,
+                    1 => (RECORDS - direct.len.next_multiple_of(128)).max(1),
+                    _ => 1 + rng.below(9_000) as usize,
+                };
+                let record: Bytes = (offset..offset + len).map(|at| (at % 251) as u8).collect();
+                let end = offset + len;
+                let padded = end.next_multiple_of(if rng.below(8) == 0 { ZERO_PIECE } else { direct.page });
+                let pieces = [record.slice(..len / 3), record.slice(len / 3..)];
+                direct.write(offset as u64, &pieces, padded - end).unwrap();
+                expected[offset..end].copy_from_slice(&record);
+                expected[end..padded].fill(0);
+                if rng.below(3) == 0 {
+                    direct.flush().unwrap();
+                }
+                // After a full disk, a record is written again.
+                if rng.below(10) > 0 {
+                    offset = end.next_multiple_of(128);
+                }
+            }
+            direct.flush().unwrap();
+            assert!(std::fs::read(&path).unwrap() == expected, "seed {seed}");
+        }
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_write_that_finds_no_space_is_a_full_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut direct = Direct::without_space(&Files::open(dir.path()).unwrap(), FILE);
+        direct.write(0, &[Bytes::from_static(b"record")], direct.page - 6).unwrap();
+        assert_eq!(direct.flush(), Err(DiskError::NoSpace(FILE)));
+    }
+}

@@ -1,0 +1,462 @@
+//! Performs [`DiskOp`]s in one data directory.
+//!
+//! The log lane and the job lanes share one [`Files`]. Open files are in one common table. So if one
+//! lane renames or removes a file, no other lane continues to write to the old one.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use quorate_core::storage::{DiskBatch, DiskError, DiskJob, DiskOp, DiskReply, DiskResult, FileName};
+
+use crate::directory_lock::{DirectoryLock, LockError, UNFINISHED};
+use crate::errors::{Failed, classify, sync};
+use crate::history;
+use crate::space::{self, Reclaimer};
+
+/// The default length of a log segment.
+#[doc(hidden)]
+pub const SEGMENT_BYTES: u64 = 64 << 20;
+
+/// Most files kept open at once.
+const MAX_OPEN: usize = 64;
+
+/// Bytes of one write of zeros.
+pub(crate) const ZERO_PIECE: usize = 256 << 10;
+
+/// Zeros are synced after this many bytes, because one large flush would delay the log's syncs.
+const ZERO_SYNC: u64 = 4 << 20;
+
+/// Most slices that one vectored write takes (the least that POSIX systems in use allow is 1,024).
+const MAX_SLICES: usize = 1024;
+
+pub(crate) static ZEROS: [u8; ZERO_PIECE] = [0; ZERO_PIECE];
+
+/// The data directory of one node, locked until all clones are dropped.
+///
+/// Its methods block, and each of them is safe to call from several threads. [`Lanes`](crate::Lanes)
+/// runs them on threads of their own.
+#[derive(Debug, Clone)]
+pub struct Files {
+    shared: Arc<Shared>,
+    reclaimer: Option<Reclaimer>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    path: PathBuf,
+    directory: File,
+    open: Mutex<BTreeMap<FileName, Arc<File>>>,
+    /// Whether operations other than lists and reads are allowed.
+    writable: bool,
+    lock: Option<DirectoryLock>,
+    history: Arc<history::History>,
+}
+
+impl Files {
+    /// Opens a data directory and locks it for this process. Creates it if it does not exist.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be created or written, another node uses it, or a restore into it did not
+    /// finish.
+    pub fn open(path: &Path) -> Result<Self, LockError> {
+        Self::open_to_fill(path)?.finished()
+    }
+
+    /// The same for a restore, which may also open what an interrupted one left.
+    #[doc(hidden)]
+    pub fn open_to_fill(path: &Path) -> Result<Self, LockError> {
+        let failed = |error| LockError::Directory { path: path.to_owned(), error };
+        make_directory(path).map_err(failed)?;
+        let lock = DirectoryLock::take(path)?;
+        Self::locked(path, Some(lock), true).map_err(failed)
+    }
+
+    /// Opens an existing data directory for reading. Nothing is written, not even the lock file. If
+    /// the directory [is locked](Self::is_locked), no node can use it until all clones are dropped.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be read, a node uses it, or a restore into it did not finish.
+    pub fn open_to_read(path: &Path) -> Result<Self, LockError> {
+        let failed = |error| LockError::Directory { path: path.to_owned(), error };
+        // This fails if the path is a file.
+        fs::read_dir(path).map_err(failed)?;
+        let lock = DirectoryLock::share(path)?;
+        Self::locked(path, lock, false).map_err(failed)?.finished()
+    }
+
+    fn finished(self) -> Result<Self, LockError> {
+        let path = self.shared.path.clone();
+        match fs::exists(path.join(UNFINISHED)) {
+            Ok(false) => Ok(self),
+            Ok(true) => Err(LockError::Unfinished { path }),
+            Err(error) => Err(LockError::Directory { path, error }),
+        }
+    }
+
+    fn locked(path: &Path, lock: Option<DirectoryLock>, writable: bool) -> io::Result<Self> {
+        let (path, directory) = (path.to_owned(), File::open(path)?);
+        let open = Mutex::new(BTreeMap::new());
+        let history = Arc::new(history::History::new(path.clone()));
+        Ok(Self {
+            shared: Arc::new(Shared { path, directory, open, writable, lock, history }),
+            reclaimer: None,
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn history(&self) -> Arc<history::History> {
+        Arc::clone(&self.shared.history)
+    }
+
+    /// The same directory, which leaves the space of the files that it removes to `reclaimer`.
+    pub(crate) fn reclaimed_by(&self, reclaimer: Reclaimer) -> Self {
+        Self { shared: Arc::clone(&self.shared), reclaimer: Some(reclaimer) }
+    }
+
+    /// Whether nodes are prevented from using the directory. False only if it was opened for
+    /// reading and has no lock file.
+    pub fn is_locked(&self) -> bool {
+        self.shared.lock.is_some()
+    }
+
+    /// Waits until all other clones are dropped, so that the directory can be locked again.
+    #[doc(hidden)]
+    pub fn wait_until_unshared(&self) {
+        while Arc::strong_count(&self.shared) > 1 {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+        }
+    }
+
+    /// Performs the operations of an `Action::Log` in order, and returns the result for
+    /// `Event::DiskDone`.
+    ///
+    /// # Errors
+    ///
+    /// The first operation that fails. Perform no later batch after an error: the node halts.
+    pub fn write_batch(&self, batch: &DiskBatch) -> Result<(), DiskError> {
+        batch.ops.iter().try_for_each(|op| self.perform(op).map(drop))
+    }
+
+    /// Runs an `Action::Job` to its end, and returns the job for `Event::JobDone`. The job keeps its
+    /// own result, errors included.
+    pub fn finish<J: DiskJob>(&self, mut job: J) -> J {
+        crate::job_lane::run_job(self, &mut job);
+        job
+    }
+
+    /// Performs one operation.
+    ///
+    /// # Errors
+    ///
+    /// The error of the operating system. A full disk is [`DiskError::NoSpace`], or
+    /// [`DiskError::NotSynced`] if a sync has found it.
+    pub fn perform(&self, op: &DiskOp) -> DiskResult {
+        let done = |()| DiskReply::Done;
+        if !self.shared.writable && !matches!(op, DiskOp::List | DiskOp::ReadAt { .. }) {
+            return Err(DiskError::Io(None, rustix::io::Errno::ROFS.raw_os_error()));
+        }
+        match op {
+            DiskOp::List => self.list().map(DiskReply::Files).map_err(|e| classify(None, &e)),
+            DiskOp::ReadAt { file, offset, len } => self
+                .read_at(*file, *offset, *len)
+                .map(DiskReply::Bytes)
+                .map_err(|e| classify(Some(*file), &e)),
+            DiskOp::Create { file } => self.create(*file).map(done).map_err(|e| classify(Some(*file), &e)),
+            DiskOp::Recycle { from, to } => {
+                self.recycle(*from, *to).map(done).map_err(|e| classify(Some(*from), &e))
+            }
+            DiskOp::WriteAt { file, offset, data } => {
+                self.write_at(*file, *offset, data).map(done).map_err(|e| classify(Some(*file), &e))
+            }
+            DiskOp::Zero { file, offset, len } => {
+                self.zero(*file, *offset, *len).map(done).map_err(|e| e.of(*file))
+            }
+            DiskOp::Truncate { file, len } => self
+                .file(*file)
+                .map_err(Failed::Otherwise)
+                .and_then(|open| space::shorten(&open, *len))
+                .map(done)
+                .map_err(|e| e.of(*file)),
+            DiskOp::Sync { file } => {
+                let open = self.file(*file).map_err(Failed::Otherwise);
+                open.and_then(|open| sync(&open)).map(done).map_err(|e| e.of(*file))
+            }
+            DiskOp::Rename { from, to } => {
+                self.rename(*from, *to).map(done).map_err(|e| classify(Some(*from), &e))
+            }
+            DiskOp::Remove { file } => self.remove(*file).map(done).map_err(|e| classify(Some(*file), &e)),
+            DiskOp::SyncDirectory => {
+                self.shared.directory.sync_all().map(done).map_err(|e| classify(None, &e))
+            }
+            // An unknown operation of a newer library must never count as done.
+            _ => Err(DiskError::Io(None, rustix::io::Errno::NOSYS.raw_os_error())),
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, BTreeMap<FileName, Arc<File>>> {
+        // No critical section leaves the table inconsistent, so poisoning is ignored.
+        self.shared.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[doc(hidden)]
+    pub fn path(&self, file: FileName) -> PathBuf {
+        self.shared.path.join(file.to_string())
+    }
+
+    /// The open file of that name.
+    fn file(&self, name: FileName) -> io::Result<Arc<File>> {
+        let mut open = self.table();
+        if let Some(file) = open.get(&name) {
+            return Ok(Arc::clone(file));
+        }
+        let file = Arc::new(OpenOptions::new().read(true).write(self.shared.writable).open(self.path(name))?);
+        keep(&mut open, name, &file);
+        Ok(file)
+    }
+
+    fn list(&self) -> io::Result<Vec<(FileName, u64)>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.shared.path)? {
+            let entry = entry?;
+            let Some(name) = entry.file_name().to_str().and_then(FileName::parse) else { continue };
+            match entry.metadata() {
+                Ok(data) if data.is_file() => files.push((name, data.len())),
+                Ok(_) => {}
+                // Removed by the other lane since the name was read.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        files.sort_unstable();
+        Ok(files)
+    }
+
+    fn read_at(&self, name: FileName, offset: u64, len: u64) -> io::Result<Bytes> {
+        let file = self.file(name)?;
+        // The file's length bounds the allocation, whatever length was requested.
+        let there = file.metadata()?.len().saturating_sub(offset).min(len);
+        let there = usize::try_from(there).map_err(|_| io::Error::from(io::ErrorKind::OutOfMemory))?;
+        let mut bytes = vec![0; there];
+        let mut filled = 0;
+        while filled < there {
+            match file.read_at(&mut bytes[filled..], offset + filled as u64) {
+                Ok(0) => break,
+                Ok(n) => filled += n,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        bytes.truncate(filled);
+        Ok(bytes.into())
+    }
+
+    fn create(&self, name: FileName) -> io::Result<()> {
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).truncate(true).mode(0o600);
+        let file = Arc::new(options.open(self.path(name))?);
+        keep(&mut self.table(), name, &file);
+        Ok(())
+    }
+
+    fn recycle(&self, from: FileName, to: FileName) -> io::Result<()> {
+        match fs::symlink_metadata(self.path(from)) {
+            // Another hard link, such as a backup, still needs the bytes.
+            Ok(there) if there.nlink() > 1 => self.remove(from)?,
+            Ok(_) => return self.rename(from, to),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        self.create(to)
+    }
+
+    fn write_at(&self, name: FileName, offset: u64, data: &[Bytes]) -> io::Result<()> {
+        let file = self.file(name)?;
+        match data {
+            [one] => file.write_all_at(one, offset),
+            pieces => write_pieces(&file, offset, pieces),
+        }
+    }
+
+    fn zero(&self, name: FileName, offset: u64, len: u64) -> Result<(), Failed> {
+        let file = self.file(name)?;
+        let end = offset.checked_add(len).ok_or(io::Error::from(io::ErrorKind::InvalidInput))?;
+        let (mut at, mut unsynced) = (offset, 0);
+        while at < end {
+            let piece = (end - at).min(ZERO_PIECE as u64);
+            file.write_all_at(&ZEROS[..piece as usize], at)?;
+            at += piece;
+            unsynced += piece;
+            if unsynced >= ZERO_SYNC {
+                sync(&file)?;
+                unsynced = 0;
+            }
+        }
+        Ok(())
+    }
+
+    /// Performs a [`DiskOp::Truncate`] that nobody waits for, with a `rest` between small pieces.
+    pub(crate) fn truncate_at_leisure(&self, name: FileName, len: u64, rest: &mut dyn FnMut()) -> DiskResult {
+        let file = self.file(name).map_err(|e| classify(Some(name), &e))?;
+        space::shorten_at_leisure(&file, len, rest).map(|()| DiskReply::Done).map_err(|e| e.of(name))
+    }
+
+    /// The free bytes of the file system, if it reports them.
+    pub(crate) fn free_bytes(&self) -> Option<u64> {
+        space::free_bytes(&self.shared.directory)
+    }
+
+    /// The length of a file, in bytes.
+    pub(crate) fn length(&self, name: FileName) -> Result<u64, DiskError> {
+        let length = self.file(name).and_then(|file| Ok(file.metadata()?.len()));
+        length.map_err(|e| classify(Some(name), &e))
+    }
+
+    /// The offset of the first byte that was only [reserved](Self::reserve), or the file's length.
+    pub(crate) fn written(&self, name: FileName) -> Result<u64, DiskError> {
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        if let Ok(open) = self.file(name)
+            && let Ok(hole) = rustix::fs::seek(&*open, rustix::fs::SeekFrom::Hole(0))
+        {
+            return Ok(hole);
+        }
+        self.length(name)
+    }
+
+    /// Drops a synced range of a file from the page cache.
+    pub(crate) fn drop_from_cache(&self, name: FileName, from: u64, to: u64) {
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        if let (Ok(file), Some(len)) = (self.file(name), std::num::NonZeroU64::new(to - from)) {
+            // This is only advice, so an error is ignored.
+            let _ = rustix::fs::fadvise(&*file, from, Some(len), rustix::fs::Advice::DontNeed);
+        }
+        #[cfg(not(any(target_os = "linux", target_os = "android")))]
+        let _ = (name, from, to);
+    }
+
+    /// Extends a file that ends at `offset` by `len` zeros, if possible without writing them. The first sync
+    /// after each write there takes longer.
+    pub(crate) fn reserve(&self, name: FileName, offset: u64, len: u64) -> DiskResult {
+        #[cfg(any(target_os = "linux", target_os = "android"))]
+        if self.length(name)? <= offset {
+            let open = self.file(name).map_err(|e| classify(Some(name), &e))?;
+            match rustix::fs::fallocate(&*open, rustix::fs::FallocateFlags::empty(), offset, len) {
+                Ok(()) => return Ok(DiskReply::Done),
+                // Not every file system supports `fallocate`.
+                Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS | rustix::io::Errno::INVAL) => {}
+                Err(error) => return Err(classify(Some(name), &error.into())),
+            }
+        }
+        self.perform(&DiskOp::Zero { file: name, offset, len })
+    }
+
+    fn rename(&self, from: FileName, to: FileName) -> io::Result<()> {
+        if to == FileName::SpareSnapshot {
+            self.shared.history.keep(from);
+        }
+        // As in a removal, the space of the replaced file is freed later.
+        let replaced = self.file(to);
+        {
+            let mut open = self.table();
+            fs::rename(self.path(from), self.path(to))?;
+            let moved = open.remove(&from);
+            open.remove(&to);
+            if let Some(file) = moved {
+                keep(&mut open, to, &file);
+            }
+        }
+        self.free_space(replaced.ok());
+        Ok(())
+    }
+
+    fn remove(&self, name: FileName) -> io::Result<()> {
+        self.shared.history.keep(name);
+        // An open handle lets the unlink return at once; the space is given back outside the lock.
+        let handle = self.file(name);
+        let removed = {
+            let mut open = self.table();
+            open.remove(&name);
+            fs::remove_file(self.path(name))
+        };
+        self.free_space(handle.ok());
+        match removed {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Frees the space of a file that has lost its name. That may be slow, so the lock must not be held.
+    fn free_space(&self, file: Option<Arc<File>>) {
+        // If another thread has the file open, that thread's close frees the space.
+        if let Some(file) = file.and_then(Arc::into_inner) {
+            space::free(file, self.reclaimer.as_ref());
+        }
+    }
+}
+
+/// Puts a file into the table. A full table is emptied first, because reopening a file is cheap and rare.
+fn keep(open: &mut BTreeMap<FileName, Arc<File>>, name: FileName, file: &Arc<File>) {
+    if open.len() >= MAX_OPEN {
+        open.clear();
+    }
+    open.insert(name, Arc::clone(file));
+}
+
+/// Makes a directory and those above it; each new name is made durable in its parent.
+fn make_directory(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let parent = match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    if !parent.is_dir() {
+        make_directory(parent)?;
+    }
+    match DirBuilder::new().mode(0o700).create(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
+        Err(error) => Err(error),
+        Ok(()) => File::open(parent)?.sync_all(),
+    }
+}
+
+/// Writes all pieces in order. The rest of a short write is retried, which either succeeds or returns the
+/// error that cut it short.
+#[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
+fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
+    let slices: Vec<IoSlice<'_>> = pieces.iter().filter(|p| !p.is_empty()).map(|p| IoSlice::new(p)).collect();
+    let mut slices = slices;
+    let mut left = slices.as_mut_slice();
+    while !left.is_empty() {
+        let n = left.len().min(MAX_SLICES);
+        match rustix::io::pwritev(file, &left[..n], offset) {
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(written) => {
+                offset += written as u64;
+                IoSlice::advance_slices(&mut left, written);
+            }
+            Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
+fn write_pieces(file: &File, mut offset: u64, pieces: &[Bytes]) -> io::Result<()> {
+    for piece in pieces {
+        file.write_all_at(piece, offset)?;
+        offset += piece.len() as u64;
+    }
+    Ok(())
+}

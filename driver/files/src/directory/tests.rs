@@ -1,0 +1,233 @@
+//! Tests of [`Files`] on real directories.
+
+use super::*;
+use tempfile::TempDir;
+
+const FILE: FileName = FileName::Segment(1);
+
+fn disk() -> (TempDir, Files) {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Files::open(dir.path()).unwrap();
+    (dir, disk)
+}
+
+fn write(offset: u64, pieces: &[&'static [u8]]) -> DiskOp {
+    DiskOp::WriteAt { file: FILE, offset, data: pieces.iter().map(|p| Bytes::from_static(p)).collect() }
+}
+
+fn read(disk: &Files, file: FileName, offset: u64, len: u64) -> DiskResult {
+    disk.perform(&DiskOp::ReadAt { file, offset, len })
+}
+
+fn bytes(bytes: &'static [u8]) -> DiskResult {
+    Ok(DiskReply::Bytes(Bytes::from_static(bytes)))
+}
+
+#[test]
+fn what_is_opened_to_be_read_is_not_written() {
+    let (dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"abc"])).unwrap();
+    drop(disk);
+    let disk = Files::open_to_read(dir.path()).unwrap();
+    assert_eq!(read(&disk, FILE, 0, 3), bytes(b"abc"));
+    for op in [write(0, &[b"x"]), DiskOp::Create { file: FILE }, DiskOp::Remove { file: FILE }] {
+        assert!(matches!(disk.perform(&op), Err(DiskError::Io(..))), "{op:?}");
+    }
+    assert_eq!(read(&disk, FILE, 0, 3), bytes(b"abc"));
+    let missing = dir.path().join("missing");
+    assert!(Files::open_to_read(&missing).is_err() && !missing.exists());
+}
+
+#[test]
+fn pieces_are_written_one_after_the_other() {
+    let (_dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"ab", b"", b"cde"])).unwrap();
+    disk.perform(&write(3, &[b"XY"])).unwrap();
+    disk.perform(&DiskOp::Sync { file: FILE }).unwrap();
+    assert_eq!(read(&disk, FILE, 0, 100), bytes(b"abcXY"));
+    assert_eq!(read(&disk, FILE, 2, 2), bytes(b"cX"));
+}
+
+#[test]
+fn more_pieces_than_one_vectored_write_takes() {
+    let (_dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    let data = (0..MAX_SLICES * 3).map(|i| Bytes::from(vec![i as u8])).collect();
+    disk.perform(&DiskOp::WriteAt { file: FILE, offset: 0, data }).unwrap();
+    let expected: Vec<u8> = (0..MAX_SLICES * 3).map(|i| i as u8).collect();
+    assert_eq!(read(&disk, FILE, 0, 1 << 20), Ok(DiskReply::Bytes(expected.into())));
+}
+
+#[test]
+fn a_read_past_the_end_is_short_and_allocates_only_what_is_there() {
+    let (_dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"abc"])).unwrap();
+    assert_eq!(read(&disk, FILE, 1, u64::MAX), bytes(b"bc"));
+    assert_eq!(read(&disk, FILE, 3, 5), bytes(b""));
+    assert_eq!(read(&disk, FILE, u64::MAX, 5), bytes(b""));
+}
+
+#[test]
+fn zeros_cover_exactly_their_range() {
+    let (_dir, disk) = disk();
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"abcd"])).unwrap();
+    let len = ZERO_SYNC + ZERO_PIECE as u64 + 7;
+    disk.perform(&DiskOp::Zero { file: FILE, offset: 2, len }).unwrap();
+    let Ok(DiskReply::Bytes(all)) = read(&disk, FILE, 0, u64::MAX) else { panic!() };
+    assert_eq!(all.len() as u64, 2 + len);
+    assert_eq!(&all[..2], b"ab");
+    assert!(all[2..].iter().all(|b| *b == 0));
+    disk.perform(&write(len, &[b"ef"])).unwrap();
+    disk.perform(&DiskOp::Zero { file: FILE, offset: 0, len }).unwrap();
+    assert_eq!(read(&disk, FILE, len, 10), bytes(b"ef"), "bytes after the range stay");
+}
+
+#[test]
+fn a_missing_file_is_named() {
+    let (_dir, disk) = disk();
+    assert_eq!(read(&disk, FILE, 0, 1), Err(DiskError::NotFound(FILE)));
+    assert_eq!(disk.perform(&write(0, &[b"x"])), Err(DiskError::NotFound(FILE)));
+    assert_eq!(disk.perform(&DiskOp::Sync { file: FILE }), Err(DiskError::NotFound(FILE)));
+    let rename = DiskOp::Rename { from: FILE, to: FileName::Vote };
+    assert_eq!(disk.perform(&rename), Err(DiskError::NotFound(FILE)));
+    assert_eq!(disk.perform(&DiskOp::Remove { file: FILE }), Ok(DiskReply::Done));
+}
+
+#[test]
+fn a_removed_file_is_emptied_unless_it_lives_on_under_another_name() {
+    let (dir, disk) = disk();
+    let len = 2 * space::PIECE + 7;
+    for linked in [false, true] {
+        disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+        disk.perform(&DiskOp::Zero { file: FILE, offset: 0, len }).unwrap();
+        let path = dir.path().join(FILE.to_string());
+        let reader = File::open(&path).unwrap();
+        let backup = dir.path().join("backup");
+        if linked {
+            fs::hard_link(&path, &backup).unwrap();
+        }
+        disk.perform(&DiskOp::Remove { file: FILE }).unwrap();
+        assert!(!path.exists());
+        assert_eq!(reader.metadata().unwrap().len(), if linked { len } else { 0 });
+    }
+}
+
+/// Counterexample: with `discard`, the removal of old segments slowed writes to a seventh for seconds.
+#[test]
+fn a_removed_or_replaced_file_goes_to_the_reclaimer() {
+    let (dir, disk) = disk();
+    let (files, taken) = std::sync::mpsc::sync_channel(2);
+    let disk = disk.reclaimed_by(Reclaimer { files, min_free: 0 });
+    let len = space::PIECE + 1;
+    disk.perform(&DiskOp::Create { file: FileName::Vote }).unwrap();
+    for op in [DiskOp::Remove { file: FILE }, DiskOp::Rename { from: FileName::Vote, to: FILE }] {
+        File::create(dir.path().join(FILE.to_string())).unwrap().set_len(len).unwrap();
+        disk.perform(&op).unwrap();
+        assert_eq!(taken.try_recv().unwrap().metadata().unwrap().len(), len, "{op:?}");
+    }
+}
+
+#[test]
+fn a_recycled_file_keeps_its_bytes_unless_somebody_else_wants_them() {
+    let (dir, disk) = disk();
+    let to = FileName::Temporary(1);
+    let recycle = || disk.perform(&DiskOp::Recycle { from: FILE, to });
+    assert_eq!(recycle(), Ok(DiskReply::Done));
+    assert_eq!(read(&disk, to, 0, 9), bytes(b""), "there was nothing to recycle");
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"abcdef"])).unwrap();
+    recycle().unwrap();
+    for len in [9, 4] {
+        disk.perform(&DiskOp::Truncate { file: to, len }).unwrap();
+    }
+    assert_eq!(read(&disk, to, 0, 9), bytes(b"abcd"));
+    assert_eq!(read(&disk, FILE, 0, 9), Err(DiskError::NotFound(FILE)));
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"kept"])).unwrap();
+    let backup = dir.path().join("backup");
+    fs::hard_link(dir.path().join(FILE.to_string()), &backup).unwrap();
+    recycle().unwrap();
+    assert_eq!(read(&disk, to, 0, 9), bytes(b""));
+    assert_eq!(fs::read(backup).unwrap(), b"kept");
+}
+
+#[test]
+fn a_rename_replaces_and_takes_its_open_file_along() {
+    let (_dir, disk) = disk();
+    let spare = FileName::Spare(2);
+    disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+    disk.perform(&write(0, &[b"old"])).unwrap();
+    disk.perform(&DiskOp::Create { file: spare }).unwrap();
+    disk.perform(&DiskOp::WriteAt {
+        file: spare,
+        offset: 0,
+        data: [Bytes::from_static(b"new")].into_iter().collect(),
+    })
+    .unwrap();
+    let other_lane = disk.clone();
+    assert_eq!(read(&other_lane, FILE, 0, 3), bytes(b"old"));
+    disk.perform(&DiskOp::Rename { from: spare, to: FILE }).unwrap();
+    disk.perform(&DiskOp::SyncDirectory).unwrap();
+    assert_eq!(read(&other_lane, FILE, 0, 3), bytes(b"new"));
+    assert_eq!(read(&other_lane, spare, 0, 3), Err(DiskError::NotFound(spare)));
+}
+
+#[test]
+fn the_list_is_ascending_and_leaves_foreign_names_out() {
+    let (dir, disk) = disk();
+    for file in [FileName::Segment(3), FileName::Identity, FileName::Segment(1)] {
+        disk.perform(&DiskOp::Create { file }).unwrap();
+    }
+    disk.perform(&write(0, &[b"abc"])).unwrap();
+    fs::write(dir.path().join("segment-xyz"), "foreign").unwrap();
+    fs::create_dir(dir.path().join("vote")).unwrap();
+    disk.perform(&DiskOp::Remove { file: FileName::Segment(3) }).unwrap();
+    let expected = vec![(FileName::Identity, 0), (FILE, 3)];
+    assert_eq!(disk.perform(&DiskOp::List), Ok(DiskReply::Files(expected)));
+}
+
+#[test]
+fn a_full_table_of_open_files_loses_nothing() {
+    let (_dir, disk) = disk();
+    for n in 0..MAX_OPEN as u64 * 2 {
+        disk.perform(&DiskOp::Create { file: FileName::Segment(n) }).unwrap();
+    }
+    disk.perform(&write(0, &[b"abc"])).unwrap();
+    assert_eq!(read(&disk, FILE, 0, 3), bytes(b"abc"));
+    assert!(disk.table().len() <= MAX_OPEN);
+}
+
+#[test]
+fn errors_keep_their_number_and_a_full_disk_its_name() {
+    let full = io::Error::from_raw_os_error(rustix::io::Errno::NOSPC.raw_os_error());
+    assert_eq!(classify(Some(FILE), &full), DiskError::NoSpace(FILE));
+    let quota = io::Error::from_raw_os_error(rustix::io::Errno::DQUOT.raw_os_error());
+    for (sync, other) in [(full, io::ErrorKind::StorageFull), (quota, io::ErrorKind::QuotaExceeded)] {
+        assert_eq!(Failed::InSync(sync).of(FILE), DiskError::NotSynced(FILE), "what was written may be lost");
+        assert_eq!(Failed::from(io::Error::from(other)).of(FILE), DiskError::NoSpace(FILE));
+    }
+    let io = io::Error::from_raw_os_error(rustix::io::Errno::IO.raw_os_error());
+    assert_eq!(classify(Some(FILE), &io), DiskError::Io(Some(FILE), 5));
+    assert_eq!(classify(None, &io::ErrorKind::WriteZero.into()), DiskError::Io(None, 0));
+}
+
+#[test]
+fn a_new_directory_is_made_with_its_parents() {
+    let dir = tempfile::tempdir().unwrap();
+    let deep = dir.path().join("a/b/c");
+    let disk = Files::open(&deep).unwrap();
+    assert_eq!(disk.perform(&DiskOp::List), Ok(DiskReply::Files(Vec::new())));
+}
+
+#[test]
+fn a_file_in_place_of_the_directory_is_refused_by_name() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    fs::write(&file, "").unwrap();
+    let text = Files::open(&file).unwrap_err().to_string();
+    assert!(text.contains(file.to_str().unwrap()), "{text}");
+}

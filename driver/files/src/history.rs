@@ -1,0 +1,162 @@
+//! Keeps the segments and snapshots that a node has left behind, for `recover --until`.
+//!
+//! Such a file gets a second name in the folder `history` just before it loses its own, so nothing is copied. It is
+//! needed only for moments before that one. No node reads the folder, and none of its errors stops a node.
+
+use std::fs::{self, DirBuilder, File, Metadata};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+use std::{io, thread};
+
+use quorate_core::storage::FileName;
+
+use super::space::{self, PLENTY};
+
+pub const FOLDER: &str = "history";
+
+const PERIOD: Duration = Duration::from_secs(1);
+const BETWEEN_WARNINGS: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Retention {
+    pub time: Option<Duration>,
+    /// The most bytes of the folder, or 0 for what the manual's rule for `maxmemory` leaves.
+    pub bytes: u64,
+    pub maxmemory: u64,
+}
+
+impl Retention {
+    /// The most bytes to keep, if the node's own files have these lengths and the disk has `room` besides them.
+    fn budget(self, own: &[u64], room: u64) -> u64 {
+        let allowed = match (self.bytes, self.maxmemory) {
+            (0, 0) => u64::MAX,
+            // The rule has half a GiB more, which is for the growth between two checks.
+            (0, data) => data.saturating_mul(6).saturating_add(1 << 30).saturating_sub(own.iter().sum()),
+            (bytes, _) => bytes,
+        };
+        // The next snapshot is about as long as the longest file.
+        allowed.min(room.saturating_sub(PLENTY + own.iter().max().unwrap_or(&0)))
+    }
+}
+
+#[derive(Debug)]
+pub struct History {
+    directory: PathBuf,
+    retention: Mutex<Retention>,
+    /// Why the history is shorter than was asked.
+    trouble: Mutex<Option<String>>,
+    free_bytes: AtomicU64,
+}
+
+fn locked<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The files of a node in a folder, which may be missing.
+pub fn files(folder: &Path) -> impl Iterator<Item = (FileName, PathBuf, Metadata)> + use<> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .filter_map(|it| Some((FileName::parse(it.file_name().to_str()?)?, it.path(), it.metadata().ok()?)))
+}
+
+impl History {
+    pub(super) fn new(directory: PathBuf) -> Self {
+        Self { directory, retention: Mutex::default(), trouble: Mutex::default(), free_bytes: 0.into() }
+    }
+
+    pub fn set(&self, retention: Retention) {
+        *locked(&self.retention) = retention;
+    }
+
+    /// The free space of the disk at the last check. A file system may take too long for the loop to ask it.
+    pub fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Starts the thread that removes what is too old or too much. It ends with the directory's last user.
+    pub fn start(self: &Arc<Self>, warn: impl Fn(String) + Send + 'static) -> io::Result<()> {
+        let (weak, mut warned) = (Arc::downgrade(self), None::<Instant>);
+        let run = move || {
+            while let Some(trouble) = weak.upgrade().map(|it| it.prune(SystemTime::now())) {
+                if let Some(why) = trouble.filter(|_| warned.is_none_or(|at| at.elapsed() > BETWEEN_WARNINGS))
+                {
+                    warned = Some(Instant::now());
+                    warn(format!("the history is shorter than history-seconds: {why}"));
+                }
+                thread::sleep(PERIOD);
+            }
+        };
+        thread::Builder::new().name("history".into()).spawn(run).map(drop)
+    }
+
+    /// The node is about to give up this file.
+    pub(super) fn keep(&self, name: FileName) {
+        if locked(&self.retention).time.is_none()
+            || !matches!(name, FileName::Segment(_) | FileName::Snapshot { .. })
+        {
+            return;
+        }
+        let (file, folder) = (self.directory.join(name.to_string()), self.directory.join(FOLDER));
+        let link = || {
+            File::open(&file)?.set_modified(SystemTime::now())?;
+            DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
+            fs::hard_link(&file, folder.join(name.to_string()))?;
+            File::open(&folder)?.sync_all()
+        };
+        if let Err(error) = link()
+            && !matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound)
+        {
+            *locked(&self.trouble) = Some(format!("{name} cannot be kept: {error}"));
+        }
+    }
+
+    /// Returns why something is missing that should have been kept.
+    fn prune(&self, now: SystemTime) -> Option<String> {
+        let free = File::open(&self.directory).ok().and_then(|it| space::free_bytes(&it))?;
+        self.free_bytes.store(free, Ordering::Relaxed);
+        let (retention, mut trouble) = (*locked(&self.retention), locked(&self.trouble).take());
+        let mut kept: Vec<_> = files(&self.directory.join(FOLDER))
+            .map(|(_, path, it)| (it.modified().unwrap_or(now), path, it.len()))
+            .collect();
+        kept.sort();
+        let mut bytes: u64 = kept.iter().map(|(.., len)| len).sum();
+        let own: Vec<_> = files(&self.directory).map(|(.., it)| it.len()).collect();
+        let budget = retention.budget(&own, free.saturating_add(bytes));
+        for (since, path, len) in kept {
+            let age = now.duration_since(since).unwrap_or_default();
+            if retention.time.is_some_and(|time| age <= time) {
+                if bytes <= budget {
+                    break;
+                }
+                let (seconds, cure) = (age.as_secs(), "raise history-bytes, or free some space");
+                trouble = Some(format!("{} MiB hold only {seconds} s; {cure}", budget >> 20));
+            }
+            if let (Ok(file), Ok(())) = (File::options().write(true).open(&path), fs::remove_file(&path)) {
+                space::free(file, None);
+            }
+            bytes -= len;
+        }
+        trouble
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn history_gets_only_the_space_that_the_node_does_not_need() {
+        let gib = |bytes: u64, maxmemory: u64, room: u64| {
+            Retention { time: None, bytes: bytes << 30, maxmemory: maxmemory << 30 }
+                .budget(&[1 << 30, 2 << 30], room << 30)
+                >> 30
+        };
+        assert_eq!(
+            [gib(0, 0, 100), gib(0, 2, 100), gib(50, 2, 100), gib(50, 2, 10), gib(50, 2, 1)],
+            [97, 10, 50, 7, 0]
+        );
+    }
+}

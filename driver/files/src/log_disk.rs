@@ -1,0 +1,241 @@
+//! The disk as the log's thread uses it: whole pages are written, [directly](super::direct) or
+//! through the [page cache](super::page_cache).
+//!
+//! What follows the newest record is not used yet, so it may be overwritten by zeros:
+//!
+//! * up to the end of the page. A segment that is used again is not in memory, and the system would read
+//!   the page from the disk before it changes a part of it.
+//! * further where space was only reserved. The first sync of such bytes also has to note that they were
+//!   written, which takes as long as the sync itself. So it is done for many short records at once.
+
+use std::cell::{Cell, RefCell};
+
+use bytes::Bytes;
+use quorate_core::storage::{DiskError, DiskOp, DiskReply, DiskResult, FileName};
+
+use super::direct::Direct;
+use super::page_cache::CachedRange;
+use crate::directory::{Files, ZERO_PIECE, ZEROS};
+
+/// A record of this many bytes gets no zeros ahead: writing everything twice costs more than it saves.
+const LONG_RECORD: u64 = 32 << 10;
+
+/// A data directory, for the thread that writes the log.
+#[derive(Debug)]
+pub struct LogDisk {
+    disk: Files,
+    /// Whether `O_DIRECT` may be used.
+    direct_io: bool,
+    /// For the segment that is written, while its records fit into its whole pages and nothing fails.
+    direct: RefCell<Option<Direct>>,
+    cached: Cell<CachedRange>,
+    /// The length of the segment that is written.
+    length: Cell<u64>,
+    /// The offset from which the segment is reserved, but not written.
+    written: Cell<u64>,
+}
+
+impl LogDisk {
+    pub fn new(disk: Files, direct_io: bool) -> Self {
+        Self {
+            disk,
+            direct_io,
+            direct: RefCell::default(),
+            cached: Cell::default(),
+            length: Cell::new(0),
+            written: Cell::new(0),
+        }
+    }
+
+    /// Performs an operation. A write to a segment may wait in memory until an operation of another kind, or
+    /// [`flush`](Self::flush).
+    pub fn perform(&self, op: &DiskOp) -> DiskResult {
+        if let DiskOp::WriteAt { file: file @ FileName::Segment(_), offset, data } = op {
+            return self.append(op, *file, *offset, data);
+        }
+        self.flush()?;
+        let mut cached = self.cached.get();
+        let done = self.disk.perform(op)?;
+        match op {
+            DiskOp::Sync { file: FileName::Segment(_) } if self.direct.borrow().is_none() => {
+                cached.synced(&self.disk);
+            }
+            DiskOp::Sync { .. } | DiskOp::SyncDirectory | DiskOp::WriteAt { .. } => {}
+            // The segment's name may refer to another file now.
+            _ => cached = CachedRange::default(),
+        }
+        self.cached.set(cached);
+        Ok(done)
+    }
+
+    /// Hands all writes to the system.
+    pub fn flush(&self) -> Result<(), DiskError> {
+        self.with_direct(Direct::flush).unwrap_or(Ok(()))
+    }
+
+    /// Whether writes to the current segment bypass the page cache.
+    pub fn is_direct(&self) -> bool {
+        self.direct.borrow().as_ref().is_some_and(|direct| !direct.fell_back)
+    }
+
+    /// After an error, the rest of the segment goes through the page cache.
+    fn with_direct(
+        &self,
+        work: impl FnOnce(&mut Direct) -> Result<(), DiskError>,
+    ) -> Option<Result<(), DiskError>> {
+        let mut direct = self.direct.borrow_mut();
+        Some(work(direct.as_mut()?).inspect_err(|_| *direct = None))
+    }
+
+    fn append(&self, write: &DiskOp, file: FileName, offset: u64, data: &[Bytes]) -> DiskResult {
+        self.follow(write, file)?;
+        let end = data.iter().fold(offset, |end, piece| end + piece.len() as u64);
+        let zeros = self.zeros_behind(offset, end);
+        let padded = end + zeros.len() as u64;
+        if padded > self.length.get() || !padded.is_multiple_of(self.cached.get().page()) {
+            self.flush()?;
+            self.direct.take();
+        }
+        if let Some(written) = self.with_direct(|direct| direct.write(offset, data, zeros.len())) {
+            return written.map(|()| DiskReply::Done);
+        }
+        let data = data.iter().cloned().chain([Bytes::from_static(zeros)]).collect();
+        self.disk.perform(&DiskOp::WriteAt { file, offset, data })
+    }
+
+    /// Notes a write to `file`, and switches to that segment if the last write went to another.
+    fn follow(&self, write: &DiskOp, file: FileName) -> Result<(), DiskError> {
+        let mut cached = self.cached.get();
+        if cached.file() != Some(file) {
+            self.flush()?;
+            self.length.set(self.disk.length(file)?);
+            self.written.set(self.disk.written(file)?);
+            self.direct.replace(match self.direct.take() {
+                Some(direct) => direct.reopen(file),
+                None if self.direct_io => Direct::open(&self.disk, file),
+                None => None,
+            });
+        }
+        cached.follow(write);
+        self.cached.set(cached);
+        Ok(())
+    }
+
+    /// The zeros to be written behind a record from `start` to `end`, as far as the file goes.
+    fn zeros_behind(&self, start: u64, end: u64) -> &'static [u8] {
+        let is_new = end > self.written.get();
+        let unit =
+            if is_new && end - start < LONG_RECORD { ZERO_PIECE as u64 } else { self.cached.get().page() };
+        let whole = end.next_multiple_of(unit).min(self.length.get()).max(end);
+        if is_new {
+            self.written.set(whole);
+        }
+        usize::try_from(whole - end).ok().and_then(|len| ZEROS.get(..len)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: FileName = FileName::Segment(1);
+
+    fn written(file_len: u64, offset: u64) -> Bytes {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Files::open(dir.path()).unwrap();
+        disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+        let old = [Bytes::from(vec![b'x'; file_len as usize])].into_iter().collect();
+        disk.perform(&DiskOp::WriteAt { file: FILE, offset: 0, data: old }).unwrap();
+        let log = LogDisk::new(disk.clone(), true);
+        let data = [Bytes::from_static(b"record")].into_iter().collect();
+        log.perform(&DiskOp::WriteAt { file: FILE, offset, data }).unwrap();
+        log.perform(&DiskOp::Sync { file: FILE }).unwrap();
+        let Ok(DiskReply::Bytes(all)) = disk.perform(&DiskOp::ReadAt { file: FILE, offset: 0, len: 1 << 20 })
+        else {
+            panic!("it is there")
+        };
+        all
+    }
+
+    #[test]
+    fn the_last_page_of_a_record_is_written_whole() {
+        let page = rustix::param::page_size();
+        let all = written(3 * page as u64, 5);
+        assert_eq!(&all[..11], b"xxxxxrecord");
+        assert!(all[11..page].iter().all(|byte| *byte == 0));
+        assert!(all[page..].iter().all(|byte| *byte == b'x'));
+    }
+
+    #[test]
+    fn no_file_becomes_longer_than_its_record_needs() {
+        assert_eq!(&written(7, 5)[..], b"xxxxxrecord");
+        let page = rustix::param::page_size() as u64;
+        assert_eq!(written(page - 1, 0).len() as u64, page - 1);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn where_space_was_only_reserved_many_records_are_written_at_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Files::open(dir.path()).unwrap();
+        disk.perform(&DiskOp::Create { file: FILE }).unwrap();
+        let half = ZERO_PIECE as u64 / 2;
+        disk.reserve(FILE, 0, 5 * half).unwrap();
+        let log = LogDisk::new(disk.clone(), true);
+        let ends: Vec<_> = [0, half, 2 * half, 4 * half]
+            .into_iter()
+            .map(|offset| {
+                let data = [Bytes::from_static(b"record")].into_iter().collect();
+                log.perform(&DiskOp::WriteAt { file: FILE, offset, data }).unwrap();
+                log.perform(&DiskOp::Sync { file: FILE }).unwrap();
+                log.written.get() / half
+            })
+            .collect();
+        assert_eq!(ends, [2, 2, 4, 5]);
+        assert_eq!(disk.length(FILE), Ok(5 * half));
+    }
+
+    #[test]
+    fn records_reach_their_files_across_segments_new_names_and_the_end_of_the_space() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, page) = (Files::open(dir.path()).unwrap(), rustix::param::page_size());
+        let (next, spare) = (FileName::Segment(2), FileName::Spare(1));
+        for file in [FILE, next, spare] {
+            std::fs::write(disk.path(file), vec![0; page]).unwrap();
+        }
+        let log = LogDisk::new(disk.clone(), true);
+        let write = |file, offset, record: &[u8]| {
+            let data = [Bytes::copy_from_slice(record)].into_iter().collect();
+            log.perform(&DiskOp::WriteAt { file, offset, data }).unwrap();
+        };
+        write(FILE, 0, b"first");
+        write(next, 0, b"replaced");
+        log.perform(&DiskOp::Rename { from: spare, to: next }).unwrap();
+        write(next, 0, b"new");
+        write(next, 3, &vec![b'y'; page]);
+        log.flush().unwrap();
+        assert!(std::fs::read(disk.path(FILE)).unwrap().starts_with(b"first\0"));
+        assert_eq!(std::fs::read(disk.path(next)).unwrap(), [b"new", &vec![b'y'; page][..]].concat());
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn after_a_failed_direct_write_the_record_is_repeated_through_the_page_cache() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, page) = (Files::open(dir.path()).unwrap(), rustix::param::page_size());
+        std::fs::write(disk.path(FILE), vec![0; page]).unwrap();
+        let log = LogDisk::new(disk.clone(), true);
+        let commit = |offset, record: &'static [u8]| {
+            let data = [Bytes::from_static(record)].into_iter().collect();
+            log.perform(&DiskOp::WriteAt { file: FILE, offset, data })?;
+            log.perform(&DiskOp::Sync { file: FILE }).map(drop)
+        };
+        commit(0, b"first").unwrap();
+        log.direct.replace(Some(Direct::without_space(&disk, FILE)));
+        assert!(log.is_direct());
+        assert_eq!(commit(5, b"second"), Err(DiskError::NoSpace(FILE)));
+        assert_eq!(commit(5, b"second"), Ok(()));
+        assert!(!log.is_direct());
+        assert!(std::fs::read(disk.path(FILE)).unwrap().starts_with(b"firstsecond\0"));
+    }
+}

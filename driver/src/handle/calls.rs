@@ -1,0 +1,293 @@
+//! The event loop's side of a handle: takes its orders, and sends calls again that found no leader.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use quorate::node::{Event, RequestId};
+use quorate::raft::RoleChange;
+use quorate::replica::{Outcome, Refused, Request, StateMachine};
+use quorate::time::Micros;
+
+use super::{Answer, Facts, Inbox, OldForm, Order, Orders, Sender};
+use crate::os::wakeup::Wakeup;
+
+/// How the store answers an operation above its level.
+const UNKNOWN_OPCODE: &[u8] = b"-ERR no command of this version has the opcode";
+
+/// Connections of calls have numbers from here on. Those of clients are far lower.
+const FIRST: u64 = 1 << 63;
+
+/// How long to wait before a call that found no leader is tried again. Microseconds.
+const PAUSE: Micros = 20_000;
+
+/// The calls in progress.
+pub(crate) struct Calls {
+    inbox: Arc<Inbox>,
+    next: u64,
+    under_way: BTreeMap<u64, Call>,
+    /// To be tried again.
+    again: Vec<u64>,
+    again_at: Option<Micros>,
+    /// Those that wait for another role than the one they know.
+    watchers: Vec<(Option<RoleChange>, Sender)>,
+}
+
+struct Call {
+    request: Request,
+    /// The level that the cluster must have.
+    level: u64,
+    old_form: OldForm,
+    /// Until when it may be tried again.
+    until: Micros,
+    /// What has arrived of a long reply.
+    pieces: Vec<Bytes>,
+    slot: Sender,
+}
+
+impl fmt::Debug for Calls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Calls").field("under_way", &self.under_way.len()).finish_non_exhaustive()
+    }
+}
+
+impl Calls {
+    pub(crate) fn new(wakeup: Arc<Wakeup>) -> Self {
+        let inbox = Inbox { orders: Mutex::new(Orders { waiting: Vec::new(), wakeup: Some(wakeup) }) };
+        let (next, under_way) = (FIRST, BTreeMap::new());
+        Self {
+            inbox: Arc::new(inbox),
+            next,
+            under_way,
+            again: Vec::new(),
+            again_at: None,
+            watchers: Vec::new(),
+        }
+    }
+
+    pub(crate) fn inbox(&self) -> Arc<Inbox> {
+        Arc::clone(&self.inbox)
+    }
+
+    /// Whether a request is one of these.
+    pub(crate) const fn have(request: RequestId) -> bool {
+        request.connection >= FIRST
+    }
+
+    /// When [`retry`](Self::retry) has something to do.
+    pub(crate) fn wake_at(&self) -> Option<Micros> {
+        self.again_at
+    }
+
+    /// Takes new orders. `level` is that to which the cluster was raised, and calls may wait for `patience`.
+    pub(crate) fn take<S: StateMachine>(
+        &mut self,
+        now: Micros,
+        level: u64,
+        patience: Micros,
+        mut facts: impl FnMut() -> Facts,
+        events: &mut Vec<Event<S>>,
+    ) {
+        let orders = std::mem::take(&mut self.inbox.orders().waiting);
+        for order in orders {
+            match order {
+                Order::Status(slot) => slot.fill(Answer::Facts(Box::new(facts()))),
+                Order::Role(known, slot) => {
+                    // A caller that waits with a timeout asks again and again.
+                    self.watchers.retain(|(_, old)| Arc::strong_count(&old.slot) > 1);
+                    self.watchers.push((known, slot));
+                }
+                Order::Request { request, level: needs, old_form, slot } => {
+                    let until = now.saturating_add(patience);
+                    self.send(
+                        now,
+                        level,
+                        Call { request, level: needs, old_form, until, pieces: Vec::new(), slot },
+                        events,
+                    );
+                }
+            }
+        }
+    }
+
+    /// Answers the watchers that know another role.
+    #[inline]
+    pub(crate) fn announce(&mut self, role: RoleChange) {
+        if !self.watchers.is_empty() {
+            let answered = self.watchers.extract_if(.., |(known, _)| *known != Some(role));
+            answered.for_each(|(_, slot)| slot.fill(Answer::Role(role)));
+        }
+    }
+
+    /// Sends a call to the node. One that needs a higher `level` waits instead: a node that has just started
+    /// may not have applied the raise yet.
+    fn send<S: StateMachine>(&mut self, now: Micros, level: u64, mut call: Call, events: &mut Vec<Event<S>>) {
+        self.next += 1;
+        if matches!(call.request, Request::Unblock) {
+            return call
+                .slot
+                .fill(Answer::Impossible("only the connection that is blocked can unblock".into()));
+        }
+        if call.level <= level {
+            call.slot.otherwise = Answer::Lost;
+            let id = RequestId { connection: self.next, number: 0 };
+            let (request, deadline) = (call.request.clone(), Some(call.until));
+            events.push(Event::Request { id, epoch: 0, deadline, request });
+        } else if now < call.until {
+            self.again.push(self.next);
+            self.again_at.get_or_insert(now.saturating_add(PAUSE));
+        } else {
+            let text = "the command is new: start this build on all nodes, then send UPGRADE";
+            return call.slot.fill(Answer::Impossible(text.into()));
+        }
+        self.under_way.insert(self.next, call);
+    }
+
+    /// Handles the outcome of a request.
+    pub(crate) fn answer<S: StateMachine>(
+        &mut self,
+        now: Micros,
+        request: RequestId,
+        outcome: Outcome,
+        events: &mut Vec<Event<S>>,
+    ) {
+        let connection = request.connection;
+        if let (Outcome::Piece(piece), Some(call)) = (&outcome, self.under_way.get_mut(&connection)) {
+            call.pieces.push(piece.clone());
+            return events.push(Event::Request {
+                id: request,
+                epoch: 0,
+                deadline: None,
+                request: Request::NextPiece,
+            });
+        }
+        events.push(Event::ConnectionClosed { connection });
+        let Some(call) = self.under_way.get_mut(&connection) else { return };
+        let is_over = now.saturating_add(PAUSE) >= call.until;
+        let is_unknown = matches!(&outcome, Outcome::Reply(reply) if reply.starts_with(UNKNOWN_OPCODE));
+        let (has_old_form, outcome) = match call.old_form.take_if(|_| is_unknown) {
+            Some(Ok(request)) => {
+                call.request = request;
+                (true, outcome)
+            }
+            Some(Err(error)) => (false, Outcome::Reply(format!("-{error}\r\n").into())),
+            None => (false, outcome),
+        };
+        if has_old_form || (may_help(&call.request, &outcome) && !is_over && call.pieces.is_empty()) {
+            // It was certainly not done.
+            call.slot.otherwise = Answer::Gone;
+            self.again.push(connection);
+            self.again_at.get_or_insert(now.saturating_add(PAUSE));
+        } else if let Some(Call { mut pieces, slot, .. }) = self.under_way.remove(&connection) {
+            slot.fill(match outcome {
+                Outcome::Reply(last) if !pieces.is_empty() => {
+                    pieces.push(last);
+                    Answer::Pieces(pieces)
+                }
+                outcome => Answer::Outcome(outcome),
+            });
+        }
+    }
+
+    /// Sends those again that found no leader.
+    pub(crate) fn retry<S: StateMachine>(&mut self, now: Micros, level: u64, events: &mut Vec<Event<S>>) {
+        if self.again_at.is_none_or(|at| at > now) {
+            return;
+        }
+        self.again_at = None;
+        for connection in std::mem::take(&mut self.again) {
+            if let Some(call) = self.under_way.remove(&connection) {
+                self.send(now, level, call, events);
+            }
+        }
+    }
+}
+
+impl Drop for Calls {
+    fn drop(&mut self) {
+        let mut orders = self.inbox.orders();
+        orders.wakeup = None;
+        let waiting = std::mem::take(&mut orders.waiting);
+        drop(orders);
+        drop(waiting);
+    }
+}
+
+/// Whether a request that was refused may succeed soon.
+fn may_help(request: &Request, outcome: &Outcome) -> bool {
+    let is_command = matches!(request, Request::Write(_) | Request::Read(_) | Request::Once { .. });
+    is_command
+        && matches!(outcome, Outcome::Refused(Refused::NoLeader | Refused::Busy | Refused::Transferring))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate::gateway::Commands;
+    use quorate::kv;
+
+    use super::*;
+    use crate::handle::{outcome, pending, value};
+
+    #[test]
+    fn a_call_above_the_level_of_the_cluster_waits_for_the_raise_until_its_timeout() {
+        for level_later in [0, 1] {
+            let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
+            let mut calls = Calls {
+                inbox,
+                next: FIRST,
+                under_way,
+                again: Vec::new(),
+                again_at: None,
+                watchers: Vec::new(),
+            };
+            let (slot, call) = pending(outcome);
+            let order =
+                Order::Request { request: Request::Write("new".into()), level: 1, old_form: None, slot };
+            calls.inbox.orders().waiting.push(order);
+            let mut events = Vec::<Event<kv::KvStore>>::new();
+            calls.take(0, 0, PAUSE, || unreachable!(), &mut events);
+            assert!(events.is_empty() && calls.wake_at() == Some(PAUSE));
+            calls.retry(PAUSE, level_later, &mut events);
+            let is_refused = matches!(call.slot.state().answer, Some(Answer::Impossible(_)));
+            assert_eq!((events.len() as u64, is_refused), (level_later, level_later == 0));
+        }
+    }
+
+    #[test]
+    fn flushall_is_sent_as_flushdb_only_to_a_store_that_has_one_database() {
+        for level in [0, 1] {
+            let (inbox, under_way) = (Arc::<Inbox>::default(), BTreeMap::new());
+            let mut calls = Calls {
+                inbox,
+                next: FIRST,
+                under_way,
+                again: Vec::new(),
+                again_at: None,
+                watchers: Vec::new(),
+            };
+            let (mut store, mut events) = (kv::KvStore::empty(1), Vec::<Event<kv::KvStore>>::new());
+            store.raised(level);
+            let words = [Bytes::from("FLUSHALL")];
+            let form = |level| match Commands::KEY_VALUE.parse_at(level, &words, || 0) {
+                Ok(kv::Call::Write(command)) => Request::Write(command),
+                other => panic!("{other:?}"),
+            };
+            let (slot, call) = pending(value);
+            let order = Order::Request { request: form(1), level: 0, old_form: Some(Ok(form(0))), slot };
+            calls.inbox.orders().waiting.push(order);
+            // This node believes in level 0 either way.
+            calls.take(0, 0, 10 * PAUSE, || unreachable!(), &mut events);
+            let mut sent = Vec::new();
+            while let Some(Event::Request { id, request: Request::Write(command), .. }) = events.pop() {
+                let mut reply = Vec::new();
+                store.apply(quorate::replica::Context::at(1, 1), &command, &mut reply);
+                sent.extend(kv::words(&command));
+                calls.answer(0, id, Outcome::Reply(reply.into()), &mut events);
+                calls.retry(PAUSE, 0, &mut events);
+            }
+            assert_eq!(sent, ["FLUSHALL", "FLUSHDB"][..2 - level as usize]);
+            assert!(call.wait().is_ok());
+        }
+    }
+}

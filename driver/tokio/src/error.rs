@@ -1,0 +1,53 @@
+//! Why a node does not start, and why it ends by itself.
+
+use std::{fmt, io};
+
+use quorate_core::node::Fault;
+
+/// Why a node was not started. Nothing was written.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum StartError {
+    /// A setting cannot work. The text names it.
+    Config(String),
+    /// The system has refused a thread or random numbers.
+    System(io::Error),
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Config(why) => write!(f, "the node was not started: {why}"),
+            Self::System(error) => {
+                write!(f, "the node was not started: the system refused a thread or random numbers: {error}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for StartError {}
+
+/// Why a node has ended without being asked to. All acknowledged writes are safe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Failure {
+    /// The node has halted, for example because its disk has failed or it was removed from the cluster. The
+    /// fault says what to do.
+    Halted(Fault),
+    /// The state machine or the node has panicked, with this message.
+    Panicked(String),
+    /// The runtime was shut down while the node ran.
+    Cancelled,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Halted(fault) => write!(f, "the node has halted: {fault}"),
+            Self::Panicked(message) => write!(f, "the node has panicked: {message}"),
+            Self::Cancelled => f.write_str("the node's runtime was shut down"),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}

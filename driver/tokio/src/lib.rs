@@ -1,0 +1,70 @@
+//! A replicated state on tokio: a whole Raft node with typed commands, a ready log and TCP.
+//!
+//! You write a [`Model`]: a state, and what its commands and queries do. [`spawn`] runs one node of a cluster
+//! that replicates it, and returns a [`Handle`]. Any node takes any call. A write is synced to a majority of
+//! disks before it is answered, and runs exactly once even if the leader fails meanwhile. Reads are
+//! linearizable.
+//!
+//! ```no_run
+#![doc = include_str!("../examples/three_nodes.rs")]
+//! ```
+//!
+//! A real cluster has one process for each node. The example `http_store` is such a program, with axum.
+//!
+//! | you want to | use |
+//! | --- | --- |
+//! | change and read the state | [`Handle::write`], [`Handle::read`], [`Handle::inspect`] |
+//! | let remote clients retry safely | [`Handle::open_session`], [`Handle::write_once`] |
+//! | do something only on the leader | [`Handle::role`] |
+//! | add or remove a node | [`Handle::add_learner`], [`Handle::promote`], [`Handle::remove`] |
+//! | stop a node, or learn that it has failed | [`Handle::shutdown`], [`Handle::ended`] |
+//! | connect nodes by TLS, QUIC or a gRPC stream | a [`Transport`] of your own in place of [`Tcp`] |
+//! | test your program without sockets and files | [`memory`] |
+//! | test your model with faults | [`Cluster`](quorate_core::node::testing::Cluster), which needs no runtime |
+//!
+//! The node writes its log lines to [`tracing`]. The crate needs Unix, and a runtime with timers and I/O.
+//!
+//! # What runs where
+//!
+//! One task steps the [`Node`](quorate_core::node::Node) and serves its connections. Your `apply` and `query`
+//! run in that task, so they must not block. A command that takes longer than the election timeout (300 ms by
+//! default) costs the leader its leadership. Files are written by the threads of [`quorate_files::Lanes`].
+//!
+//! # The source
+//!
+//! | files | purpose |
+//! | --- | --- |
+//! | `handle`, `config`, `error` | what a program sees |
+//! | `task` | the task that steps the node and its clerk; start reading here |
+//! | `links`, `link`, `transport` | all connections to peers; one of them; how they are made |
+//! | `storage`, `clock` | where disk operations go; the two clocks |
+//! | `memory` | a network and disks for tests |
+#![forbid(unsafe_code)]
+
+mod clock;
+mod config;
+mod error;
+mod handle;
+mod link;
+mod links;
+pub mod memory;
+mod storage;
+mod task;
+mod transport;
+
+pub use config::Config;
+pub use error::{Failure, StartError};
+pub use handle::Handle;
+/// The library that this crate drives, for the types that are not listed here.
+pub use quorate_core;
+#[doc(no_inline)]
+pub use quorate_core::clerk::CallError;
+#[doc(no_inline)]
+pub use quorate_core::raft::{NodeId, Role, RoleChange};
+#[doc(no_inline)]
+pub use quorate_core::{Context, Model, Typed};
+#[doc(no_inline)]
+pub use quorate_files::Files;
+pub use storage::Storage;
+pub use task::spawn;
+pub use transport::{Tcp, Transport};

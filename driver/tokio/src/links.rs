@@ -1,0 +1,218 @@
+//! All connections of a node to its peers.
+//!
+//! The node's own task reads and writes the open streams, so a frame passes no channel. A cluster has few
+//! links, and polling one that has nothing costs no system call. Only dialling and handshakes, which run a
+//! transport's code for a long time, have tasks of their own.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::{fmt, io};
+
+use quorate_core::codec::frame::Frame;
+use quorate_core::node::{Event, LinkId};
+use quorate_core::raft::NodeId;
+use quorate_core::replica::StateMachine;
+use quorate_core::time::Micros;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::Transport;
+use crate::link::{Ended, Link, Stage};
+
+/// The most links and handshakes together. Further incoming connections are dropped.
+const MAX_LINKS: usize = 256;
+
+/// A link is closed when this many bytes wait on it, besides two frames. Raft limits what it sends to one peer
+/// far below that, so the peer has stopped reading.
+const MAX_OUTPUT: usize = 64 << 20;
+
+/// For dialling, and for the handshake of an incoming connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// After an error of `accept`, such as too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+const GREETING_TIMEOUT: Micros = 5_000_000;
+const CLOSING_TIMEOUT: Micros = 1_000_000;
+
+/// The least time between two warnings of one peer that cannot be reached.
+const WARNING_PAUSE: Micros = 60_000_000;
+
+/// The end of dialling a peer, or of the handshake of an incoming connection.
+type Connected<T> = (Option<NodeId>, io::Result<<T as Transport>::Stream>);
+
+pub(crate) struct Links<T: Transport> {
+    transport: Arc<T>,
+    /// `None` until the node listens.
+    accepting: Option<Pin<Box<dyn Future<Output = T::Incoming> + Send>>>,
+    connecting: JoinSet<Connected<T>>,
+    open: Vec<Link<T::Stream>>,
+    last_id: LinkId,
+    max_frame: usize,
+    /// When the last warning of a failed connection was logged, by peer. `None` stands for incoming ones.
+    warned: BTreeMap<Option<NodeId>, Micros>,
+}
+
+impl<T: Transport> fmt::Debug for Links<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Links").field("open", &self.open.len()).finish_non_exhaustive()
+    }
+}
+
+impl<T: Transport> Links<T> {
+    pub(crate) fn new(transport: T, max_frame: usize) -> Self {
+        Self {
+            transport: Arc::new(transport),
+            accepting: None,
+            connecting: JoinSet::new(),
+            open: Vec::new(),
+            last_id: 0,
+            max_frame,
+            warned: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) const fn is_listening(&self) -> bool {
+        self.accepting.is_some()
+    }
+
+    /// Waits for the next incoming connection.
+    pub(crate) fn listen(&mut self) {
+        let transport = Arc::clone(&self.transport);
+        self.accepting = Some(Box::pin(async move {
+            loop {
+                match transport.accept().await {
+                    Ok(incoming) => return incoming,
+                    Err(error) => tracing::warn!(%error, "cannot accept a connection"),
+                }
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }));
+    }
+
+    pub(crate) fn dial(&mut self, peer: NodeId, address: String) {
+        let transport = Arc::clone(&self.transport);
+        self.connect(Some(peer), async move { transport.dial(peer, &address).await });
+    }
+
+    fn connect(
+        &mut self,
+        dialled: Option<NodeId>,
+        connecting: impl Future<Output = io::Result<T::Stream>> + Send + 'static,
+    ) {
+        self.connecting.spawn(async move {
+            let result = timeout(CONNECT_TIMEOUT, connecting).await;
+            (dialled, result.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())))
+        });
+    }
+
+    /// Takes new connections, and reads all links. `now` may be up to a second old.
+    pub(crate) fn read<S: StateMachine>(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Micros,
+        events: &mut Vec<Event<S>>,
+    ) {
+        if let Some(Poll::Ready(incoming)) = self.accepting.as_mut().map(|it| it.as_mut().poll(cx)) {
+            self.listen();
+            cx.waker().wake_by_ref();
+            if self.open.len() + self.connecting.len() < MAX_LINKS {
+                let transport = Arc::clone(&self.transport);
+                self.connect(None, async move { transport.handshake(incoming).await });
+            }
+        }
+        self.take_connected(cx, now, events);
+        self.retain(events, |link, events| link.read(cx, events));
+    }
+
+    fn take_connected<S: StateMachine>(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Micros,
+        events: &mut Vec<Event<S>>,
+    ) {
+        while !self.connecting.is_empty()
+            && let Poll::Ready(Some(joined)) = self.connecting.poll_join_next(cx)
+        {
+            match joined {
+                Ok((dialled, Ok(stream))) => {
+                    self.last_id += 1;
+                    self.open.push(Link::new(self.last_id, stream, self.max_frame, now + GREETING_TIMEOUT));
+                    self.warned.remove(&dialled);
+                    events.push(Event::LinkOpened { link: self.last_id, dialled });
+                }
+                Ok((dialled, Err(error))) => {
+                    self.warn(now, dialled, &error);
+                    events.extend(dialled.map(|peer| Event::DialFailed { peer }));
+                }
+                // The node waits for the end of each dial, so it cannot go on after a panic of the transport.
+                Err(error) => error.try_into_panic().into_iter().for_each(|it| std::panic::resume_unwind(it)),
+            }
+        }
+    }
+
+    fn warn(&mut self, now: Micros, dialled: Option<NodeId>, error: &io::Error) {
+        if self.warned.get(&dialled).is_some_and(|&at| now < at + WARNING_PAUSE) {
+            return;
+        }
+        self.warned.insert(dialled, now);
+        match dialled {
+            Some(peer) => tracing::warn!(%error, "cannot connect to node {peer}; trying again"),
+            None => tracing::warn!(%error, "the handshake of an incoming connection has failed"),
+        }
+    }
+
+    /// Queues a frame, unless the link is gone or closing.
+    pub(crate) fn send(&mut self, id: LinkId, frame: Frame) {
+        if let Some(link) = self.find(id) {
+            link.queue(frame);
+        }
+    }
+
+    /// Closes a link after its output.
+    pub(crate) fn close(&mut self, id: LinkId, now: Micros) {
+        if let Some(link) = self.find(id) {
+            link.stage = Stage::Closing(now + CLOSING_TIMEOUT);
+        }
+    }
+
+    fn find(&mut self, id: LinkId) -> Option<&mut Link<T::Stream>> {
+        self.open.iter_mut().find(|link| link.id == id && !matches!(link.stage, Stage::Closing(_)))
+    }
+
+    /// Writes all queued frames, and ends the links that are overdue or overfull.
+    pub(crate) fn write<S: StateMachine>(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Micros,
+        events: &mut Vec<Event<S>>,
+    ) {
+        let max_output = MAX_OUTPUT.saturating_add(self.max_frame.saturating_mul(2));
+        self.retain(events, |link, _| {
+            link.write(cx)?;
+            let is_late = matches!(link.stage, Stage::Greeting(by) | Stage::Closing(by) if by <= now);
+            if is_late || link.output_bytes > max_output { Err(Ended(None)) } else { Ok(()) }
+        });
+    }
+
+    /// Calls `work` for each link, and reports those that it has ended.
+    fn retain<S: StateMachine>(
+        &mut self,
+        events: &mut Vec<Event<S>>,
+        mut work: impl FnMut(&mut Link<T::Stream>, &mut Vec<Event<S>>) -> Result<(), Ended>,
+    ) {
+        self.open.retain_mut(|link| {
+            let Err(Ended(error)) = work(link, events) else { return true };
+            events.push(Event::LinkClosed { link: link.id, error });
+            false
+        });
+    }
+
+    /// Closes everything. The transport has been dropped when this returns, so its port is free again.
+    pub(crate) async fn shut_down(mut self) {
+        self.connecting.shutdown().await;
+    }
+}

@@ -1,0 +1,67 @@
+//! Nodes with real files and TCP.
+
+use std::path::Path;
+
+use quorate_core::node::Fault;
+use quorate_tokio::{Failure, Files, Tcp, memory, spawn};
+
+use crate::store::{Command, Node, append, config, value};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_was_shut_down_starts_again_at_once_and_catches_up() {
+    let root = tempfile::tempdir().unwrap();
+    let mut transports = Vec::new();
+    for _ in 0..3 {
+        transports.push(Tcp::bind("127.0.0.1:0").await.unwrap());
+    }
+    let addresses: Vec<_> = transports.iter().map(|it| it.local_addr().unwrap()).collect();
+    let start = |id: u64, transport: Tcp| -> Node {
+        let files = Files::open(&root.path().join(id.to_string())).unwrap();
+        spawn(config(id, (1..).zip(&addresses)), files, transport).unwrap()
+    };
+    let nodes: Vec<_> = (1..).zip(transports).map(|(id, transport)| start(id, transport)).collect();
+    nodes[2].write(append("a")).await.unwrap();
+    assert!(Files::open(&root.path().join("3")).is_err(), "a running node locks its directory");
+
+    nodes[2].shutdown().await.unwrap();
+    // Node 3 dials the others, so it needs no fixed port, which another test could take meanwhile.
+    let transport = Tcp::bind("127.0.0.1:0").await.unwrap();
+    drop(Files::open(&root.path().join("3")).unwrap());
+    for _ in 0..20 {
+        nodes[0].write(append(&"b".repeat(100_000))).await.unwrap();
+    }
+    let again = start(3, transport);
+    assert_eq!(value(&again).await.len(), 2_000_001);
+    for node in [&nodes[0], &nodes[1], &again] {
+        node.shutdown().await.unwrap();
+    }
+}
+
+fn alone(id: u64, directory: &Path) -> Node {
+    spawn(config(id, [(id, "a")]), Files::open(directory).unwrap(), memory::Network::default().bind("a"))
+        .unwrap()
+}
+
+#[tokio::test]
+async fn the_directory_of_another_node_halts_this_one_with_the_reason() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = alone(1, directory.path());
+    first.write(append("a")).await.unwrap();
+    first.shutdown().await.unwrap();
+
+    let second = alone(2, directory.path());
+    assert!(!second.write(append("b")).await.unwrap_err().may_have_run());
+    assert!(matches!(second.shutdown().await, Err(Failure::Halted(Fault::Directory(_)))));
+    assert_eq!(value(&alone(1, directory.path())).await, "a");
+}
+
+#[tokio::test]
+async fn a_panic_while_a_snapshot_is_written_is_reported_with_its_message() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = alone(1, directory.path());
+    node.write(Command::Spoil).await.unwrap();
+    // This write makes a snapshot due, so the node may end before its reply.
+    let _ = node.write(append(&"a".repeat(20_000))).await;
+    let Err(Failure::Panicked(message)) = node.ended().await else { panic!("it has not panicked") };
+    assert!(message.contains("does not survive serialization: it is spoiled"), "{message}");
+}

@@ -1,0 +1,97 @@
+//! The model of all tests, and helpers for its clusters.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_tokio::{Config, Context, Handle, Model, Role, Typed};
+use serde::{Deserialize, Serialize, Serializer, ser::Error};
+
+/// Strings by key. `LEVEL` stands for the build: only build 1 may be sent `Clear`.
+#[derive(Default, Clone, Serialize, Deserialize)]
+pub struct Store<const LEVEL: u64 = 0> {
+    pub values: BTreeMap<String, String>,
+    #[serde(serialize_with = "fail_if_set")]
+    is_spoiled: bool,
+}
+
+fn fail_if_set<S: Serializer>(is_set: &bool, serializer: S) -> Result<S::Ok, S::Error> {
+    if *is_set { Err(S::Error::custom("it is spoiled")) } else { serializer.serialize_bool(false) }
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Command {
+    Append(String, String),
+    Clear,
+    Panic,
+    /// Makes all later snapshots fail.
+    Spoil,
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub enum Reply {
+    Length(usize),
+    Value(Option<String>),
+}
+
+impl<const LEVEL: u64> Model for Store<LEVEL> {
+    type Command = Command;
+    type Query = String;
+    type Reply = Reply;
+
+    const LEVEL: u64 = LEVEL;
+
+    fn apply(&mut self, _: Context, command: Command) -> Reply {
+        match command {
+            Command::Append(key, tail) => {
+                let value = self.values.entry(key).or_default();
+                value.push_str(&tail);
+                return Reply::Length(value.len());
+            }
+            Command::Clear => self.values.clear(),
+            Command::Panic => panic!("the model has a bug"),
+            Command::Spoil => self.is_spoiled = true,
+        }
+        Reply::Length(0)
+    }
+
+    fn query(&self, _: Context, key: String) -> Reply {
+        Reply::Value(self.values.get(&key).cloned())
+    }
+
+    fn level(command: &Command) -> u64 {
+        matches!(command, Command::Clear).into()
+    }
+}
+
+pub type Node<const LEVEL: u64 = 0> = Handle<Typed<Store<LEVEL>>>;
+
+pub fn append(tail: &str) -> Command {
+    Command::Append("k".into(), tail.into())
+}
+
+pub async fn value<const LEVEL: u64>(node: &Node<LEVEL>) -> String {
+    match node.read("k".into()).await.unwrap() {
+        Reply::Value(value) => value.unwrap_or_default(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Small files and frequent snapshots. Calls have time for the slowest machine.
+pub fn config<A: ToString>(id: u64, founders: impl IntoIterator<Item = (u64, A)>) -> Config {
+    let mut config = Config::new(id, founders);
+    (config.node.segment_bytes, config.node.snapshot_log_bytes) = (64 << 10, Some(8 << 10));
+    config.node.raft.trailing_bytes = 0;
+    (config.call_timeout, config.seed) = (Duration::from_secs(60), Some(1));
+    config
+}
+
+/// Waits for a leader among the nodes, and returns its position.
+pub async fn leader<const LEVEL: u64>(nodes: &[Node<LEVEL>]) -> usize {
+    for _ in 0..6000 {
+        if let Some(position) = nodes.iter().position(|node| node.role().borrow().role == Role::Leader) {
+            return position;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    panic!("no node leads");
+}

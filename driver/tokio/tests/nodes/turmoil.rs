@@ -1,0 +1,173 @@
+//! The driver under turmoil, which simulates hosts, TCP and time. Clients call while a seeded schedule cuts
+//! links and crashes hosts, and their history must be linearizable.
+//!
+//! `QUORATE_SEEDS=200` runs more seeds.
+
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
+
+use quorate::codec::resp::Value;
+use quorate::sim::check::{End, HistoryOf, KvModel, KvOp, Verdict, linearizable};
+use quorate_core::rng::Rng;
+use quorate_tokio::{CallError, NodeId, Transport, memory, spawn};
+use tokio::time::sleep;
+use turmoil::net::{TcpListener, TcpStream};
+
+use crate::store::{Command, Node, Reply, config};
+
+const HOSTS: [&str; 3] = ["one", "two", "three"];
+const KEYS: u64 = 8;
+const FAULTS: u64 = 12;
+
+struct Simulated(TcpListener);
+
+impl Transport for Simulated {
+    type Stream = TcpStream;
+    type Incoming = TcpStream;
+
+    async fn dial(&self, _: NodeId, host: &str) -> io::Result<TcpStream> {
+        TcpStream::connect((host, 7200)).await
+    }
+
+    async fn accept(&self) -> io::Result<TcpStream> {
+        Ok(self.0.accept().await?.0)
+    }
+
+    async fn handshake(&self, stream: TcpStream) -> io::Result<TcpStream> {
+        Ok(stream)
+    }
+}
+
+/// What all hosts share with the test.
+#[derive(Default)]
+struct Shared {
+    history: RefCell<HistoryOf<KvModel>>,
+    /// Numbers the clients of all hosts and lives.
+    clients: Cell<u64>,
+    /// When each host has last had a write acknowledged.
+    last_write: [Cell<Duration>; 3],
+    highest_term: Cell<u64>,
+}
+
+fn now() -> Duration {
+    turmoil::sim_elapsed().expect("it runs in a host")
+}
+
+/// Appends and reads without end. Each reply to an append depends on all earlier ones, so a lost or doubled
+/// write shows.
+async fn client(node: Node, shared: Rc<Shared>, seed: u64) {
+    let id = shared.clients.replace(shared.clients.get() + 1);
+    let mut rng = Rng::stream(seed, id);
+    for turn in 0.. {
+        let key = format!("k{}", rng.below(KEYS));
+        let tail = rng.chance(2, 3).then(|| format!("{id}.{turn} "));
+        let words = match &tail {
+            Some(tail) => vec!["APPEND".into(), key.clone().into(), tail.clone().into()],
+            None => vec!["GET".into(), key.clone().into()],
+        };
+        let op = shared.history.borrow_mut().ask(id, now().as_micros() as u64, KvOp::Command(words));
+        let result = match tail {
+            Some(tail) => node.write(Command::Append(key, tail)).await,
+            None => node.read(key).await,
+        };
+        if matches!(result, Ok(Reply::Length(_))) {
+            shared.last_write[node.id().0 as usize - 1].set(now());
+        }
+        record(&mut shared.history.borrow_mut(), op, result);
+        shared.highest_term.set(shared.highest_term.get().max(node.role().borrow().term));
+        sleep(Duration::from_millis(rng.below(100))).await;
+    }
+}
+
+fn record(history: &mut HistoryOf<KvModel>, op: usize, result: Result<Reply, CallError>) {
+    let reply = match result {
+        Ok(Reply::Length(length)) => Value::Integer(length as i64),
+        Ok(Reply::Value(value)) => value.map_or(Value::Null, |it| Value::Bulk(it.into())),
+        Err(error) if error.may_have_run() => return,
+        Err(_) => return history.not_done(op),
+    };
+    history.replied(op, now().as_micros() as u64, reply);
+}
+
+async fn host(id: u64, disk: memory::Disk, shared: Rc<Shared>, seed: u64) -> turmoil::Result {
+    disk.lose_unsynced();
+    let mut config = config(id, (1..).zip(HOSTS));
+    (config.seed, config.call_timeout) = (Some(seed), Duration::from_secs(2));
+    config.wall_clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 30) + now();
+    let node: Node = spawn(config, disk, Simulated(TcpListener::bind("0.0.0.0:7200").await?))?;
+    for _ in 0..2 {
+        tokio::task::spawn_local(client(node.clone(), Rc::clone(&shared), seed));
+    }
+    Ok(node.ended().await?)
+}
+
+fn run_for(sim: &mut turmoil::Sim<'_>, milliseconds: u64) {
+    let end = sim.elapsed() + Duration::from_millis(milliseconds);
+    while sim.elapsed() < end {
+        sim.step().expect("no node fails");
+    }
+}
+
+fn run(seed: u64) -> Rc<Shared> {
+    let mut builder = turmoil::Builder::new();
+    builder.rng_seed(seed).simulation_duration(Duration::from_secs(600)).tcp_capacity(4096);
+    builder.tick_duration(Duration::from_millis(2)).max_message_latency(Duration::from_millis(10));
+    let (mut sim, shared) = (builder.build(), Rc::<Shared>::default());
+    for (id, name) in (1..).zip(HOSTS) {
+        let (disk, shared) = (memory::Disk::default(), Rc::clone(&shared));
+        sim.host(name, move || host(id, disk.clone(), Rc::clone(&shared), seed));
+    }
+    run_for(&mut sim, 1_000);
+
+    let mut rng = Rng::new(seed);
+    for _ in 0..FAULTS {
+        let mut hosts = HOSTS;
+        hosts.rotate_left(rng.below(3) as usize);
+        let [victim, second, third] = hosts;
+        let fault = rng.below(6);
+        match fault {
+            0 => sim.crash(victim),
+            1 => HOSTS.into_iter().for_each(|host| sim.crash(host)),
+            2 => [second, third].into_iter().for_each(|other| sim.partition(victim, other)),
+            3 => [second, third].into_iter().for_each(|other| sim.partition_oneway(other, victim)),
+            4 => sim.partition(victim, second),
+            _ => [second, third].into_iter().for_each(|other| sim.hold(victim, other)),
+        }
+        run_for(&mut sim, 100 + rng.below(1_500));
+        for other in [second, third] {
+            sim.release(victim, other);
+            sim.repair(victim, other);
+        }
+        HOSTS
+            .into_iter()
+            .filter(|&host| fault == 1 || (fault == 0 && host == victim))
+            .for_each(|host| sim.bounce(host));
+        run_for(&mut sim, 100 + rng.below(1_000));
+    }
+
+    let calm = sim.elapsed();
+    while shared.last_write.iter().any(|at| at.get() <= calm) {
+        assert!(sim.elapsed() < calm + Duration::from_secs(30), "seed {seed}: a node does not recover");
+        run_for(&mut sim, 100);
+    }
+    shared
+}
+
+#[test]
+fn the_history_is_linearizable_under_partitions_and_crashes() {
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(3, |it| it.parse().unwrap());
+    let (mut answered, mut unknown, mut terms) = (0, 0, 0);
+    for seed in 0..seeds {
+        let shared = run(seed);
+        let history = shared.history.borrow();
+        let verdict = linearizable(&KvModel::default(), &history, 10_000_000);
+        assert!(matches!(verdict, Verdict::Ok { .. }), "seed {seed}: {verdict:?}");
+        answered += history.operations().iter().filter(|it| it.reply().is_some()).count() as u64;
+        unknown += history.operations().iter().filter(|it| it.end == End::Unknown).count();
+        terms += shared.highest_term.get();
+    }
+    println!("{seeds} seeds: {answered} calls answered, {unknown} undetermined, {terms} terms");
+    assert!(answered > 200 * seeds && terms > 2 * seeds, "the faults or the clients do too little");
+}

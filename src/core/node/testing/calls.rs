@@ -1,0 +1,256 @@
+//! The clerks of a test cluster, and the methods that call through them.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::network::{Network, Route};
+use super::{Cluster, Effect, Flight, Message, Party};
+use crate::clerk::{self, AttemptId, Call, CallError, Clerk};
+use crate::node::{Event, RequestId};
+use crate::raft::{LogIndex, NodeId};
+use crate::replica::{Outcome, StateMachine};
+use crate::time::Micros;
+use crate::typed::{self, TypedMachine};
+
+/// The requests of clerks have connections from this number on, far above those that a test chooses.
+const FIRST_CONNECTION: u64 = 1 << 62;
+
+type CallId = u64;
+
+/// A call that has begun. [`Cluster::finish`] waits for its result, of the type `T`.
+#[derive(Debug)]
+pub struct Ticket<T> {
+    id: CallId,
+    decode: fn(Outcome) -> Result<T, CallError>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Callers {
+    /// Each clerk with the time of its timer, by the node with which it has begun.
+    clerks: BTreeMap<NodeId, (Clerk<CallId>, Option<Micros>)>,
+    /// The clerk of the next call. `None` for that of node 1.
+    current: Option<NodeId>,
+    nodes: Vec<NodeId>,
+    last_call: CallId,
+    /// The calls in progress, each with the index that had been acknowledged when it began.
+    pub(super) open: BTreeMap<CallId, (Call, LogIndex)>,
+    results: BTreeMap<CallId, Result<Outcome, CallError>>,
+    last_request: u64,
+    /// The attempts that nodes have received and not answered.
+    received: BTreeMap<RequestId, (Party, AttemptId)>,
+}
+
+impl Callers {
+    pub(super) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId>) {
+        self.nodes = nodes.collect();
+        self.clerks.values_mut().for_each(|(clerk, _)| clerk.set_nodes(self.nodes.iter().copied()));
+    }
+
+    pub(super) fn timers(&self) -> impl Iterator<Item = (Micros, Party)> {
+        self.clerks.iter().filter_map(|(&id, (_, at))| Some(((*at)?, Party::Clerk(id))))
+    }
+
+    /// Sends a node's answer to its clerk. Returns `false` if the request is the test's own.
+    pub(super) fn send_answer(
+        &mut self,
+        node: NodeId,
+        request: RequestId,
+        outcome: &Outcome,
+        network: &mut Network,
+    ) -> bool {
+        if request.connection < FIRST_CONNECTION {
+            return false;
+        }
+        let Some((clerk, attempt)) = self.received.remove(&request) else {
+            panic!("exactly once: node {node} answers a request twice, now with {outcome:?}");
+        };
+        network.push(Party::Node(node), clerk, Message::Reply(outcome.clone()), Route::Attempt(attempt, 0));
+        true
+    }
+
+    fn ticket<T>(&mut self, decode: fn(Outcome) -> Result<T, CallError>) -> Ticket<T> {
+        self.last_call += 1;
+        Ticket { id: self.last_call, decode }
+    }
+}
+
+/// Calls with bytes, for any state machine.
+impl<S: StateMachine> Cluster<S> {
+    /// Makes a call through a [clerk], and runs the cluster until the call has ended.
+    ///
+    /// # Errors
+    ///
+    /// The clerk's. For example, a call fails after ten simulated seconds if no majority is up.
+    pub fn call(&mut self, call: Call) -> Result<Outcome, CallError> {
+        let ticket = self.begin(call);
+        self.finish(ticket)
+    }
+
+    /// Begins a call, but does not run the cluster. Any number of calls may be in progress.
+    pub fn begin(&mut self, call: Call) -> Ticket<Outcome> {
+        self.begin_with(Ok(call), Ok)
+    }
+
+    /// Runs the cluster until the call of `ticket` has ended, and returns its result.
+    ///
+    /// # Errors
+    ///
+    /// As for [`call`](Self::call).
+    pub fn finish<T>(&mut self, ticket: Ticket<T>) -> Result<T, CallError> {
+        self.run_until(|cluster| cluster.is_finished(&ticket));
+        let result = self.callers.results.remove(&ticket.id);
+        result.expect("the ticket is one of this cluster").and_then(ticket.decode)
+    }
+
+    /// Whether the call of `ticket` has ended.
+    pub fn is_finished<T>(&self, ticket: &Ticket<T>) -> bool {
+        !self.callers.open.contains_key(&ticket.id)
+    }
+
+    /// Makes later calls through the clerk of node `id`, in place of that of node 1. Each clerk has its own
+    /// session. It begins with its node, and moves on to the others if that fails.
+    pub fn via(&mut self, id: NodeId) -> &mut Self {
+        assert!(self.callers.nodes.contains(&id), "the cluster has no node {id}");
+        self.callers.current = Some(id);
+        self
+    }
+
+    /// Runs the cluster until a state machine's reply is on its way to a clerk, and loses that message. The
+    /// command has then run, and its clerk does not know.
+    ///
+    /// # Panics
+    ///
+    /// If no such reply comes within a simulated minute.
+    #[track_caller]
+    pub fn lose_next_reply(&mut self) {
+        self.run_until(|cluster| cluster.next_reply().is_some());
+        self.next_reply().into_iter().for_each(|position| self.lose(position));
+    }
+
+    pub(super) fn next_reply(&self) -> Option<usize> {
+        self.flights().iter().position(|flight| matches!(flight.message, Message::Reply(Outcome::Reply(_))))
+    }
+
+    fn begin_with<T>(
+        &mut self,
+        call: Result<Call, CallError>,
+        decode: fn(Outcome) -> Result<T, CallError>,
+    ) -> Ticket<T> {
+        let ticket = self.callers.ticket(decode);
+        match call {
+            Err(error) => _ = self.callers.results.insert(ticket.id, Err(error)),
+            Ok(call) => {
+                match &call {
+                    Call::Write(command) => self.history.note_write(command),
+                    Call::Other(request) => self.history.note_request(request),
+                    Call::Read(_) => {}
+                }
+                self.callers.open.insert(ticket.id, (call.clone(), self.history.acknowledged));
+                let clerk = self.callers.current.unwrap_or(NodeId(1));
+                self.step_clerk(clerk, clerk::Event::Call { tag: ticket.id, call });
+            }
+        }
+        ticket
+    }
+
+    pub(super) fn wake_clerk(&mut self, id: NodeId) {
+        self.step_clerk(id, clerk::Event::Wake);
+    }
+
+    fn step_clerk(&mut self, id: NodeId, event: clerk::Event<CallId>) {
+        let Callers { clerks, nodes, .. } = &mut self.callers;
+        let (clerk, timer) = clerks.entry(id).or_insert_with(|| {
+            let mut clerk = Clerk::new(clerk::Config::new([id], id.0.into()));
+            clerk.set_nodes(nodes.iter().copied());
+            (clerk, None)
+        });
+        if event == clerk::Event::Wake {
+            *timer = None;
+        }
+        let mut ended = Vec::new();
+        for action in clerk.step(self.now, event) {
+            match action {
+                clerk::Action::Send { to, attempt, timeout, request } => {
+                    let (message, route) = (Message::Request(request), Route::Attempt(attempt, timeout));
+                    self.network.push(Party::Clerk(id), Party::Node(to), message, route);
+                }
+                clerk::Action::Done { tag, result } => ended.push((tag, result)),
+                clerk::Action::WakeAt(at) => *timer = Some(at),
+            }
+        }
+        ended.into_iter().for_each(|(call, result)| self.end_call(call, result));
+    }
+
+    fn end_call(&mut self, id: CallId, result: Result<Outcome, CallError>) {
+        let (call, floor) = self.callers.open.remove(&id).expect("a clerk ends each call once");
+        match (&call, &result) {
+            (Call::Write(command), Ok(Outcome::Reply(reply))) => {
+                self.history.check_write(command, reply, floor)
+            }
+            (Call::Write(command), Err(error)) if !error.may_have_run() => {
+                self.history.check_refused_write(command)
+            }
+            (Call::Read(query), Ok(Outcome::Reply(reply))) => self.history.check_read(query, reply, floor),
+            _ => {}
+        }
+        self.callers.results.insert(id, result);
+    }
+
+    /// Delivers a message between a clerk and a node.
+    pub(super) fn arrive_for_call(&mut self, flight: Flight) -> Vec<Effect> {
+        let Route::Attempt(attempt, timeout) = flight.route else { return Vec::new() };
+        match (flight.from, flight.to, flight.message) {
+            (clerk, Party::Node(node), Message::Request(request)) if self.is_up(node) => {
+                self.callers.last_request += 1;
+                let id = RequestId { connection: FIRST_CONNECTION + self.callers.last_request, number: 1 };
+                self.callers.received.insert(id, (clerk, attempt));
+                let deadline = Some(self.now.saturating_add(timeout));
+                return self.step_events(node, [Event::Request { id, epoch: 0, deadline, request }].into());
+            }
+            (Party::Clerk(clerk), ..) => self.step_clerk(clerk, clerk::Event::Unsent { attempt }),
+            (_, Party::Clerk(clerk), Message::Reply(outcome)) => {
+                self.step_clerk(clerk, clerk::Event::Answer { attempt, outcome });
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+}
+
+/// Calls with typed commands.
+impl<S: TypedMachine> Cluster<S> {
+    /// Runs a command exactly once, and returns its reply.
+    ///
+    /// # Errors
+    ///
+    /// As for [`call`](Self::call), or the command does not survive serialization.
+    pub fn write(&mut self, command: S::Command) -> Result<S::Reply, CallError> {
+        let ticket = self.begin_write(command);
+        self.finish(ticket)
+    }
+
+    /// Answers a query from a state that has all acknowledged writes.
+    ///
+    /// # Errors
+    ///
+    /// As for [`write`](Self::write).
+    pub fn read(&mut self, query: S::Query) -> Result<S::Reply, CallError> {
+        let ticket = self.begin_read(query);
+        self.finish(ticket)
+    }
+
+    /// Begins a [`write`](Self::write), but does not run the cluster.
+    pub fn begin_write(&mut self, command: S::Command) -> Ticket<S::Reply> {
+        // All nodes of a test cluster run one build, and a new cluster begins at that build's level.
+        let call = match S::level(&command) {
+            needed if needed > S::LEVEL => Err(CallError::NotUpgraded { needed, cluster: S::LEVEL }),
+            _ => typed::encode_checked(&command).map(Call::Write),
+        };
+        self.begin_with(call, typed::decode_reply)
+    }
+
+    /// Begins a [`read`](Self::read), but does not run the cluster.
+    pub fn begin_read(&mut self, query: S::Query) -> Ticket<S::Reply> {
+        self.begin_with(typed::encode_checked(&query).map(Call::Read), typed::decode_reply)
+    }
+}

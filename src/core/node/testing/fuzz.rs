@@ -1,0 +1,134 @@
+//! Turns arbitrary bytes into calls and faults, so that a fuzzer can steer a whole cluster.
+
+use alloc::vec::Vec;
+
+use super::Cluster;
+use crate::clerk::Call;
+use crate::node::Event;
+use crate::raft::NodeId;
+use crate::replica::{Request, StateMachine};
+use crate::time::Micros;
+use crate::typed::{self, TypedMachine};
+
+/// The most calls in progress. More would only slow the fuzzer down.
+const MAX_OPEN: usize = 32;
+
+/// The unit of delays and waits. Sixteen of them are several election timeouts.
+const UNIT: Micros = 50_000;
+
+impl<S: StateMachine> Cluster<S> {
+    /// The body of a fuzz target: each byte of `moves` begins one of `calls`, lets the cluster run, or injects
+    /// a fault. The faults are lost and delayed messages, partitions, crashes with torn writes, hanging disks,
+    /// snapshots and transfers of leadership.
+    ///
+    /// Afterwards all faults end. Every call must then end, the cluster must take each of `calls` once more,
+    /// and all nodes must catch up. So check your own invariants on any node's [`state`](Self::state) next.
+    ///
+    /// # Panics
+    ///
+    /// If one of [the cluster's checks](Self#panics) fails, a node halts, or the cluster does not recover.
+    pub fn play_calls(&mut self, moves: &[u8], calls: &[Call]) {
+        let ids: Vec<_> = self.ids().collect();
+        let mut moves = moves.iter().copied();
+        while let Some(byte) = moves.next() {
+            let argument = usize::from(byte >> 4);
+            let node = ids[argument % ids.len()];
+            let flight = argument.checked_rem(self.flights().len());
+            match (byte % 16, flight) {
+                (0..=2, _) => {
+                    let position = usize::from(moves.next().unwrap_or(0)).checked_rem(calls.len());
+                    self.begin_unless_busy(node, position.map(|it| calls[it].clone()));
+                }
+                (3, Some(position)) => _ = self.deliver(position),
+                (4, Some(position)) => self.lose(position),
+                (5, Some(position)) => self.delay(position, 16 * UNIT),
+                (6, _) => self.lose_a_reply_soon(),
+                (7, _) if self.is_up(node) => self.crash_torn(node, byte.into()),
+                (7, _) => self.start(node),
+                (8, _) if argument < 8 => self.isolate(node),
+                (8, _) => self.cut(node, ids[(argument + 1) % ids.len()]),
+                (9, _) => self.end_faults(),
+                (10, _) if argument < 12 => _ = self.step(node, Event::TakeSnapshot),
+                (10, _) => self.begin_unless_busy(node, Some(Call::Other(Request::Transfer(None)))),
+                (11, _) => self.stall_disk(node, argument < 8),
+                (12, _) => self.run_for((argument as u64 + 1) * UNIT),
+                _ => (0..=argument).for_each(|_| self.advance(self.now + UNIT)),
+            }
+            self.assert_none_has_halted();
+        }
+        self.recover(calls);
+    }
+
+    fn begin_unless_busy(&mut self, node: NodeId, call: Option<Call>) {
+        if let Some(call) = call.filter(|_| self.callers.open.len() < MAX_OPEN) {
+            self.via(node).begin(call);
+        }
+    }
+
+    /// A lost reply is the fault that tests exactly-once, and a random message is seldom one.
+    fn lose_a_reply_soon(&mut self) {
+        for _ in 0..64 {
+            if let Some(position) = self.next_reply() {
+                return self.lose(position);
+            }
+            self.advance(self.now);
+        }
+    }
+
+    fn end_faults(&mut self) {
+        self.heal();
+        for id in self.ids() {
+            self.stall_disk(id, false);
+            self.start(id);
+        }
+    }
+
+    fn assert_none_has_halted(&self) {
+        for id in self.ids() {
+            assert!(self.fault(id).is_none(), "node {id} has halted:\n{self:?}");
+        }
+    }
+
+    fn recover(&mut self, calls: &[Call]) {
+        self.end_faults();
+        self.run_until(|cluster| cluster.callers.open.is_empty());
+        for call in calls.iter().filter(|call| matches!(call, Call::Write(_) | Call::Read(_))) {
+            let result = self.call(call.clone());
+            self.assert_none_has_halted();
+            assert!(result.is_ok(), "liveness: without faults, {call:?} fails with {result:?}:\n{self:?}");
+        }
+        self.run_until(|cluster| {
+            cluster.assert_none_has_halted();
+            let applied = |id| Some(cluster.node(id).replica()?.applied());
+            let last =
+                cluster.leader().and_then(|leader| Some(cluster.node(leader).replica()?.raft().last_id()));
+            last.is_some() && cluster.ids().all(|id| applied(id) == last)
+        });
+        let digests: Vec<_> = self.running().filter_map(|node| Some(node.replica()?.digest())).collect();
+        assert!(
+            digests.windows(2).all(|it| it[0] == it[1]),
+            "determinism: the nodes end with different digests"
+        );
+    }
+}
+
+impl<S: TypedMachine> Cluster<S> {
+    /// [`play_calls`](Self::play_calls) with typed commands and queries.
+    ///
+    /// ```text
+    /// fuzz_target!(|moves: &[u8]| {
+    ///     let commands = [Put("k".into(), "a".into()), Append("k".into(), "b".into())];
+    ///     Cluster::<Typed<Store>>::of(3).play(moves, &commands, &["k".into()]);
+    /// });
+    /// ```
+    ///
+    /// # Panics
+    ///
+    /// As `play_calls` does, or if a command or a query does not survive serialization.
+    pub fn play(&mut self, moves: &[u8], commands: &[S::Command], queries: &[S::Query]) {
+        let writes = commands.iter().map(|command| typed::encode_checked(command).map(Call::Write));
+        let reads = queries.iter().map(|query| typed::encode_checked(query).map(Call::Read));
+        let calls: Result<Vec<_>, _> = writes.chain(reads).collect();
+        self.play_calls(moves, &calls.unwrap_or_else(|error| panic!("{error}")));
+    }
+}

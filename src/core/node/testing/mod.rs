@@ -1,0 +1,69 @@
+//! A cluster of whole nodes in memory, for testing any state machine. It needs no feature, thread or clock.
+//!
+//! A [`Cluster`] runs the same [`Node`](super::Node)s as a server does, with disks and a network in memory
+//! and a simulated clock. Nothing moves until the test says so, and every run of a test is the same. A test
+//! can work at three levels, and mix them:
+//!
+//! * **Calls.** [`write`](Cluster::write) and [`read`](Cluster::read) go through a [clerk](crate::clerk), and
+//!   run the cluster until the reply is there. [`call`](Cluster::call) does the same with bytes.
+//! * **Faults.** Begin a call, then [`lose`](Cluster::lose) or [`delay`](Cluster::delay) a message,
+//!   [`crash`](Cluster::crash) or [`isolate`](Cluster::isolate) a node, and [`finish`](Cluster::finish) the
+//!   call. [`play`](Cluster::play) lets a fuzzer choose the faults.
+//! * **Single steps.** [`step`](Cluster::step), [`deliver`](Cluster::deliver) and [`sync`](Cluster::sync) step
+//!   one node once, and return its actions as a `Vec` of [`Effect`]s that `assert_eq!` can compare.
+//!
+//! One write, step by step:
+//!
+//! ```
+//! use quorate_core::node::testing::{Cluster, Effect, Message};
+//! use quorate_core::node::{Event, RequestId};
+//! use quorate_core::raft::{self, NodeId};
+//! use quorate_core::replica::{Outcome, Request, testing::Tape};
+//!
+//! let mut cluster = Cluster::<Tape>::of(3);
+//! let [leader, follower, other] = [1, 2, 3].map(NodeId);
+//!
+//! // The leader sends the entry while it writes its own log.
+//! let append = Message::Append { term: 1, previous: 3, entries: 1, commit: 3 };
+//! assert_eq!(
+//!     cluster.step(leader, Event::request(1, Request::Write("hello".into()))),
+//!     [Effect::WriteLog, Effect::Send(follower, append.clone()), Effect::Send(other, append)],
+//! );
+//!
+//! // A follower acknowledges the entry only after its fsync.
+//! assert_eq!(cluster.deliver(0), [Effect::WriteLog]);
+//! let accepted = Message::Raft(raft::Message::AppendAccepted { term: 1, matched: 4 });
+//! assert_eq!(cluster.sync(follower), [Effect::Send(leader, accepted)]);
+//!
+//! // One disk is no majority, so the reply waits for the leader's own fsync.
+//! assert_eq!(cluster.deliver(1), []);
+//! let request = RequestId { connection: 1, number: 1 };
+//! assert_eq!(cluster.sync(leader), [Effect::Reply(request, Outcome::Reply("1".into()))]);
+//! ```
+//!
+//! # The files
+//!
+//! | file | job |
+//! | --- | --- |
+//! | `cluster` | the nodes with their disks, and the clock |
+//! | `network` | links, and the messages on their way |
+//! | `effect` | actions and messages in a form that can be compared |
+//! | `calls` | the clerks, and the methods that call through them |
+//! | `recorded`, `history` | what each state machine has done; the checks of it |
+//! | `fuzz` | turns bytes into calls and faults |
+
+mod calls;
+mod cluster;
+mod effect;
+mod fuzz;
+mod history;
+mod network;
+mod recorded;
+#[cfg(test)]
+mod tests;
+
+pub use calls::Ticket;
+pub use cluster::Cluster;
+pub use effect::{Effect, Message};
+pub use network::{Flight, Party};
+pub use recorded::{Recorded, RecordedRestorer};

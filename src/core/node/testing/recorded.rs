@@ -1,0 +1,193 @@
+//! Wraps the state machine under test, and records what it is asked to do.
+//!
+//! The checks look at what the state machine has really applied, and not at the log or the sessions. So they
+//! also find a command that runs twice because of a bug in this library.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::any::Any;
+use core::cell::RefCell;
+use core::ops::Deref;
+
+use bytes::Bytes;
+
+use crate::pubsub;
+use crate::raft::LogIndex;
+use crate::replica::{
+    Answer, Context, Evictor, MemoryLimit, RestoreError, Restorer, StateMachine, StateSize, Usage,
+};
+use crate::time::Millis;
+
+/// One call of a state machine.
+#[derive(Debug)]
+pub(super) enum Record {
+    /// `reply` is `None` if the node had no use for it, so that the state machine may have skipped it.
+    Command {
+        index: LogIndex,
+        command: Bytes,
+        reply: Option<Bytes>,
+    },
+    Query {
+        index: LogIndex,
+        query: Bytes,
+        reply: Bytes,
+    },
+}
+
+/// The state machine within the nodes of a [`Cluster`](super::Cluster). It dereferences to yours.
+#[derive(Debug)]
+pub struct Recorded<S> {
+    state: S,
+    records: RefCell<Vec<Record>>,
+}
+
+impl<S> Recorded<S> {
+    const fn new(state: S) -> Self {
+        Self { state, records: RefCell::new(Vec::new()) }
+    }
+
+    pub(super) fn take_records(&self) -> Vec<Record> {
+        self.records.take()
+    }
+
+    fn record_command(&mut self, context: Context, command: &[u8], reply: Option<&[u8]>) {
+        let (command, reply) = (Bytes::copy_from_slice(command), reply.map(Bytes::copy_from_slice));
+        self.records.get_mut().push(Record::Command { index: context.index, command, reply });
+    }
+
+    fn record_query(&self, context: Context, query: &[u8], reply: &[u8]) {
+        let (query, reply) = (Bytes::copy_from_slice(query), Bytes::copy_from_slice(reply));
+        self.records.borrow_mut().push(Record::Query { index: context.index, query, reply });
+    }
+}
+
+impl<S> Deref for Recorded<S> {
+    type Target = S;
+
+    fn deref(&self) -> &S {
+        &self.state
+    }
+}
+
+/// Passes methods on to the wrapped state machine.
+macro_rules! forward {
+    (& $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
+        fn $name(&self, $($argument: $type),*) $(-> $result)? { self.state.$name($($argument),*) }
+    )*};
+    (mut $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
+        fn $name(&mut self, $($argument: $type),*) $(-> $result)? { self.state.$name($($argument),*) }
+    )*};
+    (static $($name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)*) => {$(
+        fn $name($($argument: $type),*) $(-> $result)? { S::$name($($argument),*) }
+    )*};
+}
+
+// `query_in_pieces` keeps its default, because the nodes of a test cluster take no replies in pieces.
+impl<S: StateMachine> StateMachine for Recorded<S> {
+    type View = S::View;
+    type Restorer = RecordedRestorer<S::Restorer>;
+
+    const LEVEL: u64 = S::LEVEL;
+    const LOG_TIME: bool = S::LOG_TIME;
+
+    fn empty(seed: u128) -> Self {
+        Self::new(S::empty(seed))
+    }
+
+    fn restorer() -> Self::Restorer {
+        RecordedRestorer(S::restorer())
+    }
+
+    /// Nobody takes the records of a fork: its commands are only tried, and never count as applied.
+    fn fork_state(&self) -> Option<Self> {
+        self.state.fork_state().map(Self::new)
+    }
+
+    fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
+        let start = out.len();
+        self.state.apply(context, command, out);
+        self.record_command(context, command, Some(&out[start..]));
+    }
+
+    fn apply_in_pieces(
+        &mut self,
+        context: Context,
+        command: &[u8],
+        is_awaited: bool,
+        out: &mut Vec<u8>,
+    ) -> Answer {
+        let start = out.len();
+        let answer = self.state.apply_in_pieces(context, command, is_awaited, out);
+        let is_whole = is_awaited && matches!(answer, Answer::Appended);
+        self.record_command(context, command, is_whole.then(|| &out[start..]));
+        answer
+    }
+
+    fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
+        let start = out.len();
+        self.state.query(context, query, out);
+        self.record_query(context, query, &out[start..]);
+    }
+
+    fn query_or_share(&self, context: Context, query: &[u8], out: &mut Vec<u8>) -> Option<Bytes> {
+        let start = out.len();
+        let shared = self.state.query_or_share(context, query, out);
+        self.record_query(context, query, shared.as_deref().unwrap_or(&out[start..]));
+        shared
+    }
+
+    fn prefetch<'a>(&self, commands: impl Iterator<Item = &'a [u8]>) {
+        self.state.prefetch(commands);
+    }
+
+    forward! { &
+        understands(command: &[u8]) -> bool;
+        next_deadline() -> Option<Millis>;
+        work(command: &[u8]) -> u64;
+        view() -> S::View;
+        digest() -> u128;
+        size() -> StateSize;
+        usage() -> Usage;
+        is_ready(command: &[u8], is_new: bool) -> bool;
+    }
+
+    forward! { mut
+        correct_unix_time(offset: i64) -> bool;
+        raised(level: u64);
+        cluster_raised(cluster: u16, secret: u128);
+        expire(context: Context, most: usize);
+        take_garbage() -> Option<Box<dyn Any + Send>>;
+        limit_memory(limit: MemoryLimit);
+        evictor() -> Option<&mut dyn Evictor>;
+        keep_published(events: Option<&[u8]>);
+        take_published() -> Vec<pubsub::Message>;
+        keep_invalidated(keeps: bool);
+        take_invalidated(visit: &mut dyn FnMut(Option<Bytes>, bool));
+        keep_changes(keeps: bool);
+        take_changes(visit: &mut dyn FnMut(Option<&[u8]>));
+    }
+
+    forward! { static
+        prolongs(command: &[u8]) -> bool;
+        words(command: &[u8]) -> Vec<Bytes>;
+        is_script(command: &[u8]) -> bool;
+        awaits(command: &[u8], visit: &mut dyn FnMut(&[u8], u64));
+        feeds(command: &[u8], visit: &mut dyn FnMut(&[u8]));
+    }
+}
+
+/// The restorer of a [`Recorded`] state machine.
+#[derive(Debug)]
+pub struct RecordedRestorer<R>(R);
+
+impl<R: Restorer> Restorer for RecordedRestorer<R> {
+    type State = Recorded<R::State>;
+
+    fn push(&mut self, chunk: &[u8]) -> Result<(), RestoreError> {
+        self.0.push(chunk)
+    }
+
+    fn finish(self) -> Result<Self::State, RestoreError> {
+        self.0.finish().map(Recorded::new)
+    }
+}

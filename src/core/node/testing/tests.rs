@@ -1,0 +1,224 @@
+//! Tests of the test cluster: its faults take effect, and its checks find planted bugs.
+
+use std::panic::catch_unwind;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use serde::{Deserialize, Serialize};
+
+use super::*;
+use crate::clerk::{Call, CallError};
+use crate::node::Event;
+use crate::raft::{Change, MemberChange, NodeId};
+use crate::replica::{Outcome, Refused, Request};
+use crate::rng::Rng;
+use crate::typed::tests::{Store, append, put};
+use crate::{Context, Model, Typed, planted};
+
+type Stores = Cluster<Typed<Store>>;
+
+const FIRST: NodeId = NodeId(1);
+
+#[test]
+fn node_1_leads_a_new_cluster_of_any_size_and_nothing_is_under_way() {
+    for size in 1..=5 {
+        let mut cluster = Stores::of(size);
+        assert_eq!((cluster.leader(), cluster.flights().len()), (Some(FIRST), 0));
+        assert_eq!(cluster.via(NodeId(size)).write(put("k", "a")).unwrap(), "a");
+    }
+}
+
+#[test]
+fn a_write_runs_once_although_its_reply_is_lost_and_all_nodes_crash() {
+    let mut cluster = Stores::of(3);
+    let ticket = cluster.begin_write(append("k", "a"));
+    cluster.lose_next_reply();
+    assert_eq!(cluster.state(FIRST).0.0["k"], "a");
+    assert!(!cluster.is_finished(&ticket));
+    cluster.ids().for_each(|id| cluster.crash(id));
+    cluster.ids().for_each(|id| cluster.start(id));
+    assert_eq!(cluster.finish(ticket).unwrap(), "a");
+    assert_eq!(cluster.read("k".into()).unwrap(), "a");
+}
+
+#[test]
+fn the_clerk_finds_the_leader_of_nodes_that_do_not_forward() {
+    let mut cluster = Stores::with(3, |config| config.forward = false);
+    assert_eq!(cluster.via(NodeId(2)).write(put("k", "a")).unwrap(), "a");
+    cluster.crash(FIRST);
+    assert_eq!(cluster.write(append("k", "b")).unwrap(), "ab");
+}
+
+#[test]
+fn without_a_majority_a_call_fails_and_says_whether_it_may_have_run() {
+    let mut cluster = Stores::of(3);
+    cluster.write(put("k", "a")).unwrap();
+    cluster.crash(NodeId(2));
+    cluster.crash(NodeId(3));
+    assert_eq!(cluster.write(append("k", "b")), Err(CallError::Undetermined));
+    assert_eq!(cluster.write(append("k", "c")), Err(CallError::Refused(Refused::NoLeader)));
+    cluster.start(NodeId(2));
+    assert_eq!(cluster.read("k".into()).unwrap(), "ab");
+}
+
+#[test]
+fn a_delayed_message_holds_back_its_connection_and_no_other() {
+    let mut cluster = Stores::of(3);
+    cluster.write(put("k", "a")).unwrap();
+    let ticket = cluster.begin_write(put("k", "b"));
+    let is_append =
+        |it: &Flight| it.to == Party::Node(NodeId(3)) && matches!(it.message, Message::Append { .. });
+    cluster.run_until(|cluster| cluster.flights().iter().any(is_append));
+    cluster.delay(cluster.flights().iter().position(is_append).unwrap(), 200_000);
+    cluster.finish(ticket).unwrap();
+    cluster.run_for(150_000);
+    assert_eq!([2, 3].map(|id| cluster.state(NodeId(id)).0.0.get("k") == Some(&"b".into())), [true, false]);
+    cluster.run_for(150_000);
+    assert_eq!(cluster.state(NodeId(3)).0.0["k"], "b");
+}
+
+#[test]
+fn a_link_that_is_silent_for_five_seconds_is_replaced_and_an_idle_one_is_not() {
+    let reconnects = |cluster: &Stores| {
+        let notes = cluster.ids().flat_map(|id| cluster.notes(id));
+        notes.filter(|note| note.ends_with("connecting again")).count()
+    };
+    let mut cluster = Stores::of(3);
+    cluster.run_for(20_000_000);
+    assert_eq!(reconnects(&cluster), 0);
+
+    // The heartbeat never arrives, and nothing behind it.
+    let to_third = |it: &Flight| (it.from, it.to) == (Party::Node(FIRST), Party::Node(NodeId(3)));
+    cluster.run_until(|cluster| cluster.flights().iter().any(to_third));
+    cluster.delay(cluster.flights().iter().position(to_third).unwrap(), u64::MAX);
+    cluster.write(put("k", "a")).unwrap();
+    cluster.run_for(8_000_000);
+    assert!(reconnects(&cluster) > 0);
+    assert_eq!(cluster.state(NodeId(3)).0.0["k"], "a");
+}
+
+#[test]
+fn long_replies_of_many_writes_do_not_jam_the_session() {
+    let mut cluster = Stores::of(3);
+    let value = "v".repeat(20_000);
+    let tickets: Vec<_> = (0..100).map(|key| cluster.begin_write(put(&key.to_string(), &value))).collect();
+    assert!(tickets.into_iter().all(|ticket| cluster.finish(ticket).unwrap() == value));
+}
+
+#[test]
+fn an_idle_clerk_opens_a_new_session() {
+    let mut cluster = Stores::with(3, |config| config.session_ttl_ms = 1_000);
+    cluster.write(append("k", "a")).unwrap();
+    cluster.run_for(3_000_000);
+    assert_eq!(cluster.write(append("k", "b")).unwrap(), "ab");
+}
+
+#[test]
+fn a_new_member_gets_the_state_as_a_snapshot() {
+    let mut cluster = Stores::of(1);
+    cluster.write(put("k", "a")).unwrap();
+    assert!(cluster.step(FIRST, Event::TakeSnapshot).contains(&Effect::RunJob("save snapshot")));
+    cluster.settle();
+    let (id, member) = (NodeId(2), cluster.join(NodeId(2)));
+    for step in [MemberChange::AddLearner { id, member }, MemberChange::Promote(id)] {
+        let outcome = cluster.call(Call::Other(Request::Reconfigure(Change::one(step))));
+        assert!(matches!(outcome, Ok(Outcome::Reconfigured(_))), "{outcome:?}");
+    }
+    assert_eq!(cluster.node(id).status().counters.snapshots_installed, 1);
+    assert_eq!(cluster.state(id).0.0["k"], "a");
+}
+
+fn moves(seed: u64) -> Vec<u8> {
+    let mut rng = Rng::new(seed);
+    (0..300).map(|_| rng.below(256) as u8).collect()
+}
+
+fn play(seed: u64) -> Stores {
+    let mut cluster = Stores::of(3);
+    cluster.play(&moves(seed), &[put("k", ""), append("k", "a"), append("k", "b")], &["k".into()]);
+    cluster
+}
+
+#[test]
+fn random_faults_raise_no_alarm_and_reach_elections_and_snapshots() {
+    let seeds = std::env::var("QUORATE_SEEDS").map_or(100, |it| it.parse().unwrap());
+    let (mut terms, mut installed) = (0, 0);
+    for cluster in (0..seeds).map(play) {
+        terms += cluster.node(FIRST).role().term;
+        installed += cluster.running().map(|node| node.status().counters.snapshots_installed).sum::<u64>();
+    }
+    assert!(terms > 3 * seeds && installed > seeds / 20, "{terms} terms, {installed} snapshots");
+}
+
+/// The message of the first alarm within 100 seeds.
+fn first_alarm(play: fn(u64)) -> String {
+    let alarm = (0..100).find_map(|seed| catch_unwind(|| play(seed)).err()).expect("an alarm");
+    *alarm.downcast().expect("a message")
+}
+
+#[test]
+fn random_faults_find_planted_bugs() {
+    for (bug, check) in [
+        ("kept-reply-is-ignored", "exactly once"),
+        ("clerk-renumbers-a-lost-write", "exactly once"),
+        ("reply-of-another", "linearizability"),
+    ] {
+        let (alarm, _) = planted::with(planted::find(bug).unwrap(), || first_alarm(|seed| drop(play(seed))));
+        assert!(alarm.starts_with(check), "{bug}: {alarm}");
+    }
+}
+
+#[test]
+fn a_stale_read_is_found() {
+    fn read_at_a_deposed_leader() {
+        // Without this, the leader would step down before the next one is elected.
+        let mut cluster = Stores::with(3, |config| config.raft.check_quorum = false);
+        cluster.isolate(FIRST);
+        cluster.via(NodeId(2)).write(put("k", "new")).unwrap();
+        cluster.via(FIRST).read("k".into()).unwrap();
+    }
+    read_at_a_deposed_leader();
+    let bug = planted::find("read-without-a-round").unwrap();
+    let (alarm, _) = planted::with(bug, || first_alarm(|_| read_at_a_deposed_leader()));
+    assert!(alarm.starts_with("linearizability"), "{alarm}");
+}
+
+#[derive(Default, Clone, Serialize, Deserialize)]
+struct Careless {
+    #[serde(skip)]
+    count: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Mistake {
+    ReadAGlobal,
+    UseAFieldThatSnapshotsLack,
+}
+
+impl Model for Careless {
+    type Command = Mistake;
+    type Query = ();
+    type Reply = u64;
+
+    fn apply(&mut self, _: Context, command: Mistake) -> u64 {
+        static GLOBAL: AtomicU64 = AtomicU64::new(0);
+        self.count += 1;
+        match command {
+            Mistake::ReadAGlobal => GLOBAL.fetch_add(1, Ordering::Relaxed),
+            Mistake::UseAFieldThatSnapshotsLack => self.count,
+        }
+    }
+
+    fn query(&self, _: Context, (): ()) -> u64 {
+        0
+    }
+}
+
+#[test]
+fn mistakes_in_a_model_are_found() {
+    fn play(seed: u64, mistake: Mistake) {
+        Cluster::<Typed<Careless>>::of(3).play(&moves(seed), &[mistake], &[]);
+    }
+    let global = first_alarm(|seed| play(seed, Mistake::ReadAGlobal));
+    let skipped = first_alarm(|seed| play(seed, Mistake::UseAFieldThatSnapshotsLack));
+    assert!(global.contains("determinism") && skipped.contains("determinism"), "{global}\n{skipped}");
+}
