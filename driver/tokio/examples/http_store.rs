@@ -139,6 +139,8 @@ async fn serve() -> Result<(), Box<dyn std::error::Error>> {
 
 #[tokio::main]
 async fn main() {
+    // The node says here why it cannot reach a peer, or why the cluster does not form.
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     if let Err(error) = serve().await {
         eprintln!("{error}");
         std::process::exit(1);

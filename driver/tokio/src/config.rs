@@ -8,6 +8,10 @@ use quorate_core::raft::{DiskId, NodeId};
 /// A node keeps about three segments even when it is empty, so they are shorter than the server's.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
+/// All callers of a node share one session, which keeps the replies to their writes in progress. When those exceed
+/// this many bytes, fewer writes run at a time.
+const SESSION_REPLY_BYTES: usize = 4 << 20;
+
 /// The settings of one node.
 ///
 /// ```
@@ -42,7 +46,7 @@ impl Config {
         let addresses = |peer: A| Addresses { peer: peer.to_string(), client: String::new() };
         let founders = founders.into_iter().map(|(id, peer)| (id.into(), addresses(peer))).collect();
         let mut node = node::Config::new(id.into(), founders, DiskId(0), 0);
-        node.segment_bytes = SEGMENT_BYTES;
+        (node.segment_bytes, node.session_reply_bytes) = (SEGMENT_BYTES, SESSION_REPLY_BYTES);
         Self { node, call_timeout: Duration::from_secs(10), seed: None, wall_clock: SystemTime::now }
     }
 }

@@ -95,7 +95,8 @@ impl<S: TypedMachine> Handle<S> {
     ///
     /// # Errors
     ///
-    /// As for `write`, and the client may always repeat the number. [`CallError::Session`] is final: the session
+    /// As for `write`, but an error speaks only of this call: an earlier call with the same number may have run.
+    /// So after any error, the client repeats the same number. Only [`CallError::Session`] is final: the session
     /// has expired, or the client has already sent a higher number.
     pub async fn write_once(
         &self,
@@ -172,11 +173,11 @@ impl<S: StateMachine> Handle<S> {
 
     async fn look<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Node<S>) -> T + Send + 'static,
+        look: impl FnOnce(&mut Node<S>) -> T + Send + 'static,
     ) -> Result<T, CallError> {
         let (sender, seen) = oneshot::channel();
         let look =
-            move |node: &Node<S>| drop(sender.send(panic::catch_unwind(AssertUnwindSafe(|| look(node)))));
+            move |node: &mut Node<S>| drop(sender.send(panic::catch_unwind(AssertUnwindSafe(|| look(node)))));
         self.0.orders.send(Order::Look(Box::new(look))).map_err(|_| ENDED)?;
         Ok(seen.await.map_err(|_| ENDED)?.unwrap_or_else(|cause| panic::resume_unwind(cause)))
     }
@@ -221,6 +222,9 @@ impl<S: StateMachine> Handle<S> {
     /// ```
     /// # async fn example(node: quorate_tokio::Handle<quorate_core::replica::testing::Tape>) {
     /// let mut role = node.role();
+    /// if role.wait_for(|it| it.leader.is_some()).await.is_ok() {
+    ///     println!("the cluster has a leader");
+    /// }
     /// if role.wait_for(|it| it.role == quorate_tokio::Role::Leader).await.is_ok() {
     ///     println!("this node leads, and may begin its background work");
     /// }
@@ -241,7 +245,7 @@ impl<S: StateMachine> Handle<S> {
     ///
     /// The node has ended.
     pub async fn status(&self) -> Result<Status, CallError> {
-        self.look(Node::status).await
+        self.look(|node| node.status()).await
     }
 
     /// Waits until the node has ended. A server should wait for this beside its listener, and exit with it.
@@ -284,11 +288,14 @@ impl<S: StateMachine> Handle<S> {
     ///
     /// # Errors
     ///
-    /// The id is a member already, or the new node has not connected to this one within the timeout.
+    /// The id is a member already, the new node has not connected to this one within the timeout, or nothing
+    /// answers at `address`.
     pub async fn add_learner(&self, id: impl Into<NodeId>, address: impl ToString) -> Result<(), CallError> {
         let (id, peer_address, began) = (id.into(), address.to_string(), Instant::now());
         let refused = |why| Err(CallError::Refused(why));
-        // A member is bound to its disk, whose name the new node announces when it connects.
+        // A member is bound to its disk, whose name the new node announces when it connects. An earlier
+        // process with this id may have announced another one.
+        self.look(move |node| node.forget_applicant(id)).await?;
         let disk = loop {
             let (roster, leader) = (self.status().await?.roster, self.0.roles.borrow().leader);
             if let Some(leader) = leader.filter(|&leader| leader != self.0.id) {
@@ -302,6 +309,12 @@ impl<S: StateMachine> Handle<S> {
             }
             sleep(APPLICANT_PAUSE).await;
         };
+        // The new node has connected to this one, so a wrong address would show only after a later failure.
+        let (caller, is_reached) = oneshot::channel();
+        self.0.orders.send(Order::Probe(id, peer_address.clone(), caller)).map_err(|_| ENDED)?;
+        if !is_reached.await.map_err(|_| ENDED)? {
+            return refused(Refused::Change(ChangeRefused::Unreachable(id)));
+        }
         let member = Member { disk, peer_address, client_address: String::new() };
         self.change_members(Change::one(MemberChange::AddLearner { id, member })).await
     }

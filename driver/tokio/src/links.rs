@@ -16,6 +16,7 @@ use quorate_core::node::{Event, LinkId};
 use quorate_core::raft::NodeId;
 use quorate_core::replica::StateMachine;
 use quorate_core::time::Micros;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -49,6 +50,7 @@ pub(crate) struct Links<T: Transport> {
     /// `None` until the node listens.
     accepting: Option<Pin<Box<dyn Future<Output = T::Incoming> + Send>>>,
     connecting: JoinSet<Connected<T>>,
+    probes: JoinSet<()>,
     open: Vec<Link<T::Stream>>,
     last_id: LinkId,
     max_frame: usize,
@@ -68,6 +70,7 @@ impl<T: Transport> Links<T> {
             transport: Arc::new(transport),
             accepting: None,
             connecting: JoinSet::new(),
+            probes: JoinSet::new(),
             open: Vec::new(),
             last_id: 0,
             max_frame,
@@ -96,6 +99,16 @@ impl<T: Transport> Links<T> {
     pub(crate) fn dial(&mut self, peer: NodeId, address: String) {
         let transport = Arc::clone(&self.transport);
         self.connect(Some(peer), async move { transport.dial(peer, &address).await });
+    }
+
+    /// Opens a connection and drops it, and tells `caller` whether that has worked.
+    pub(crate) fn probe(&mut self, peer: NodeId, address: String, caller: oneshot::Sender<bool>) {
+        let transport = Arc::clone(&self.transport);
+        while self.probes.try_join_next().is_some() {}
+        self.probes.spawn(async move {
+            let connected = timeout(CONNECT_TIMEOUT, transport.dial(peer, &address)).await;
+            let _ = caller.send(matches!(connected, Ok(Ok(_))));
+        });
     }
 
     fn connect(
@@ -214,5 +227,6 @@ impl<T: Transport> Links<T> {
     /// Closes everything. The transport has been dropped when this returns, so its port is free again.
     pub(crate) async fn shut_down(mut self) {
         self.connecting.shutdown().await;
+        self.probes.shutdown().await;
     }
 }

@@ -35,15 +35,19 @@ use crate::Transport;
 const BUFFER: usize = 1 << 20;
 
 /// A disk in memory. Its clones are the same disk: keep one to start the node again with its data.
-#[derive(Debug, Clone, Default)]
+///
+/// Each write is complete at once, and never lost. To test torn writes, use the
+/// [test cluster](quorate_core::node::testing).
+#[derive(Debug, Clone)]
 pub struct Disk(Arc<Mutex<MemoryDisk>>);
 
-impl Disk {
-    /// Loses all that was not synced, as a power failure does. Call this only while no node uses the disk.
-    pub fn lose_unsynced(&self) {
-        self.lock().lose_unsynced();
+impl Default for Disk {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(MemoryDisk::unbreakable())))
     }
+}
 
+impl Disk {
     pub(crate) fn lock(&self) -> MutexGuard<'_, MemoryDisk> {
         // A panic of a state machine ends its job between two operations, which leaves the disk whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)

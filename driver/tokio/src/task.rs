@@ -20,7 +20,7 @@ use std::{io, mem};
 
 use quorate_core::clerk::{self, Call, CallError, Clerk};
 use quorate_core::node::{Action, Actions, Event, Node, RequestId};
-use quorate_core::raft::{DiskId, Role, RoleChange};
+use quorate_core::raft::{DiskId, NodeId, Role, RoleChange};
 use quorate_core::replica::{Outcome, Refused, StateMachine};
 use quorate_core::time::{Micros, Now};
 use quorate_files::clock::micros;
@@ -29,6 +29,7 @@ use tokio::time::{Sleep, sleep_until};
 use tracing::Instrument;
 
 use crate::clock::Clock;
+use crate::error::Translated;
 use crate::handle::{Handle, Shared};
 use crate::links::Links;
 use crate::storage::{Disk, TaskWaker};
@@ -47,12 +48,14 @@ const GATHERING: Micros = 1_000;
 pub(crate) type Caller = oneshot::Sender<Result<Outcome, CallError>>;
 
 /// Looks at the node between two steps.
-pub(crate) type Look<S> = Box<dyn FnOnce(&Node<S>) + Send>;
+pub(crate) type Look<S> = Box<dyn FnOnce(&mut Node<S>) + Send>;
 
 /// What a handle asks of the task.
 pub(crate) enum Order<S: StateMachine> {
     Call(Call, Caller),
     Look(Look<S>),
+    /// Finds out whether the transport can connect to a node at an address.
+    Probe(NodeId, String, oneshot::Sender<bool>),
     Stop,
 }
 
@@ -273,7 +276,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
         for order in self.received.drain(..) {
             match order {
                 Order::Call(call, tag) => self.calls.push(clerk::Event::Call { tag, call }),
-                Order::Look(look) => look(&self.node),
+                Order::Look(look) => look(&mut self.node),
+                Order::Probe(peer, address, caller) => self.links.probe(peer, address, caller),
                 Order::Stop => wants_stop = true,
             }
         }
@@ -318,8 +322,8 @@ impl<S: StateMachine, T: Transport> Task<S, T> {
                     cx.waker().wake_by_ref();
                 }
                 Action::CloseLink { link } => self.links.close(link, self.now.mono),
-                Action::Note(note) => tracing::info!("{}", note.0),
-                Action::Warn(note) => tracing::warn!("{}", note.0),
+                Action::Note(note) => tracing::info!("{}", Translated(&note.0)),
+                Action::Warn(note) => tracing::warn!("{}", Translated(&note.0)),
                 Action::Stopped => self.outcome = Some(Ok(())),
                 Action::Halt(fault) => self.outcome = Some(Err(Failure::Halted(fault))),
                 other => unreachable!("this driver has not asked for {:?}", mem::discriminant(&other)),

@@ -168,7 +168,7 @@ pub enum Action<T> {
     WakeAt(Micros),
 }
 
-/// A call in progress. It is in exactly one of the clerk's three queues.
+/// A call in progress. It is in exactly one of the clerk's four queues.
 #[derive(Debug)]
 struct Pending<T> {
     /// `None` for the requests by which the clerk opens and closes its session.
@@ -183,6 +183,8 @@ struct Pending<T> {
     attempts: u32,
     /// The number of a write, from its first attempt on.
     number: Option<Number>,
+    /// How many lower numbers its last attempt has left unacknowledged.
+    unacknowledged: usize,
     /// Whether an earlier attempt may have run, or may still run.
     is_in_doubt: bool,
     /// Why the last attempt has failed.
@@ -205,6 +207,9 @@ pub struct Clerk<T = u64> {
     sent: BTreeMap<AttemptId, Pending<T>>,
     /// Calls that wait before their next attempt.
     paused: Vec<Pending<T>>,
+    /// Writes in doubt that a full session has refused, by ascending number. Each waits until its number is the
+    /// lowest: if a higher number ran first, its reply could fill the session and lock the lower one out.
+    held: VecDeque<Pending<T>>,
     last_attempt: AttemptId,
     /// The bytes of all calls in progress.
     bytes: usize,
@@ -226,6 +231,7 @@ impl<T> Clerk<T> {
             unnumbered: VecDeque::new(),
             sent: BTreeMap::new(),
             paused: Vec::new(),
+            held: VecDeque::new(),
             last_attempt: 0,
             bytes: 0,
             due: None,
@@ -243,7 +249,7 @@ impl<T> Clerk<T> {
 
     /// The number of calls in progress, including the clerk's own request for a session.
     pub fn pending(&self) -> usize {
-        self.unnumbered.len() + self.sent.len() + self.paused.len()
+        self.unnumbered.len() + self.sent.len() + self.paused.len() + self.held.len()
     }
 
     /// Steps one event, and returns its actions. `now` is a monotonic clock in microseconds.
@@ -304,6 +310,7 @@ impl<T> Clerk<T> {
             node: NodeId(0),
             attempts: 0,
             number: None,
+            unacknowledged: 0,
             is_in_doubt: false,
             error: CallError::TimedOut,
         };
@@ -316,6 +323,7 @@ impl<T> Clerk<T> {
             (Call::Read(query), _) => Request::Read(query.clone()),
             (Call::Other(request), _) => request.clone(),
             (Call::Write(command), Some(number)) if self.session.has(number) => {
+                pending.unacknowledged = self.session.unacknowledged_below(number);
                 self.session.request(number, command.clone())
             }
             // The session has expired, and its kept replies are gone. The write may have run in it.
@@ -343,7 +351,14 @@ impl<T> Clerk<T> {
 
     /// Sends waiting writes as far as the window allows, and opens or closes the session if that is due.
     fn number_writes(&mut self, out: &mut Vec<Action<T>>) {
-        while !self.unnumbered.is_empty()
+        while let Some(number) = self.held.front().and_then(|it| it.number)
+            && (!self.session.has(number) || self.session.unacknowledged_below(number) == 0)
+            && let Some(write) = self.held.pop_front()
+        {
+            self.send(write, out);
+        }
+        while self.held.is_empty()
+            && !self.unnumbered.is_empty()
             && let Some(number) = self.session.next_number()
             && let Some(mut write) = self.unnumbered.pop_front()
         {
@@ -407,7 +422,9 @@ impl<T> Clerk<T> {
 
     fn close(&mut self, out: &mut Vec<Action<T>>) {
         self.is_closed = true;
-        for mut pending in mem::take(&mut self.unnumbered).into_iter().chain(mem::take(&mut self.paused)) {
+        let queues =
+            [mem::take(&mut self.unnumbered), mem::take(&mut self.paused).into(), mem::take(&mut self.held)];
+        for mut pending in queues.into_iter().flatten() {
             pending.error = CallError::Refused(Refused::Stopping);
             self.fail(pending, out);
         }
@@ -427,9 +444,12 @@ impl<T> Clerk<T> {
         for pending in rested {
             self.send(pending, out);
         }
+        for write in mem::take(&mut self.held) {
+            if write.deadline > now { self.held.push_back(write) } else { self.fail(write, out) }
+        }
         self.fail_unnumbered(now, &self.opening_error().unwrap_or(CallError::TimedOut), out);
         let timers = self.sent.values().chain(&self.paused).map(|it| it.due);
-        self.due = timers.chain(self.unnumbered.iter().map(|it| it.deadline)).min();
+        self.due = timers.chain(self.unnumbered.iter().chain(&self.held).map(|it| it.deadline)).min();
         self.wake_at = None;
     }
 

@@ -40,8 +40,16 @@ impl<T> Clerk<T> {
             Some(Outcome::Session(SessionError::ReplyDropped)) => {
                 return self.finish(pending, Err(CallError::Session(SessionError::ReplyDropped)), out);
             }
+            Some(Outcome::Session(SessionError::RepliesFull))
+                if pending.is_in_doubt && pending.unacknowledged > 0 && !self.is_closed =>
+            {
+                return self.hold(pending);
+            }
             Some(Outcome::Session(why)) => self.follow_session_error(&mut pending, why),
-            Some(done) => return self.finish(pending, Ok(done), out),
+            Some(done) => {
+                self.session.grow_window();
+                return self.finish(pending, Ok(done), out);
+            }
         };
         // The second attempt follows at once: usually the first has just gone to the wrong node.
         let pause = match pending.attempts {
@@ -100,22 +108,30 @@ impl<T> Clerk<T> {
         match why {
             // `send` moves the write to the next session, unless it is in doubt.
             SessionError::Expired => self.session.expired(number),
-            // Only the replies to later numbers fill the session, and they cannot be acknowledged before this
-            // number. So this number can never run, and a write that is in doubt cannot take another.
-            SessionError::RepliesFull if self.session.is_lowest(number) => {
-                if pending.is_in_doubt {
-                    return false;
-                }
+            SessionError::RepliesFull if !pending.is_in_doubt => {
+                self.session.shrink_window(pending.unacknowledged);
+                // The write goes back into the queue without a pause, and waits for the smaller window.
                 self.renumber(pending);
+                pending.attempts = 0;
             }
-            // Both pass when earlier writes have ended.
-            SessionError::RepliesFull | SessionError::BeyondWindow => {}
+            // The attempt has acknowledged all lower numbers, so replies to higher ones fill the session. They
+            // cannot be acknowledged before this number, and a write that is in doubt cannot take another.
+            SessionError::RepliesFull => return false,
+            // The window moves on when earlier writes have ended.
+            SessionError::BeyondWindow => {}
             SessionError::Stale | SessionError::TooMany | SessionError::ReplyDropped => {
                 pending.is_in_doubt = true;
                 return false;
             }
         }
         true
+    }
+
+    /// Lets a write wait until all lower numbers have ended.
+    fn hold(&mut self, write: Pending<T>) {
+        self.wake_by(write.deadline);
+        let position = self.held.partition_point(|it| it.number < write.number);
+        self.held.insert(position, write);
     }
 
     fn renumber(&mut self, pending: &mut Pending<T>) {

@@ -10,8 +10,11 @@ use crate::replica::{Request, SessionId};
 /// refuses the writes beyond it, and the clerk sends them again later.
 const WINDOW: usize = 256;
 
+/// A window that has shrunk grows by one write for every so many that succeed.
+const GROWTH: usize = 8;
+
 /// The number of a write, and the session in which it counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Number {
     session: SessionId,
     seq: u64,
@@ -35,11 +38,20 @@ pub(super) struct Session {
     floor: u64,
     /// For each number from `floor` on: whether its reply is awaited.
     awaited: VecDeque<bool>,
+    /// The most writes under way, times [`GROWTH`].
+    window: usize,
 }
 
 impl Session {
     pub(super) const fn new(nonce: u128) -> Self {
-        Self { nonce, generation: 0, stage: Stage::Closed, floor: 1, awaited: VecDeque::new() }
+        Self {
+            nonce,
+            generation: 0,
+            stage: Stage::Closed,
+            floor: 1,
+            awaited: VecDeque::new(),
+            window: WINDOW * GROWTH,
+        }
     }
 
     /// The request that opens the session, unless it is open or that request is under way.
@@ -77,15 +89,26 @@ impl Session {
         self.stage == Stage::Open(number.session)
     }
 
-    /// Whether no earlier write awaits its reply.
-    pub(super) fn is_lowest(&self, number: Number) -> bool {
-        self.has(number) && number.seq == self.floor
+    /// How many numbers below `number`, which must be of this session, are not acknowledged.
+    pub(super) const fn unacknowledged_below(&self, number: Number) -> usize {
+        (number.seq - self.floor) as usize
+    }
+
+    /// The replies to `writes` writes have filled the session. Each further write under way would be refused, and
+    /// each refusal takes an entry of the log.
+    pub(super) fn shrink_window(&mut self, writes: usize) {
+        self.window = self.window.min(writes.max(1) * GROWTH);
+    }
+
+    /// A write has succeeded. Replies may have become shorter, so the window grows back.
+    pub(super) fn grow_window(&mut self) {
+        self.window = (self.window + 1).min(WINDOW * GROWTH);
     }
 
     /// The number for another write, if the session is open and its window is not full.
     pub(super) fn next_number(&mut self) -> Option<Number> {
         let Stage::Open(session) = self.stage else { return None };
-        (self.awaited.len() < WINDOW).then(|| {
+        (self.awaited.len() < self.window / GROWTH).then(|| {
             self.awaited.push_back(true);
             Number { session, seq: self.floor + self.awaited.len() as u64 - 1 }
         })

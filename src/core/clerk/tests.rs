@@ -113,9 +113,19 @@ fn a_write_that_later_replies_have_locked_out_takes_a_new_number_unless_it_is_in
     write(&mut clerk, 2);
     answer(&mut clerk, 4, reply());
     assert_eq!(writes(&answer(&mut clerk, 3, full.clone())), [(1, SESSION, 4, 4)]);
-    clerk.step(0, Event::Lost { attempt: 5 });
-    wake(&mut clerk);
+    assert_eq!(writes(&clerk.step(0, Event::Lost { attempt: 5 })), [(2, SESSION, 4, 4)]);
     assert_eq!(answer(&mut clerk, 6, full), [failed(1, CallError::Undetermined)]);
+}
+
+#[test]
+fn a_write_in_doubt_that_a_full_session_refuses_waits_for_lower_numbers_and_is_not_overtaken() {
+    let mut clerk = opened();
+    write(&mut clerk, 1);
+    write(&mut clerk, 2);
+    clerk.step(0, Event::Lost { attempt: 4 });
+    assert_eq!(answer(&mut clerk, 5, Outcome::Session(SessionError::RepliesFull)), []);
+    assert_eq!(writes(&write(&mut clerk, 3)), []);
+    assert_eq!(writes(&answer(&mut clerk, 3, reply())), [(2, SESSION, 3, 3), (2, SESSION, 4, 3)]);
 }
 
 #[test]

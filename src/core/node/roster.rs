@@ -69,6 +69,14 @@ impl<S: StateMachine> Node<S> {
         self.roster = Arc::new(Roster { configuration, applicants });
     }
 
+    /// Forgets that node `id` waits to be added. If it still runs, it connects again within about two seconds.
+    ///
+    /// The [roster](Roster::applicants) keeps the last disk that a node has announced, even after that node has
+    /// ended. Call this before you add a node, to be sure that the disk is its current one.
+    pub fn forget_applicant(&mut self, id: NodeId) {
+        Arc::make_mut(&mut self.roster).applicants.remove(&id);
+    }
+
     /// Records a node whose disk belongs to no cluster and that greets a formed one: it can be
     /// added.
     pub(super) fn note_applicant(&mut self, facts: &Facts) {

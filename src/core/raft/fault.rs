@@ -46,10 +46,9 @@ pub enum Fault {
         /// The position.
         at: LogId,
     },
-    /// The log was raised to a version that this build does not support. Nothing of that was
-    /// written or applied.
+    /// The log has a cluster version or a command that this build does not support. The entry was not applied.
     Outdated {
-        /// The version. `None` if the entry that raises it cannot be read.
+        /// The version. `None` if this build cannot read the entry.
         version: Option<Version>,
     },
     /// The embedder did not keep the contract.
@@ -83,14 +82,13 @@ impl fmt::Display for Fault {
                 "node {leader} has this node's acknowledgement of index {commit}, past this node's last index {last}: \
                  this node's disk lost synced data; remove and re-add this node"
             ),
-            Self::Outdated { version } => {
-                f.write_str("the cluster was raised to ")?;
-                match version {
-                    Some(version) => write!(f, "version {version}")?,
-                    None => f.write_str("a later version")?,
-                }
-                f.write_str(", which this build does not support; start a newer build")
-            }
+            Self::Outdated { version: Some(version) } => write!(
+                f,
+                "the cluster was raised to version {version}, which this build does not support; start a newer build"
+            ),
+            Self::Outdated { version: None } => f.write_str(
+                "the cluster uses a later version or a command that this build does not support; start a newer build",
+            ),
             Self::Contract(what) => write!(f, "the embedder broke the contract: {what}"),
             Self::Invariant(what) => write!(f, "a defect in quorate: {what}; please report it"),
         }

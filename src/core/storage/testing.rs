@@ -53,6 +53,8 @@ pub struct MemoryDisk {
     pub(crate) full_in_sync: Option<usize>,
     /// Zeroing fails for want of space.
     pub(crate) full: bool,
+    /// Every write counts as synced at once.
+    is_unbreakable: bool,
     /// Reads of this file fail.
     pub(crate) unreadable: Option<FileName>,
 }
@@ -83,6 +85,13 @@ fn apply(names: &mut BTreeMap<FileName, usize>, change: Name) {
 }
 
 impl MemoryDisk {
+    /// A disk for a node that never loses power. It keeps each file once, and not also as it was last synced, so
+    /// it is faster. Do not [crash](Self::crash) it.
+    #[doc(hidden)]
+    pub fn unbreakable() -> Self {
+        Self { is_unbreakable: true, ..Self::default() }
+    }
+
     fn inode(&mut self, file: FileName) -> Result<&mut Inode, DiskError> {
         let inode = *self.names.get(&file).ok_or(DiskError::NotFound(file))?;
         Ok(&mut self.inodes[inode])
@@ -94,9 +103,12 @@ impl MemoryDisk {
     }
 
     fn write(&mut self, file: FileName, change: Change) -> Result<(), DiskError> {
+        let is_unbreakable = self.is_unbreakable;
         let inode = self.inode(file)?;
         change.apply(&mut inode.cached);
-        inode.changes.push(change);
+        if !is_unbreakable {
+            inode.changes.push(change);
+        }
         Ok(())
     }
 
@@ -124,10 +136,27 @@ impl MemoryDisk {
                 Some(&inode) => self.change(Name::Rename(from, to, inode)),
                 None => return self.perform(DiskOp::Create { file: to }),
             },
+            DiskOp::WriteAt { file, mut offset, data } if self.is_unbreakable => {
+                let bytes = &mut self.inode(file)?.cached;
+                for piece in data {
+                    put(bytes, offset as usize, &piece);
+                    offset += piece.len() as u64;
+                }
+            }
             DiskOp::WriteAt { file, offset, data } => {
                 self.write(file, Change::Write(offset as usize, data.concat()))?;
             }
             DiskOp::Zero { file, .. } if self.full => return Err(DiskError::NoSpace(file)),
+            DiskOp::Zero { file, offset, len } if self.is_unbreakable => {
+                let (bytes, end) = (&mut self.inode(file)?.cached, (offset + len) as usize);
+                if bytes.is_empty() {
+                    // The allocator hands out zeros without touching them.
+                    *bytes = alloc::vec![0; end];
+                } else {
+                    bytes.resize(bytes.len().max(end), 0);
+                    bytes[offset as usize..end].fill(0);
+                }
+            }
             DiskOp::Zero { file, offset, len } => {
                 self.write(file, Change::Write(offset as usize, alloc::vec![0; len as usize]))?;
             }

@@ -8,6 +8,8 @@ use alloc::vec::Vec;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::ambiguity::is_ambiguous;
+
 /// Values of up to this many bytes are decoded without allocating a buffer.
 const SHORT: usize = 256;
 
@@ -18,8 +20,17 @@ const MAX_BUFFER: usize = 1 << 20;
 ///
 /// # Errors
 ///
-/// The message of a `Serialize` implementation that has failed. `out` is then unchanged.
+/// The value has a `Some(None)` or a `Some(())`, which CBOR cannot tell from `None`, or its `Serialize` has
+/// failed. `out` is then unchanged.
 pub fn encode<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
+    if is_ambiguous(value) {
+        return Err("it has a Some(None) or a Some(()), which would come back as None; use an enum".into());
+    }
+    encode_leniently(value, out)
+}
+
+/// Like [`encode`], but lets `Some(None)` become `None`.
+pub(super) fn encode_leniently<T: Serialize>(value: &T, out: &mut Vec<u8>) -> Result<(), String> {
     let start = out.len();
     ciborium::into_writer(value, &mut *out).map_err(|error| {
         out.truncate(start);

@@ -41,10 +41,16 @@
 //! needs a newer build. Skipping the command would make its state differ from the others' for ever. To
 //! upgrade one node at a time without that halt, give the new command a [level](Model::level).
 //!
+//! The same holds for the state: a build loads no snapshot with a field that it does not know. So never remove
+//! a field of the state. Give a new one `#[serde(default, skip_serializing_if = "…")]`, so that old builds can
+//! load snapshots until the field is first used.
+//!
 //! # The files
 //!
-//! `cbor.rs` encodes and decodes values, and `snapshot.rs` whole states.
+//! `cbor.rs` encodes and decodes values, and `snapshot.rs` whole states. `ambiguity.rs` finds the values that
+//! CBOR would change.
 
+mod ambiguity;
 mod cbor;
 #[doc(hidden)]
 pub mod snapshot;
@@ -52,6 +58,7 @@ pub mod snapshot;
 pub(crate) mod tests;
 
 use alloc::vec::Vec;
+use core::cell::Cell;
 use core::fmt;
 use core::marker::PhantomData;
 use core::ops::Deref;
@@ -59,8 +66,10 @@ use core::ops::Deref;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_64;
 
 pub use self::cbor::{decode, encode};
+use self::snapshot::Rules;
 use crate::clerk::CallError;
 use crate::replica::{Context, Outcome, RestoreError, Restorer, StateMachine, View};
 use crate::time::Millis;
@@ -79,9 +88,11 @@ use crate::time::Millis;
 ///   nothing depend on the order of a `HashMap` or `HashSet`, and put neither into a reply.
 /// * **Do not panic.** The command is in the log by then, so it would end every node, and again at each
 ///   restart. Return an error as the reply.
+/// * **Use no `Some(None)` and no `Some(())`.** CBOR cannot tell them from `None`, so use an enum or a `bool`.
+///   Such a command or reply makes its call fail, and such a state ends the node at its next snapshot.
 pub trait Model: Default + Clone + Serialize + DeserializeOwned + Send + 'static {
     /// What changes the state. Commands are written to the log.
-    type Command: Serialize + DeserializeOwned;
+    type Command: Serialize + DeserializeOwned + Send;
     /// What reads the state. Queries are not written to the log.
     type Query: Serialize + DeserializeOwned;
     /// The result of a command or a query.
@@ -155,7 +166,7 @@ pub trait TypedMachine: StateMachine {
 /// [`CallError::Encoding`] if the value cannot be serialized, or cannot be read back. Common causes are
 /// `#[serde(skip_serializing_if)]` without a default, and more than 256 levels of nesting.
 pub fn encode_checked<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, CallError> {
-    let mut bytes = Vec::with_capacity(64);
+    let mut bytes = Vec::with_capacity(256);
     encode(value, &mut bytes).and_then(|()| decode::<T>(&bytes)).map_err(CallError::Encoding)?;
     Ok(bytes.into())
 }
@@ -177,14 +188,30 @@ pub fn decode_reply<T: DeserializeOwned>(outcome: Outcome) -> Result<T, CallErro
 }
 
 /// A [`Model`] as a [`StateMachine`]. It dereferences to the model.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Typed<M>(pub M);
+pub struct Typed<M: Model> {
+    model: M,
+    /// The command that [`understands`](StateMachine::understands) has just decoded, with the hash of its bytes.
+    /// It is applied next, and decoding is the largest part of a simple command's cost.
+    decoded: Cell<Option<(u64, M::Command)>>,
+}
 
-impl<M> Deref for Typed<M> {
+impl<M: Model> From<M> for Typed<M> {
+    fn from(model: M) -> Self {
+        Self { model, decoded: Cell::new(None) }
+    }
+}
+
+impl<M: Model> Deref for Typed<M> {
     type Target = M;
 
     fn deref(&self) -> &M {
-        &self.0
+        &self.model
+    }
+}
+
+impl<M: Model + fmt::Debug> fmt::Debug for Typed<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Typed").field(&self.model).finish()
     }
 }
 
@@ -210,37 +237,41 @@ impl<M: Model> StateMachine for Typed<M> {
     const LEVEL: u64 = M::LEVEL;
 
     fn empty(_seed: u128) -> Self {
-        Self(M::default())
+        M::default().into()
     }
 
     fn understands(&self, command: &[u8]) -> bool {
-        decode::<M::Command>(command).is_ok()
+        let decoded = decode(command).ok().map(|decoded| (xxh3_64(command), decoded));
+        let is_understood = decoded.is_some();
+        self.decoded.set(decoded);
+        is_understood
     }
 
     fn apply(&mut self, context: Context, command: &[u8], out: &mut Vec<u8>) {
-        if let Ok(command) = cbor::decode_leniently(command) {
-            let _ = encode(&self.0.apply(context, command), out);
+        let decoded = self.decoded.take().filter(|(hash, _)| *hash == xxh3_64(command));
+        if let Some(command) = decoded.map(|(_, it)| it).or_else(|| decode(command).ok()) {
+            let _ = encode(&self.model.apply(context, command), out);
         }
     }
 
     fn query(&self, context: Context, query: &[u8], out: &mut Vec<u8>) {
         if let Ok(query) = decode(query) {
-            let _ = encode(&self.0.query(context, query), out);
+            let _ = encode(&self.model.query(context, query), out);
         }
     }
 
     fn next_deadline(&self) -> Option<Millis> {
-        self.0.next_deadline()
+        self.model.next_deadline()
     }
 
     fn expire(&mut self, context: Context, most: usize) {
-        if most > 0 && self.0.next_deadline().is_some_and(|at| at <= context.unix_ms) {
-            self.0.expire(context);
+        if most > 0 && self.model.next_deadline().is_some_and(|at| at <= context.unix_ms) {
+            self.model.expire(context);
         }
     }
 
     fn view(&self) -> TypedView<M> {
-        TypedView(snapshot::Writer::new((SNAPSHOT_FORMAT, self.0.clone())))
+        TypedView(snapshot::Writer::new((SNAPSHOT_FORMAT, self.model.clone()), Rules::Strict))
     }
 
     fn restorer() -> TypedRestorer<M> {
@@ -248,7 +279,7 @@ impl<M: Model> StateMachine for Typed<M> {
     }
 
     fn digest(&self) -> u128 {
-        self.0.digest()
+        self.model.digest()
     }
 }
 
@@ -282,8 +313,8 @@ impl<M: Model> Restorer for TypedRestorer<M> {
     }
 
     fn finish(self) -> Result<Typed<M>, RestoreError> {
-        match snapshot::restore(&self.bytes)? {
-            (SNAPSHOT_FORMAT, model) => Ok(Typed(model)),
+        match snapshot::restore::<(u32, M)>(&self.bytes, Rules::Strict)? {
+            (SNAPSHOT_FORMAT, model) => Ok(Typed::<M>::from(model)),
             (format, _) => Err(RestoreError::Version(format)),
         }
     }

@@ -86,6 +86,49 @@ fn a_value_that_cannot_be_read_back_is_refused_before_it_is_sent() {
 }
 
 #[test]
+fn a_some_that_would_come_back_as_none_is_refused_at_any_depth() {
+    #[derive(Serialize, Deserialize)]
+    struct Wrapper(Option<u8>);
+    #[derive(Serialize, Deserialize)]
+    enum Update {
+        Set { fields: BTreeMap<u8, Option<Wrapper>> },
+    }
+    let update = |field| encode_checked(&Update::Set { fields: [(1, field)].into() });
+    assert!(update(None).is_ok() && update(Some(Wrapper(Some(0)))).is_ok());
+    assert!(matches!(update(Some(Wrapper(None))), Err(CallError::Encoding(_))));
+    assert!(encode_checked(&Some(())).is_err() && encode_checked(&Some([(), ()])).is_ok());
+}
+
+/// Otherwise a node that has halted at a newer command would skip it by the leader's snapshot.
+#[test]
+fn an_old_build_loads_no_snapshot_with_a_field_that_it_does_not_know() {
+    #[derive(Serialize, Deserialize)]
+    struct Old {
+        count: u8,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct New {
+        count: u8,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        added: Option<u8>,
+    }
+    let loads = [None, Some(1)].map(|added| {
+        let mut bytes = Vec::new();
+        snapshot::Writer::new(New { count: 1, added }, Rules::Strict).read(usize::MAX, &mut bytes);
+        snapshot::restore::<Old>(&bytes, Rules::Strict).is_ok()
+    });
+    assert_eq!(loads, [true, false]);
+}
+
+#[test]
+fn apply_takes_its_own_command_and_not_the_last_that_was_understood() {
+    let (mut store, context) = (Typed::<Store>::empty(0), Context::at(1, 1));
+    assert!(store.understands(&encode_checked(&put("k", "skipped")).unwrap()));
+    store.apply(context, &encode_checked(&put("k", "applied")).unwrap(), &mut Vec::new());
+    assert_eq!(store.0["k"], "applied");
+}
+
+#[test]
 fn a_query_of_another_build_gets_an_error_and_halts_nothing() {
     let mut cluster = Cluster::<Typed<Store>>::of(1);
     let outcome = cluster.call(crate::clerk::Call::Read(encode_checked(&7).unwrap())).unwrap();
@@ -94,7 +137,7 @@ fn a_query_of_another_build_gets_an_error_and_halts_nothing() {
 }
 
 fn snapshot_of<M: Model>(model: M, chunk: usize) -> Vec<u8> {
-    let (mut view, mut bytes) = (Typed(model).view(), Vec::new());
+    let (mut view, mut bytes) = (Typed::from(model).view(), Vec::new());
     while view.read(chunk, &mut bytes) {}
     bytes
 }
@@ -102,7 +145,7 @@ fn snapshot_of<M: Model>(model: M, chunk: usize) -> Vec<u8> {
 fn restored(bytes: &[u8]) -> Result<Store, RestoreError> {
     let mut restorer = Typed::<Store>::restorer();
     restorer.push(bytes)?;
-    restorer.finish().map(|typed| typed.0)
+    restorer.finish().map(|typed| typed.model)
 }
 
 #[test]
@@ -170,5 +213,5 @@ fn a_deadline_ends_a_lease_on_all_nodes_without_a_command() {
     cluster.run_for(900_000);
     assert_eq!(cluster.read(()), Ok(true));
     cluster.run_for(200_000);
-    assert!(cluster.ids().all(|id| cluster.state(id).0.0.is_none()));
+    assert!(cluster.ids().all(|id| cluster.state(id).0.is_none()));
 }

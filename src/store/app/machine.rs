@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
-use quorate_core::typed::snapshot;
+use quorate_core::typed::snapshot::{self, Rules};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3Default;
 
@@ -121,7 +121,10 @@ impl<A: App> StateMachine for AppState<A> {
 
     fn view(&self) -> AppView<A> {
         let digest = ((self.digest >> 64) as u64, self.digest as u64);
-        AppView(snapshot::Writer::new(Snapshot { version: VERSION, digest, app: self.app.clone() }))
+        AppView(snapshot::Writer::new(
+            Snapshot { version: VERSION, digest, app: self.app.clone() },
+            Rules::Lenient,
+        ))
     }
 
     fn restorer() -> AppRestorer<A> {
@@ -184,7 +187,7 @@ impl<A: App> Restorer for AppRestorer<A> {
     }
 
     fn finish(self) -> Result<AppState<A>, RestoreError> {
-        let Snapshot { version, digest: (high, low), app } = snapshot::restore(&self.bytes)?;
+        let Snapshot { version, digest: (high, low), app } = snapshot::restore(&self.bytes, Rules::Lenient)?;
         if version != VERSION {
             return Err(RestoreError::Version(version));
         }

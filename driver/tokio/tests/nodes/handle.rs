@@ -122,6 +122,7 @@ async fn a_new_node_replaces_the_leader() {
 
     let new = site.start::<0>(4);
     assert_eq!(follower.add_learner(4, 4).await, Err(CallError::Refused(Refused::NotLeader(old.id()))));
+    assert_eq!(old.add_learner(4, "nowhere").await, change(ChangeRefused::Unreachable(NodeId(4))));
     old.add_learner(4, 4).await.unwrap();
     assert_eq!(old.add_learner(4, 4).await, change(ChangeRefused::AlreadyMember(NodeId(4))));
     old.promote(4).await.unwrap();
@@ -131,6 +132,24 @@ async fn a_new_node_replaces_the_leader() {
     assert!(matches!(old.ended().await, Err(Failure::Halted(Fault::Fenced(_)))));
     assert_eq!(new.write(append("b")).await, Ok(Reply::Length(20_001)));
     assert_eq!(new.status().await.unwrap().roster.configuration.voters.len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_with_an_emptied_disk_is_told_what_to_do_and_that_works() {
+    let (mut site, nodes) = Site::of(3);
+    nodes[2].write(append("a")).await.unwrap();
+    nodes[2].shutdown().await.unwrap();
+    site.disks[2] = memory::Disk::default();
+    let advice = site.start::<0>(3).ended().await.unwrap_err().to_string();
+    assert!(advice.contains("is Handle::remove, and then add_learner"), "{advice}");
+
+    let leader = &nodes[leader(&nodes[..2]).await];
+    leader.remove(3).await.unwrap();
+    (site.founders, site.disks[2]) = (2, memory::Disk::default());
+    let new = site.start::<0>(3);
+    leader.add_learner(3, 3).await.unwrap();
+    leader.promote(3).await.unwrap();
+    assert_eq!(value(&new).await, "a");
 }
 
 #[tokio::test(start_paused = true)]

@@ -92,7 +92,6 @@ fn record(history: &mut HistoryOf<KvModel>, op: usize, result: Result<Reply, Cal
 }
 
 async fn host(id: u64, disk: memory::Disk, shared: Rc<Shared>, seed: u64) -> turmoil::Result {
-    disk.lose_unsynced();
     let mut config = config(id, (1..).zip(HOSTS));
     (config.seed, config.call_timeout) = (Some(seed), Duration::from_secs(2));
     config.wall_clock = || SystemTime::UNIX_EPOCH + Duration::from_secs(1 << 30) + now();

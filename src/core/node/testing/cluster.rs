@@ -94,6 +94,11 @@ impl<S: StateMachine> fmt::Debug for Cluster<S> {
     }
 }
 
+/// A node warns of a name that is a small number.
+fn disk(id: NodeId) -> DiskId {
+    DiskId(1 << 127 | u128::from(id.0))
+}
+
 fn addresses(id: NodeId) -> Addresses {
     Addresses { peer: format!("node-{id}:7200"), client: format!("node-{id}:7100") }
 }
@@ -120,7 +125,7 @@ impl<S: StateMachine> Cluster<S> {
             history: History::default(),
         };
         for &id in founders.keys() {
-            let mut config = Config::new(id, founders.clone(), DiskId(id.0.into()), 1);
+            let mut config = Config::new(id, founders.clone(), disk(id), 1);
             (config.segment_bytes, config.snapshot_log_bytes) = (64 << 10, Some(64 << 10));
             config.raft.trailing_bytes = 0;
             configure(&mut config);
@@ -168,7 +173,7 @@ impl<S: StateMachine> Cluster<S> {
     /// [`MemberChange::AddLearner`](crate::raft::MemberChange::AddLearner) to make it a member.
     pub fn join(&mut self, id: NodeId) -> Member {
         let mut config = self.machine(NodeId(1)).config.clone();
-        (config.raft.id, config.fresh_disk) = (id, DiskId(id.0.into()));
+        (config.raft.id, config.fresh_disk) = (id, disk(id));
         let Addresses { peer, client } = addresses(id);
         let member = Member { disk: config.fresh_disk, peer_address: peer, client_address: client };
         self.add_machine(config);

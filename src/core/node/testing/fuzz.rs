@@ -2,11 +2,13 @@
 
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 use super::Cluster;
 use crate::clerk::Call;
-use crate::node::Event;
+use crate::node::{Event, Node};
 use crate::raft::NodeId;
-use crate::replica::{Request, StateMachine};
+use crate::replica::{Context, Replica, Request, StateMachine};
 use crate::time::Micros;
 use crate::typed::{self, TypedMachine};
 
@@ -22,11 +24,12 @@ impl<S: StateMachine> Cluster<S> {
     /// snapshots and transfers of leadership.
     ///
     /// Afterwards all faults end. Every call must then end, the cluster must take each of `calls` once more,
-    /// and all nodes must catch up. So check your own invariants on any node's [`state`](Self::state) next.
+    /// and all nodes must catch up and answer the queries alike. Check your own invariants on any node's [`state`](Self::state) next.
     ///
     /// # Panics
     ///
     /// If one of [the cluster's checks](Self#panics) fails, a node halts, or the cluster does not recover.
+    /// All nodes must be members: a removed node halts.
     pub fn play_calls(&mut self, moves: &[u8], calls: &[Call]) {
         let ids: Vec<_> = self.ids().collect();
         let mut moves = moves.iter().copied();
@@ -92,23 +95,47 @@ impl<S: StateMachine> Cluster<S> {
     fn recover(&mut self, calls: &[Call]) {
         self.end_faults();
         self.run_until(|cluster| cluster.callers.open.is_empty());
+        // The last calls may overwrite a difference, so the states are also compared before them.
+        self.compare_states(calls);
         for call in calls.iter().filter(|call| matches!(call, Call::Write(_) | Call::Read(_))) {
             let result = self.call(call.clone());
             self.assert_none_has_halted();
             assert!(result.is_ok(), "liveness: without faults, {call:?} fails with {result:?}:\n{self:?}");
         }
+        self.compare_states(calls);
+    }
+
+    /// Waits until all nodes have applied the whole log, and asks each of them the queries among `calls`.
+    fn compare_states(&mut self, calls: &[Call]) {
         self.run_until(|cluster| {
             cluster.assert_none_has_halted();
-            let applied = |id| Some(cluster.node(id).replica()?.applied());
-            let last =
-                cluster.leader().and_then(|leader| Some(cluster.node(leader).replica()?.raft().last_id()));
-            last.is_some() && cluster.ids().all(|id| applied(id) == last)
+            let last = cluster.leader().and_then(|id| Some(cluster.node(id).replica()?.raft().last_id()));
+            last.is_some() && cluster.running().all(|node| node.replica().map(Replica::applied) == last)
         });
-        let digests: Vec<_> = self.running().filter_map(|node| Some(node.replica()?.digest())).collect();
-        assert!(
-            digests.windows(2).all(|it| it[0] == it[1]),
-            "determinism: the nodes end with different digests"
-        );
+        let replicas: Vec<_> = self.running().filter_map(Node::replica).collect();
+        // A node's own time differs from that of the others, and a reply may depend on it.
+        let latest = replicas.iter().map(|it| it.context()).max_by_key(|it| it.now_ms).expect("a node leads");
+        let context = Context::at(latest.index, latest.now_ms);
+        let queries = calls.iter().filter_map(|call| if let Call::Read(it) = call { Some(it) } else { None });
+        for pair in replicas.windows(2) {
+            assert_eq!(
+                pair[0].digest(),
+                pair[1].digest(),
+                "determinism: two nodes end with different digests"
+            );
+            for query in queries.clone() {
+                let [one, other] = [pair[0], pair[1]].map(|replica| {
+                    let mut reply = Vec::new();
+                    S::query(replica.state(), context, query, &mut reply);
+                    Bytes::from(reply)
+                });
+                assert_eq!(
+                    one, other,
+                    "determinism: two nodes have applied the same log, and answer {query:?} differently. Does the \
+                     state machine leave something out of its snapshot?"
+                );
+            }
+        }
     }
 }
 

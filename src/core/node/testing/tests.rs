@@ -32,7 +32,7 @@ fn a_write_runs_once_although_its_reply_is_lost_and_all_nodes_crash() {
     let mut cluster = Stores::of(3);
     let ticket = cluster.begin_write(append("k", "a"));
     cluster.lose_next_reply();
-    assert_eq!(cluster.state(FIRST).0.0["k"], "a");
+    assert_eq!(cluster.state(FIRST).0["k"], "a");
     assert!(!cluster.is_finished(&ticket));
     cluster.ids().for_each(|id| cluster.crash(id));
     cluster.ids().for_each(|id| cluster.start(id));
@@ -71,9 +71,9 @@ fn a_delayed_message_holds_back_its_connection_and_no_other() {
     cluster.delay(cluster.flights().iter().position(is_append).unwrap(), 200_000);
     cluster.finish(ticket).unwrap();
     cluster.run_for(150_000);
-    assert_eq!([2, 3].map(|id| cluster.state(NodeId(id)).0.0.get("k") == Some(&"b".into())), [true, false]);
+    assert_eq!([2, 3].map(|id| cluster.state(NodeId(id)).0.get("k") == Some(&"b".into())), [true, false]);
     cluster.run_for(150_000);
-    assert_eq!(cluster.state(NodeId(3)).0.0["k"], "b");
+    assert_eq!(cluster.state(NodeId(3)).0["k"], "b");
 }
 
 #[test]
@@ -93,15 +93,35 @@ fn a_link_that_is_silent_for_five_seconds_is_replaced_and_an_idle_one_is_not() {
     cluster.write(put("k", "a")).unwrap();
     cluster.run_for(8_000_000);
     assert!(reconnects(&cluster) > 0);
-    assert_eq!(cluster.state(NodeId(3)).0.0["k"], "a");
+    assert_eq!(cluster.state(NodeId(3)).0["k"], "a");
+}
+
+/// The replies to these writes are twenty times what a session keeps.
+fn begin_writes_with_long_replies(cluster: &mut Stores) -> Vec<Ticket<String>> {
+    cluster.write(put("session", "open")).unwrap();
+    (0..256).map(|key| cluster.begin_write(append(&key.to_string(), &"v".repeat(20_000)))).collect()
 }
 
 #[test]
-fn long_replies_of_many_writes_do_not_jam_the_session() {
+fn writes_with_long_replies_are_seldom_refused_twice() {
+    let mut cluster = Stores::of(1);
+    let tickets = begin_writes_with_long_replies(&mut cluster);
+    assert!(tickets.into_iter().all(|ticket| cluster.finish(ticket).unwrap().len() == 20_000));
+    let entries = cluster.node(FIRST).status().counters.log_entries;
+    assert!(entries < 600, "{entries} entries");
+}
+
+#[test]
+fn writes_with_long_replies_all_succeed_through_a_failover() {
     let mut cluster = Stores::of(3);
-    let value = "v".repeat(20_000);
-    let tickets: Vec<_> = (0..100).map(|key| cluster.begin_write(put(&key.to_string(), &value))).collect();
-    assert!(tickets.into_iter().all(|ticket| cluster.finish(ticket).unwrap() == value));
+    let tickets = begin_writes_with_long_replies(&mut cluster);
+    while let Some(position) =
+        cluster.flights().iter().position(|it| matches!(it.message, Message::Request(_)))
+    {
+        cluster.deliver(position);
+    }
+    cluster.crash(FIRST);
+    assert!(tickets.into_iter().all(|ticket| cluster.finish(ticket).unwrap().len() == 20_000));
 }
 
 #[test]
@@ -124,7 +144,7 @@ fn a_new_member_gets_the_state_as_a_snapshot() {
         assert!(matches!(outcome, Ok(Outcome::Reconfigured(_))), "{outcome:?}");
     }
     assert_eq!(cluster.node(id).status().counters.snapshots_installed, 1);
-    assert_eq!(cluster.state(id).0.0["k"], "a");
+    assert_eq!(cluster.state(id).0["k"], "a");
 }
 
 fn moves(seed: u64) -> Vec<u8> {
@@ -191,7 +211,7 @@ struct Careless {
 #[derive(Serialize, Deserialize)]
 enum Mistake {
     ReadAGlobal,
-    UseAFieldThatSnapshotsLack,
+    ChangeAFieldThatSnapshotsLack,
 }
 
 impl Model for Careless {
@@ -204,21 +224,21 @@ impl Model for Careless {
         self.count += 1;
         match command {
             Mistake::ReadAGlobal => GLOBAL.fetch_add(1, Ordering::Relaxed),
-            Mistake::UseAFieldThatSnapshotsLack => self.count,
+            Mistake::ChangeAFieldThatSnapshotsLack => 0,
         }
     }
 
     fn query(&self, _: Context, (): ()) -> u64 {
-        0
+        self.count
     }
 }
 
 #[test]
 fn mistakes_in_a_model_are_found() {
     fn play(seed: u64, mistake: Mistake) {
-        Cluster::<Typed<Careless>>::of(3).play(&moves(seed), &[mistake], &[]);
+        Cluster::<Typed<Careless>>::of(3).play(&moves(seed), &[mistake], &[()]);
     }
     let global = first_alarm(|seed| play(seed, Mistake::ReadAGlobal));
-    let skipped = first_alarm(|seed| play(seed, Mistake::UseAFieldThatSnapshotsLack));
+    let skipped = first_alarm(|seed| play(seed, Mistake::ChangeAFieldThatSnapshotsLack));
     assert!(global.contains("determinism") && skipped.contains("determinism"), "{global}\n{skipped}");
 }

@@ -1,4 +1,4 @@
-"""The example `http_store` as three processes, while each new leader is killed. http_store.py PROGRAM
+"""The example `http_store` as three processes, while each new leader is killed. test_http_store.py PROGRAM
 
 Clients append unique tokens to one key. Some stay at one node and send each write once. The others number their
 writes in a session, prefer the leader, and repeat a write at the next node when theirs dies. In the end every
@@ -35,7 +35,7 @@ class Cluster:
 
     def start(self, node):
         arguments = [str(node), f"{self.directory}/{node}", f"127.0.0.1:{self.http[node]}", *self.peers]
-        self.processes[node] = subprocess.Popen([self.program, *arguments])
+        self.processes[node] = subprocess.Popen([self.program, *arguments], stderr=subprocess.DEVNULL)
 
     def kill(self, node):
         self.processes[node].kill()

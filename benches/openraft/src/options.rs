@@ -1,0 +1,106 @@
+//! The command line.
+
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::Result;
+
+pub const USAGE: &str = "\
+Compares quorate-tokio with openraft, and prints a Markdown table.
+
+  --rounds N          measurements of each library for each row (default: 3)
+  --seconds S         the length of a measurement, after a warm-up of 0.3 s (default: 2)
+  --mode MODE         only `memory` or only `files` (default: both)
+  --callers N,N,...   the numbers of concurrent callers (default: 1,64,256)
+  --only LIBRARY      only `quorate` or only `openraft`, for profiling (default: both)
+  --dir PATH          an existing directory for the data, on a real disk (default: the temporary directory)
+  --appends HOW       openraft sends its appends `pipelined` or `sequential` (default: sequential)";
+
+/// Where the nodes keep their logs, and how they reach each other.
+#[derive(Debug, Clone, Copy)]
+pub enum Mode {
+    /// No file and no socket.
+    Memory,
+    /// Synced files, and TCP on loopback.
+    Files,
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Memory => "memory",
+            Self::Files => "files",
+        })
+    }
+}
+
+/// One side of the comparison.
+#[derive(Debug, Clone, Copy)]
+pub enum Library {
+    Quorate,
+    Openraft,
+}
+
+/// How openraft's leader sends entries to a follower.
+#[derive(Debug, Clone, Copy)]
+pub enum Appends {
+    /// Without waiting for the replies to earlier requests.
+    Pipelined,
+    /// One request at a time. Entries gather meanwhile, so the batches are larger.
+    Sequential,
+}
+
+/// What to measure. [`USAGE`] describes the fields.
+#[derive(Debug)]
+pub struct Options {
+    pub rounds: usize,
+    pub duration: Duration,
+    pub modes: Vec<Mode>,
+    pub callers: Vec<usize>,
+    pub libraries: Vec<Library>,
+    pub directory: PathBuf,
+    pub appends: Appends,
+}
+
+impl Options {
+    /// Reads the arguments that follow the program's name.
+    pub fn parse(arguments: &[String]) -> Result<Self> {
+        let mut options = Self {
+            rounds: 3,
+            duration: Duration::from_secs(2),
+            modes: vec![Mode::Memory, Mode::Files],
+            callers: vec![1, 64, 256],
+            libraries: vec![Library::Quorate, Library::Openraft],
+            directory: std::env::temp_dir(),
+            appends: Appends::Sequential,
+        };
+        for pair in arguments.chunks(2) {
+            options.set(pair).map_err(|error| format!("`{}`: {error}. See --help.", pair.join(" ")))?;
+        }
+        Ok(options)
+    }
+
+    fn set(&mut self, pair: &[String]) -> Result<()> {
+        let [flag, value] = pair else { return Err("expected a flag and its value".into()) };
+        match (flag.as_str(), value.as_str()) {
+            ("--rounds", count) => self.rounds = positive(count)?,
+            ("--seconds", seconds) => self.duration = Duration::try_from_secs_f64(seconds.parse()?)?,
+            ("--mode", "memory") => self.modes = vec![Mode::Memory],
+            ("--mode", "files") => self.modes = vec![Mode::Files],
+            ("--callers", list) => self.callers = list.split(',').map(positive).collect::<Result<_>>()?,
+            ("--only", "quorate") => self.libraries = vec![Library::Quorate],
+            ("--only", "openraft") => self.libraries = vec![Library::Openraft],
+            ("--dir", path) => self.directory = path.into(),
+            ("--appends", "pipelined") => self.appends = Appends::Pipelined,
+            ("--appends", "sequential") => self.appends = Appends::Sequential,
+            _ => return Err("unknown flag or value".into()),
+        }
+        Ok(())
+    }
+}
+
+fn positive(text: &str) -> Result<usize> {
+    Ok(text.parse::<NonZeroUsize>()?.get())
+}

@@ -1,0 +1,46 @@
+//! The Markdown table of results.
+
+use std::fmt;
+
+use crate::measure::Sample;
+use crate::options::Mode;
+
+pub const HEADER: &str = "\
+| mode | callers | Quorate, writes/s | openraft, writes/s | Quorate ÷ openraft \
+| Quorate, CPU µs/write | openraft, CPU µs/write |
+| --- | ---: | ---: | ---: | ---: | ---: | ---: |";
+
+/// All rounds of one mode and number of callers. Displays their medians as a line of the table.
+#[derive(Debug)]
+pub struct Row {
+    pub mode: Mode,
+    pub callers: usize,
+    pub quorate: Vec<Sample>,
+    pub openraft: Vec<Sample>,
+}
+
+impl fmt::Display for Row {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let both = [&self.quorate, &self.openraft];
+        let rates = both.map(|samples| median(samples.iter().map(|it| it.writes_per_second)));
+        let costs = both.map(|samples| median(samples.iter().map(|it| it.cpu_micros_per_write)));
+        let ratio = rates[0].zip(rates[1]).map(|(quorate, openraft)| quorate / openraft);
+
+        write!(f, "| {} | {} |", self.mode, self.callers)?;
+        for (figure, decimals) in [(rates[0], 0), (rates[1], 0), (ratio, 2), (costs[0], 1), (costs[1], 1)] {
+            match figure {
+                Some(figure) => write!(f, " {figure:.decimals$} |")?,
+                None => f.write_str(" - |")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` for a library that was not measured.
+fn median(figures: impl Iterator<Item = f64>) -> Option<f64> {
+    let mut figures: Vec<f64> = figures.collect();
+    figures.sort_by(f64::total_cmp);
+    let last = figures.len().checked_sub(1)?;
+    Some(figures[last / 2].midpoint(figures[last.div_ceil(2)]))
+}

@@ -1,0 +1,51 @@
+//! The state that both libraries replicate: a map of strings.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// A change of the store. The load consists of `Put`; `Append` makes this an enum, as a real command is.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum Command {
+    Put { key: String, value: String },
+    Append { key: String, value: String },
+}
+
+// openraft requires this of a command.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The map, and a count by which the benchmark notices lost and repeated writes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Store {
+    values: BTreeMap<String, String>,
+    applied: u64,
+}
+
+impl Store {
+    /// Runs a command, and returns the new length of the key's value.
+    pub fn execute(&mut self, command: Command) -> u64 {
+        self.applied += 1;
+        match command {
+            Command::Put { key, value } => {
+                let length = value.len() as u64;
+                self.values.insert(key, value);
+                length
+            }
+            Command::Append { key, value } => {
+                let stored = self.values.entry(key).or_default();
+                stored.push_str(&value);
+                stored.len() as u64
+            }
+        }
+    }
+
+    /// The number of commands that have run.
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+}

@@ -1,0 +1,127 @@
+//! The store as openraft's state machine. Like Quorate, it clones the store for a snapshot, and serializes
+//! the clone on another thread.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::StoredMembershipOf;
+use openraft::{EntryPayload, RaftSnapshotBuilder, StoredMembership};
+use tokio::task::spawn_blocking;
+
+use super::{LogId, Snapshot, SnapshotMeta, Types, frames};
+use crate::store::Store;
+
+/// The store, and the position in the log that it has reached. A clone builds a snapshot.
+#[derive(Clone)]
+pub struct Machine {
+    store: Store,
+    position: SnapshotMeta,
+    snapshots: Arc<Snapshots>,
+}
+
+impl Machine {
+    /// An empty store. Snapshots are also synced to `snapshot_path`, if there is one.
+    pub fn new(snapshot_path: Option<PathBuf>) -> Self {
+        let snapshots = Arc::new(Snapshots { path: snapshot_path, newest: Mutex::default() });
+        Self { store: Store::default(), position: SnapshotMeta::default(), snapshots }
+    }
+
+    /// The number of commands that have run.
+    pub fn applied(&self) -> u64 {
+        self.store.applied()
+    }
+}
+
+impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Vec<u8>;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembershipOf<Types>)> {
+        Ok((self.position.last_log_id, self.position.last_membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
+    {
+        while let Some((entry, caller)) = entries.try_next().await? {
+            self.position.last_log_id = Some(entry.log_id);
+            let reply = match entry.payload {
+                EntryPayload::Normal(command) => self.store.execute(command),
+                EntryPayload::Blank => 0,
+                EntryPayload::Membership(members) => {
+                    self.position.last_membership = StoredMembership::new(Some(entry.log_id), members);
+                    0
+                }
+            };
+            if let Some(caller) = caller {
+                caller.send(reply);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Vec<u8>) -> io::Result<()> {
+        (self.store, self.position) = (frames::decode(&bytes)?, meta.clone());
+        let (snapshots, snapshot) =
+            (Arc::clone(&self.snapshots), Snapshot { meta: meta.clone(), snapshot: bytes });
+        spawn_blocking(move || snapshots.save(snapshot)).await?
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.snapshots.newest.lock().unwrap().clone())
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for Machine {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        // openraft uses each builder once, so the store can be moved out of this one.
+        let (store, meta) = (std::mem::take(&mut self.store), self.position.clone());
+        let snapshots = Arc::clone(&self.snapshots);
+        let build = move || {
+            let snapshot =
+                Snapshot { meta, snapshot: postcard::to_stdvec(&store).map_err(io::Error::other)? };
+            snapshots.save(snapshot.clone())?;
+            Ok(snapshot)
+        };
+        spawn_blocking(build).await?
+    }
+}
+
+/// Where a node keeps its newest snapshot.
+struct Snapshots {
+    path: Option<PathBuf>,
+    newest: Mutex<Option<Snapshot>>,
+}
+
+impl Snapshots {
+    /// Replaces the saved snapshot, unless a newer one arrived from the leader while this one was built.
+    fn save(&self, snapshot: Snapshot) -> io::Result<()> {
+        let mut newest = self.newest.lock().unwrap();
+        if newest.as_ref().is_some_and(|it| it.meta.last_log_id > snapshot.meta.last_log_id) {
+            return Ok(());
+        }
+        if let Some(path) = &self.path {
+            let (unfinished, mut header) = (path.with_extension("unfinished"), Vec::new());
+            frames::encode(&snapshot.meta, &mut header)?;
+            let mut file = File::create(&unfinished)?;
+            file.write_all(&header)?;
+            file.write_all(&snapshot.snapshot)?;
+            file.sync_data()?;
+            fs::rename(unfinished, path)?;
+            path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all())?;
+        }
+        *newest = Some(snapshot);
+        Ok(())
+    }
+}
