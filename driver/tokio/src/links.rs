@@ -162,7 +162,8 @@ impl<T: Transport> Links<T> {
                     events.extend(dialled.map(|peer| Event::DialFailed { peer }));
                 }
                 // The node waits for the end of each dial, so it cannot go on after a panic of the transport.
-                Err(error) => error.try_into_panic().into_iter().for_each(|it| std::panic::resume_unwind(it)),
+                Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                Err(_) => {}
             }
         }
     }
