@@ -118,6 +118,7 @@ impl Raft {
     /// Answers a pre-vote. It does not matter whether this node believes to have a vote: the
     /// candidate may know a newer configuration (trap 2).
     pub(super) fn on_pre_vote(&mut self, from: NodeId, term: Term, last: LogId, out: &mut Actions) {
+        self.note_pre_vote(from, term);
         let granted =
             term > self.hard.term && self.is_up_to_date(last) && !self.is_sticky() && !self.is_voting();
         planted!("pre-vote-takes-its-term" => if term > self.hard.term { self.become_follower(term, None, out) });

@@ -24,6 +24,8 @@ pub(super) struct SlowLink {
     answers_at: Micros,
     /// Until then, silence does not count.
     patient_until: Micros,
+    /// Whether the leader has asked for a pre-vote since its last heartbeat.
+    has_stepped_down: bool,
 }
 
 impl Raft {
@@ -39,7 +41,18 @@ impl Raft {
     /// A heartbeat has arrived.
     #[inline]
     pub(super) fn note_heartbeat(&mut self) {
+        self.slow_link.has_stepped_down = false;
         self.slow_link.answers_at = self.now.mono.saturating_add(OVERDUE * self.config.heartbeat_interval);
+    }
+
+    /// `from` has asked for a pre-vote in `term`. If it is the leader of the term before, it has stepped down.
+    ///
+    /// A former leader goes on sending bytes, such as its refusals of forwarded requests. If those counted as
+    /// heartbeats, its followers would neither vote nor campaign for as long as their clients send requests.
+    pub(super) fn note_pre_vote(&mut self, from: NodeId, term: Term) {
+        if term > self.hard.term && self.slow_link.leader == Some((from, self.hard.term)) {
+            (self.slow_link.has_stepped_down, self.slow_link.patient_until) = (true, 0);
+        }
     }
 
     /// Whether this follower keeps to a leader that it does not hear.
@@ -67,6 +80,7 @@ impl Raft {
         let (now, term) = (self.now.mono, self.hard.term);
         if peer == self.config.id
             || self.slow_link.leader != Some((peer, term))
+            || self.slow_link.has_stepped_down
             || !self.hear_leader(peer, out)
         {
             return;

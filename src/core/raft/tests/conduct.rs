@@ -205,6 +205,23 @@ fn an_early_wake_is_harmless_and_the_timer_is_set_again() {
 }
 
 #[test]
+fn bytes_of_a_leader_that_has_stepped_down_do_not_keep_its_follower_from_campaigning() {
+    for has_stepped_down in [false, true] {
+        let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
+        one.receive(2, Message::Heartbeat { term: 1, round: 1, commit: 0 });
+        one.sync();
+        if has_stepped_down {
+            one.receive(2, Message::PreVote { term: 2, last: one.raft.log.last() });
+        }
+        for _ in 0..8 {
+            one.pass(ET / 2);
+            one.step(Event::Contact { peer: N2 });
+        }
+        assert_eq!(one.raft.status().role == Role::PreCandidate, has_stepped_down);
+    }
+}
+
+#[test]
 fn deposed_leader_applies_its_commits_first() {
     let mut one = One::of(&[1, 2, 3], &[], 0, &[]);
     one.lead();
